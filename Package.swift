@@ -130,10 +130,21 @@ let package = Package(
             ]),
 
         // Cluster
-        module("Inventory", "Sources/Cluster/Inventory", ["BackupModel", "CLI", "Digest", "Formats", "JSON", "Primitives"]),
+        module("AgentProtocol", "Sources/Cluster/AgentProtocol", ["Primitives", "Protobuf"], exclude: ["agent.proto"]),
+        module("AgentCore", "Sources/Cluster/AgentCore", ["AgentProtocol", "Formats", "Inventory", "Planner", "Primitives", "Protobuf"]),
+        module(
+            "ClusterIO", "Sources/Cluster/ClusterIO",
+            [
+                "AgentAPI", "AgentProtocol", "CLI", "CLinux", "Certificates", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC",
+                "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "TLS", "Telemetry", "Transport",
+            ]),
+        module("Inventory", "Sources/Cluster/Inventory", ["BackupModel", "CLI", "Digest", "Formats", "JSON", "Primitives", "YAML"]),
         module(
             "Planner", "Sources/Cluster/Planner",
-            ["BackupModel", "CLI", "Compatibility", "Digest", "Formats", "Inventory", "JSON", "Primitives", "Protobuf"]),
+            [
+                "AgentProtocol", "BackupModel", "CLI", "Compatibility", "Digest", "Formats", "Inventory", "JSON", "Primitives", "Protobuf",
+                "Recovery",
+            ]),
         module("Recovery", "Sources/Cluster/Recovery", ["JSON", "Primitives"]),
         module("BackupModel", "Sources/Cluster/Backup/Model", ["JSON", "Primitives", "Protobuf"]),
         module(
@@ -147,39 +158,41 @@ let package = Package(
             ]),
         module(
             "Certificates", "Sources/Cluster/Certificates",
-            ["CLI", "CLinux", "Crypto", "Digest", "Formats", "Inventory", "JSON", "Linux", "Planner", "Primitives", "Protobuf"]),
+            [
+                "AgentProtocol", "CLI", "CLinux", "Crypto", "Digest", "Formats", "Inventory", "JSON", "Linux", "Planner", "Primitives",
+                "Protobuf",
+            ]),
         module(
             "AgentAPI", "Sources/Cluster/AgentAPI",
             [
-                "Certificates", "CoveyClient", "Crypto", "GRPC", "Inventory", "JSON", "Linux", "Planner", "Primitives", "Protobuf",
-                "Recovery",
+                "AgentProtocol", "Certificates", "CoveyClient", "Crypto", "Inventory", "Linux", "Operations", "Planner", "Primitives",
+                "Protobuf",
             ]),
         module(
             "Operations", "Sources/Cluster/Operations",
             [
-                "AgentAPI", "BackupModel", "CLI", "CLinux", "Certificates", "Compatibility", "CoveyClient", "Crypto", "Formats", "HTTP1",
-                "Inventory", "JSON", "Linux", "Planner", "Primitives", "Protobuf", "Recovery", "StateMachine", "TLS", "Telemetry",
-                "Transport", "YAML",
+                "AgentProtocol", "BackupModel", "Formats", "Inventory", "JSON", "Planner", "Primitives", "Protobuf", "Recovery",
+                "StateMachine",
             ]),
         module(
             "Host", "Sources/Cluster/Host",
             [
-                "AgentAPI", "Backup", "BackupModel", "CLI", "CLinux", "Certificates", "Compatibility", "Console", "CoveyClient", "Crypto",
-                "Digest", "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery",
-                "Systemd", "YAML",
+                "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "BackupModel", "CLI", "CLinux", "Certificates", "ClusterIO",
+                "Compatibility", "Console", "Crypto", "Digest", "Formats", "Inventory", "JSON", "Linux", "Operations", "Planner",
+                "Primitives", "Recovery", "Systemd", "YAML",
             ]),
         module(
             "Agent", "Sources/Cluster/Agent",
             [
-                "AgentAPI", "Backup", "CLI", "Certificates", "Compatibility", "Console", "CoveyClient", "Crypto", "GRPC", "HTTP1", "Host",
-                "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "Systemd", "TLS", "Telemetry",
-                "Transport", "YAML",
+                "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "CLI", "Certificates", "ClusterIO", "Compatibility", "Console",
+                "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "Host", "Inventory", "JSON", "Linux", "Operations", "Planner",
+                "Primitives", "Protobuf", "Recovery", "Systemd", "TLS", "Telemetry", "Transport", "YAML",
             ]),
         module(
             "Console", "Sources/Cluster/Console",
             [
-                "Crypto", "Digest", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "TLS",
-                "Transport",
+                "AgentProtocol", "ClusterIO", "Crypto", "Digest", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner",
+                "Primitives", "Protobuf", "TLS", "Transport",
             ],
             resources: [.embedInCode("Page/page.html"), .embedInCode("Page/page.css"), .embedInCode("Page/page.js")]),
 
@@ -202,9 +215,9 @@ let package = Package(
         module(
             "CoveyCLI", "Sources/Tools/CoveyCLI",
             [
-                "AgentAPI", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates", "Compatibility", "Console", "CoveyClient",
-                "Crypto", "Digest", "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf",
-                "Recovery", "TLS", "Telemetry", "Transport",
+                "AgentAPI", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates", "ClusterIO", "Compatibility",
+                "Console", "CoveyClient", "Crypto", "Digest", "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner",
+                "Primitives", "Protobuf", "Recovery", "TLS", "Telemetry", "Transport",
             ]),
         module(
             "Proxies", "Sources/Tools/Proxies",
@@ -215,8 +228,8 @@ let package = Package(
         tool(
             "covey", "Sources/Tools/covey",
             [
-                "Agent", "CLI", "Compatibility", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "Linux", "Operations", "Primitives",
-                "Proxies",
+                "Agent", "CLI", "ClusterIO", "Compatibility", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "Linux", "Operations",
+                "Primitives", "Proxies",
             ]),
         tool("protogen", "Sources/Tools/protogen", ["Primitives"]),
 
@@ -225,7 +238,7 @@ let package = Package(
 
         // Test tools
         support("TestSupport", "Tests/Support/TestSupport", ["Linux", "Primitives", "Protobuf"]),
-        support("InventorySupport", "Tests/Support/InventorySupport", ["Inventory", "Operations"]),
+        support("InventorySupport", "Tests/Support/InventorySupport", ["Inventory"]),
         tool(
             "covey-bench", "Tests/Benchmarks",
             [
@@ -235,6 +248,12 @@ let package = Package(
         tool("covey-crash", "Tests/Support/CrashWriter", ["Formats", "LMDB", "Linux", "MVCC", "Primitives", "WAL"]),
         tool(
             "covey-sim", "Tests/Simulation", ["Formats", "GRPC", "MVCC", "Primitives", "Protobuf", "Raft", "ReplicaCore", "StateMachine"]),
+        .executableTarget(
+            name: "covey-opsim",
+            dependencies: [
+                "AgentCore", "AgentProtocol", "Inventory", "JSON", "Operations", "Planner", "Primitives", "Protobuf", "Recovery",
+            ],
+            path: "Tests/OperationSimulation", swiftSettings: forTests),
         tool("covey-fuzz", "Tests/Fuzz/Generator", ["JSON", "Primitives", "Protobuf", "Raft", "RaftWire", "TestSupport"]),
 
         // Tests
@@ -255,10 +274,14 @@ let package = Package(
         tests("HTTP1Tests", "Tests/Unit/HTTP1", ["HTTP1", "Primitives", "TestSupport"]),
         tests(
             "InventoryTests", "Tests/Unit/Inventory",
-            ["CLI", "Inventory", "InventorySupport", "JSON", "Operations", "Planner", "Primitives", "TestSupport"]),
+            ["CLI", "Inventory", "InventorySupport", "JSON", "Linux", "Primitives", "TestSupport"]),
         tests(
             "PlannerTests", "Tests/Unit/Planner",
-            ["BackupModel", "Inventory", "InventorySupport", "JSON", "Planner", "Primitives", "Protobuf", "TestSupport"], data: true),
+            [
+                "AgentCore", "AgentProtocol", "BackupModel", "Formats", "Inventory", "InventorySupport", "JSON", "Planner", "Primitives",
+                "Protobuf", "TestSupport",
+            ],
+            data: true),
         tests("RecoveryTests", "Tests/Unit/Recovery", ["JSON", "Primitives", "Recovery"]),
         tests(
             "StorageTests", "Tests/Unit/Storage",
@@ -291,12 +314,19 @@ let package = Package(
                 "covey",
             ], data: true),
         tests(
+            "HostTests", "Tests/Unit/Host",
+            [
+                "Agent", "AgentCore", "AgentProtocol", "BackupModel", "CLI", "Certificates", "ClusterIO", "Crypto", "Daemon", "Digest",
+                "Formats", "Host", "Inventory", "InventorySupport", "JSON", "Linux", "Planner", "Primitives", "Recovery", "Telemetry",
+                "TestSupport",
+            ], data: true),
+        tests(
             "OperationsTests", "Tests/Unit/Operations",
             [
-                "Agent", "AgentAPI", "BackupModel", "CLI", "Certificates", "Console", "CoveyCLI", "Crypto", "Daemon", "Digest", "Formats",
-                "GRPC", "HTTP1", "Host", "Inventory", "InventorySupport", "JSON", "LMDB", "Linux", "MVCC", "Operations", "Planner",
-                "Primitives", "Protobuf", "Recovery", "Telemetry", "TestSupport", "Transport", "YAML", "covey",
-            ], data: true),
+                "Agent", "AgentAPI", "AgentProtocol", "BackupModel", "CLI", "Certificates", "ClusterIO", "Console", "CoveyCLI", "Crypto",
+                "Digest", "GRPC", "HTTP1", "Host", "Inventory", "InventorySupport", "JSON", "Linux", "Operations", "Planner", "Primitives",
+                "Protobuf", "TestSupport", "Transport", "covey",
+            ]),
         tests(
             "BackupTests", "Tests/Unit/Backup",
             [
@@ -304,12 +334,14 @@ let package = Package(
                 "TestSupport", "Zstandard",
             ]),
         tests("TelemetryTests", "Tests/Unit/Telemetry", ["JSON", "Linux", "Primitives", "Systemd", "Telemetry"]),
+        tests("LinuxTests", "Tests/Unit/Linux", ["Linux"]),
         tests("LintTests", "Tests/Unit/Lint", []),
     ]
 )
 
 // Code outside the request path is optimized for size, which also compiles faster (docs/adr/0029-build-time.md).
 let optimizedForSize = [
+    "AgentProtocol", "AgentCore", "ClusterIO",
     "CLI", "Inventory", "Planner", "Recovery", "BackupModel", "BackupTargets", "Certificates", "AgentAPI", "Operations", "Host", "Agent",
     "Console", "EtcdToolSupport", "Etcdctl", "CoveyCLI",
 ]

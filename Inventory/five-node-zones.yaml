@@ -22,9 +22,8 @@ spec:
     autoCompaction: {mode: periodic, retention: 8h}
   limits: {memoryMin: 2GiB, memoryMax: 12GiB}
   tls:
-    # Agents in two zones renew the certificates of all hosts.
-    peerCA: {key: {issuers: [kv1, kv3]}}
-    clientCA: {key: {issuers: [kv1, kv3]}}
+    # Each host renews its own certificates.
+    renewal: hosts
     leaf:
       lifetime: 30d
       renewAt: 0.66

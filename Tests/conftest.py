@@ -88,9 +88,12 @@ def needs(item):
 
 def pytest_collection_modifyitems(config, items):
     """Deselects opt-in tests. A skip would mean that a test should have run, and fails in CI."""
+    is_thorough = os.environ.get("THOROUGH") == "true" or "thorough" in config.option.markexpr
+
     def is_wanted(item):
         return (
             all(name in config.option.markexpr for name in ("soak", "manual", "long") if item.get_closest_marker(name))
+            and (is_thorough or not item.get_closest_marker("thorough"))
             and all(config.getoption(kind) for kind in OPTIONAL_SERVERS if kind in needs(item)))
     config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
     items[:] = filter(is_wanted, items)

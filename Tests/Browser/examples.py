@@ -21,7 +21,7 @@ def member(name, role="voter", **other):
 def state(level, summary, members, reasons=(), operation=None):
     steps = [{"time": now - 60 + 6 * number, "host": host, "who": "ann@desk", "step": step, "phase": phase, "result": result}
              for number, (host, step, phase, result) in enumerate([
-                 ("kv1", "lock", "done", "member replace kv2 kv4"), ("kv4", "ledger", "done", "active, generation 5"),
+                 ("kv1", "lock", "done", "member replace kv2 kv4"), ("kv4", "record", "done", "record 12 5d41402abc4b2a76"),
                  ("kv4", "certificates", "done", "made on the host"), ("kv4", "render", "done", "existing, 2 files"),
                  ("kv4", "start", "intent" if operation else "done", "" if operation else "active (running)")])]
     status = {"cluster": "main", "level": level, "summary": summary, "reasons": list(reasons), "drift": [], "notes": [], "observed": now,

@@ -1,6 +1,7 @@
 // A libFuzzer target for all code that reads bytes from clients and peers without a socket: messages, views, JSON and its
 // conversion, gRPC frames and headers, HTTP/2 and header blocks. The first byte selects how the rest is read. run.sh builds it.
 
+@testable import AgentProtocol
 @testable import GRPC
 @testable import HTTP2
 @testable import JSON
@@ -8,13 +9,16 @@
 @testable import Protobuf
 @testable import Zlib
 
+/// The first byte is an index into this list, or 240 and above for the other targets. seed.py relies on the order.
+private let messageTypes = AllMessages.types + AllAgentMessages.types
+
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzzOneInput(_ start: UnsafePointer<UInt8>, _ count: Int) -> CInt {
     guard count > 0 else { return 0 }
     let input = Array(UnsafeBufferPointer(start: start, count: count))
     let rest = Array(input[1...])
     switch Int(input[0]) {
-    case let index where index < AllMessages.types.count: fuzzMessage(AllMessages.types[index], rest)
+    case let index where index < messageTypes.count: fuzzMessage(messageTypes[index], rest)
     case 240: fuzzViews(rest)
     case 241: fuzzJSON(rest, TxnRequest.descriptor)
     case 242: fuzzJSON(rest, RangeResponse.descriptor)

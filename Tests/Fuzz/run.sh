@@ -21,7 +21,7 @@ if [ "$target" = cluster ]; then
         --seconds="$(((seconds + 1) / 2))" "$@"
 fi
 case $target in
-wire) file=FuzzWire.swift modules='Base/Primitives Base/Protobuf Base/JSON Base/Zlib Net/GRPC Net/HTTP2' ;;
+wire) file=FuzzWire.swift modules='Base/Primitives Base/Protobuf Cluster/AgentProtocol Base/JSON Base/Zlib Net/GRPC Net/HTTP2' ;;
 peers) file=FuzzPeers.swift modules='Base/Primitives Base/Digest Base/Protobuf Net/HTTP1 Store/Raft Server/RaftWire Store/Formats' ;;
 *)
     echo "run.sh: there is no target '$target': wire, peers, cluster, all" >&2

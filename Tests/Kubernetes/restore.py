@@ -188,7 +188,7 @@ def restored_by_agents(scenario):
              "--key=%s/client.key" % client, "snapshot", "save", backup])
         notes("lost")
         watched = seen()
-        output = operate("kubeadm", "restore", backup, "--confirm", "main")
+        output = operate("kubeadm", "restore", backup, "--yes")
         expect(
             "The API servers on n1 are stopped first" in output and "the API servers on n1 are ready" in output,
             "unexpected output:\n" + output)

@@ -18,10 +18,10 @@ from systemdlab import requirements
 from systemdlab.lab import Lab
 
 # Within a suite, the files run in this order. The bootstrap drills need hosts without a cluster, the recovery drills replace the cluster,
-# and after `stale_inventory` the hosts refuse every inventory without a generation.
+# `hostile_hosts` evicts a host for good, and after `stale_inventory` every change to the inventory needs a new generation.
 FILE_ORDER = """
     manual_cluster bootstrap members operators crashes slow_hosts host_environment certificate_expiry drift member_data backups recovery
-    rotation_and_upgrades stale_inventory migration documents adoption total_loss transcripts transcript_of_mistakes
+    rotation_and_upgrades hostile_hosts stale_inventory migration documents adoption total_loss transcripts transcript_of_mistakes
 """.split()
 TESTBED = pytest.StashKey[Testbed]()
 

@@ -16,11 +16,21 @@ from systemdlab.processes import until
 
 pytestmark = runs_on(ADOPTED)
 
+FAKE_UNIT = "drill-fake-etcd.service"
+
 
 @pytest.fixture
 def adopted(cluster):
     if cluster.adopted_inventory is None:
         adopt_and_check(cluster)
+
+
+def start_fake_etcd(host):
+    """Starts a shell that is named etcd and has etcd's flags, as any local user could."""
+    host.run(["install", "-D", "-o", "nobody", "/bin/sh", "/var/tmp/impostor/etcd"])
+    flags = [f"--name={host.name}", "--data-dir=/var/tmp/impostor", f"--initial-advertise-peer-urls=https://{host.address}:2380"]
+    host.run(["systemd-run", f"--unit={FAKE_UNIT}", "--uid=nobody", "/var/tmp/impostor/etcd", "-c", "sleep 3600; exit", *flags])
+    until(lambda: host.run(["pgrep", "-x", "-u", "nobody", "etcd"], check=False).returncode == 0, 10, "the fake etcd does not run")
 
 
 def adopt_and_check(fleet):
@@ -29,8 +39,11 @@ def adopt_and_check(fleet):
         list(pool.map(lambda host: host.put(fleet.package, "/var/tmp/covey.deb"), fleet.all_hosts))
         list(pool.map(lambda host: host.run(["dpkg", "--install", "/var/tmp/covey.deb"]), fleet.all_hosts))
     before = fleet.processes()
+    impostor = fleet.hosts[0]
+    start_fake_etcd(impostor)
     output = fleet.adopt()
-    expect("Nothing was changed on any host" in output and f"unit: {ETCD}" in output, f"adopt does not describe its plan:\n{output}")
+    expect("impostor" not in output + fleet.inventory.read_text(), f"adopt believes a process that is only named etcd:\n{output}")
+    expect("Nothing was changed on any host" in output and f'unit: "{ETCD}"' in output, f"adopt does not describe its plan:\n{output}")
     for host in fleet.hosts:
         expect(host.run(["test", "-e", "/etc/covey/agent/agent.key"], check=False).returncode, f"{host.name} was changed without --yes")
     # The lab's disk is slower than a server's, and only one drill needs the default 30 s wait after an election.
@@ -39,6 +52,7 @@ def adopt_and_check(fleet):
     fleet.write_inventory()
     done = fleet.adopt("--yes")
     expect(fleet.processes() == before, f"a member was restarted: {before}, {fleet.processes()}")
+    impostor.run(["systemctl", "stop", FAKE_UNIT])
     fleet.wait_status_healthy()
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op after the adoption")
     fleet.adopt("--yes")
@@ -88,9 +102,9 @@ def test_the_cluster_is_backed_up_and_a_member_is_replaced(testbed, adopted):
         new.put(certificate, f"/etc/covey/{NAME}/given/{kind}.crt", mode=0o644)
         new.put(key, f"/etc/covey/{NAME}/given/{kind}.key", mode=0o600)
         new.put(ca.certificate, f"/etc/covey/{NAME}/given/{role}-ca.crt", mode=0o644)
-    fleet.operate("member", "replace", old.name, new.name)
+    fleet.operate("member", "replace", old.name, new.name, "--yes")
     fleet.set_members(*fleet.others(old), new)
     old.run(["systemctl", "start", ETCD], check=False)
-    expect(old.property(ETCD, "ActiveState") == "inactive", f"{old.name}: the replaced member could be started again")
+    expect(old.property(ETCD, "ConditionResult") == "no", f"{old.name}: the replaced member could be started again")
     expect(new.property(UNIT, "ActiveState") == "active", f"{new.name}: {UNIT} does not run")
     print(f"{backup_host.name} takes verified backups; {new.name} replaced {old.name}")

@@ -4,12 +4,12 @@ import json
 import time
 
 from drills.backups import enable_backups
-from drills.suites import FLEET, runs_on, under_load
+from drills.suites import ETCD34, FLEET, runs_on, under_load
 from drills.targets import DIRECTORY
 from harness.checks import expect
 from systemdlab.processes import until
 
-pytestmark = [runs_on(FLEET), under_load]
+pytestmark = [runs_on(FLEET, ETCD34, long=[ETCD34]), under_load]
 
 
 def backup_command(host, *args, check=True):
@@ -31,15 +31,15 @@ def test_a_mistake_is_undone_from_a_backup(testbed):
         took = time.monotonic() - started_at
         expect("the last verified backup was taken at" in fleet.operate("status"), "status does not report the last verified backup")
 
-        gateway = fleet.gateway(fleet.hosts[0])
-        gateway.put(b"important", b"irreplaceable value")
+        client = fleet.client(fleet.hosts[0])
+        client.put(b"important", b"irreplaceable value")
         # The hosts share this machine's clock. Backup timestamps have a resolution of a second or better.
         time.sleep(1.2)
         before = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         time.sleep(1.2)
-        gateway.put(b"important", b"oops")
+        client.put(b"important", b"oops")
         until(lambda: "irreplaceable value" in restored(host, "--at", before), 20, "the value from before the mistake cannot be restored")
-        last = str(revision(gateway))
+        last = str(revision(client))
         until(lambda: "oops" in restored(host, "--revision", last), 20, "the last change is not in the backup")
 
         # A missing share is reported at once, and the first backup after its return succeeds.
@@ -58,5 +58,5 @@ def test_a_mistake_is_undone_from_a_backup(testbed):
     print(f"verified {took:.1f} s after backups were enabled, {len(listed)} backups")
 
 
-def revision(gateway):
-    return int(gateway.put(b"health", b"backup")["header"]["revision"])
+def revision(client):
+    return client.put(b"health", b"backup")

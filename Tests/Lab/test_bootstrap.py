@@ -5,11 +5,11 @@ import time
 
 import pytest
 
-from drills.cluster import NAME, UNIT
-from drills.fleet import AGENT, Command
+from drills.cluster import AGENT_STATE, NAME, UNIT
+from drills.fleet import MEMBERSHIP_FILE, Command
 from drills.suites import FLEET, UPSTREAM, runs_on
 from harness.checks import expect
-from systemdlab.processes import LabError
+from systemdlab.processes import LabError, run, until
 
 
 @runs_on(FLEET, *UPSTREAM, brief=FLEET)
@@ -82,7 +82,7 @@ def test_an_unsafe_bootstrap_is_refused(testbed):
     for host in fleet.hosts:
         expect(host.run(["test", "-e", f"/etc/covey/{NAME}/server.yaml"], check=False).returncode, f"{host.name} was changed")
     for host in fleet.all_hosts:
-        for path in (f"/etc/covey/{NAME}/tls", f"/var/lib/covey-agent/{NAME}/ledger.json"):
+        for path in (f"/etc/covey/{NAME}/tls", f"{AGENT_STATE}/record", MEMBERSHIP_FILE):
             expect(host.run(["test", "-e", path], check=False).returncode, f"{host.name} has {path}: something was changed")
     expect(" open " not in fleet.operate("op", "ls"), "an operation is open")
     dirty_host.run(["rmdir", f"/var/lib/covey/{NAME}/member"])
@@ -95,34 +95,29 @@ def test_a_bootstrap_that_lost_a_host_is_aborted(testbed):
     creates a different cluster."""
     fleet, lost = testbed.cluster, testbed.cluster.host("h3")
     others = fleet.others(lost)
-    # If the agent restarted at once, the command would retry the step and continue.
-    no_restart = f"/etc/systemd/system/{AGENT}.d/95-drill.conf"
-    lost.run(["tee", no_restart], input="[Service]\nRestartSec=600\n")
-    lost.run(["systemctl", "daemon-reload"])
-    fleet.crash_agent_at(lost, "unmask+enable+start/intent")
-    output = fleet.operate("apply", status=4)
-    expect("covey op resume" in output and "covey op abort" in output, f"apply does not explain how to continue:\n{output}")
-    testbed.tokens = {fleet.ledger(others[0])["token"]}
-    # Two of three members run and have a leader. A client admitted now would write data that is about to be quarantined.
-    leader = fleet.leader(others)
-    expect("rejected" in try_ordinary_client(testbed, leader), f"{leader.name} accepts clients during the bootstrap")
-    lost.power_loss(lose_unsynced=True, silent=False)
-    fleet.operate("op", "abort")
-    ledger = f"/var/lib/covey-agent/{NAME}/ledger.json"
-    for host in others:
-        expect(host.run(["test", "-e", ledger], check=False).returncode, f"{host.name}: the ledger of the aborted bootstrap still exists")
-        expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: a member of the aborted bootstrap is running")
-        expect("aborted" in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: its data is not quarantined")
-    lost.boot()
-    lost.run(["rm", no_restart])
-    lost.run(["systemctl", "daemon-reload"])
-    fleet.wait_for_agent(lost)
-    expect(fleet.ledger(lost)["token"] in testbed.tokens, f"{lost.name} has no ledger of the aborted bootstrap, so the drill tests nothing")
+    with fleet.agent_dying_at(lost, "unmask+enable+start/intent"):
+        output = fleet.operate("apply", status=4)
+        expect("covey op resume" in output and "covey op abort" in output, f"apply does not explain how to continue:\n{output}")
+        testbed.tokens = {fleet.membership(host)["token"] for host in fleet.hosts}
+        expect(len(testbed.tokens) == 1, f"the hosts have different tokens: {testbed.tokens}")
+        # Two of three members run and have a leader. A client admitted now would write data that is about to be quarantined.
+        leader = fleet.leader(others)
+        expect("rejected" == try_ordinary_client(testbed, leader), f"{leader.name} accepts clients during the bootstrap")
+        lost.power_loss(lose_unsynced=True, silent=False)
+        output = fleet.operate("op", "abort", status=3)
+        expect("QUARANTINES" in output and "--yes" in output, f"the abort does not ask for confirmation:\n{output}")
+        fleet.operate("op", "abort", "--yes")
+        for host in others:
+            expect(host.run(["test", "-e", MEMBERSHIP_FILE], check=False).returncode, f"{host.name} still has the aborted membership")
+            expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: a member of the aborted bootstrap is running")
+            expect("aborted" in fleet.quarantined(host), f"{host.name}: its data is not quarantined")
+        lost.boot()
     fleet.clear_quarantine()
 
 
 def try_ordinary_client(testbed, host):
-    """Connects as an ordinary client with a valid certificate. Returns "served", or "rejected" if the journal shows the rejection."""
+    """Connects as an ordinary client with a valid certificate. Returns "served", "denied" if it is not a user, or "rejected" if the
+    journal shows that its connection was rejected."""
     fleet = testbed.cluster
     path, since = fleet.directory / "kubernetes", time.time()
     fleet.operate("kubeadm", "--output-dir", path, "--skip-check")
@@ -132,6 +127,8 @@ def try_ordinary_client(testbed, host):
         testbed.lab.operator([*args, "get", "--consistency=s", "first"], timeout=30)
         return "served"
     except LabError as error:
+        if "permission denied" in str(error):
+            return "denied"
         journal = host.text("journalctl", "--no-pager", "-o", "cat", f"--since=@{since:.3f}", f"--unit={UNIT}")
         return "rejected" if "rejected connection on client endpoint" in journal else f"not rejected: {error}"
 
@@ -139,29 +136,31 @@ def try_ordinary_client(testbed, host):
 @runs_on(FLEET)
 @pytest.mark.usefixtures("enrolled")
 def test_a_bootstrap_is_resumed_after_an_agent_was_killed(testbed):
-    """Drill 1: an agent is killed while the ledger is pending. Resuming yields one cluster, with the original token."""
+    """Drill 1: an agent is killed while the membership is pending. Resuming yields one cluster, with the original token."""
     fleet, victim = testbed.cluster, testbed.cluster.host("h2")
-    fleet.crash_agent_at(victim, "certificates/intent")
-    output = fleet.operate("apply", status=4)
-    expect("covey op resume" in output, f"apply does not explain how to continue:\n{output}")
-    first_ledger = fleet.ledger(victim)
-    fleet.wait_for_crash(victim)
-    expect(first_ledger["state"] == "pending", f"killed too late: {first_ledger['state']}")
+    with fleet.agent_dying_at(victim, "certificates/intent"):
+        output = fleet.operate("apply", status=4)
+        expect("covey op resume" in output, f"apply does not explain how to continue:\n{output}")
+        pending = fleet.membership(victim)
+        fleet.wait_for_crash(victim)
+    expect(pending["state"] == "pending", f"killed too late: {pending['state']}")
     fleet.wait_for_agent(victim)
     fleet.operate("apply", status=5)
     fleet.operate("op", "resume")
     fleet.wait_healthy()
-    ledgers = [fleet.ledger(host) for host in fleet.hosts]
-    expect({one["token"] for one in ledgers} == {first_ledger["token"]}, "the bootstrap was resumed with a different token")
-    expect(first_ledger["token"] not in testbed.tokens, "the token of the aborted bootstrap is used again")
-    ids = {status["header"]["cluster_id"] for status in fleet.statuses().values()}
-    expect(len(ids) == 1 and {one["state"] for one in ledgers} == {"active"}, f"clusters {ids}")
+    memberships = [fleet.membership(host) for host in fleet.hosts]
+    expect({one["token"] for one in memberships} == {pending["token"]}, "the bootstrap was resumed with a different token")
+    expect(pending["token"] not in testbed.tokens, "the token of the aborted bootstrap is used again")
+    ids = {status["cluster_id"] for status in fleet.statuses().values()}
+    expect(len(ids) == 1 and {one["state"] for one in memberships} == {"active"}, f"clusters {ids}")
     expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
-    testbed.tokens.add(first_ledger["token"])
-    fleet.operate("decommission", "--cluster", "--confirm", NAME)
+    testbed.tokens.add(pending["token"])
+    fleet.operate("decommission", "--yes")
     for host in fleet.hosts:
         expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: a member of the decommissioned cluster is running")
-        expect("retired" in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: the data is not quarantined")
+        expect("retired" in fleet.quarantined(host), f"{host.name}: the data is not quarantined")
+    output = fleet.operate("apply", status=3)
+    expect("NEW, EMPTY cluster" in output, f"apply does not warn that it would create an empty cluster:\n{output}")
     fleet.clear_quarantine()
     print("the cluster was then decommissioned, and its data quarantined")
 
@@ -179,7 +178,13 @@ def test_one_apply_creates_a_cluster(testbed):
         expect(host.text("systemctl", "is-enabled", UNIT) == "enabled", f"{UNIT} on {host.name} is not enabled")
     expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     output = try_ordinary_client(testbed, fleet.leader())
-    expect(output == "served", f"a client is not served: {output}")
-    expect(fleet.ledger(fleet.host("h1"))["token"] not in testbed.tokens, "the token of an earlier cluster is used again")
+    expect(output == "denied", f"authentication is on, but a client without a user is not denied: {output}")
+    subject = run(["openssl", "x509", "-noout", "-subject", "-in", fleet.directory / "kubernetes/apiserver-etcd-client.crt"])
+    user = re.search(r"CN ?= ?([^,\s]+)", subject)[1]
+    fleet.control("user", "add", f"{user}:drill")
+    fleet.control("user", "grant-role", user, "root")
+    # The read is serializable, so the member may not have applied the grant yet.
+    until(lambda: try_ordinary_client(testbed, fleet.leader()) == "served", 20, f"the user {user} is not served")
+    expect(fleet.membership(fleet.host("h1"))["token"] not in testbed.tokens, "the token of an earlier cluster is used again")
     fleet.wait_status_healthy()
     print(f"first write acknowledged by a quorum after {first[1]} s")

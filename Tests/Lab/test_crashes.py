@@ -1,5 +1,6 @@
 """Agents and members crash during an operation. The operation continues or is resumed, and no step is executed twice."""
 
+import re
 import time
 
 import pytest
@@ -13,15 +14,18 @@ from systemdlab.processes import LabError, until
 
 pytestmark = [runs_on(FLEET), under_load]
 
-# The agent steps of a replacement, in order: on the spare, then on a host that keeps its member.
-SPARE_STEPS = ["keys", "certificates", "ledger", "render", "unmask+enable+start"]
-KEPT_STEPS = ["ledger", "render"]
-ALL_KILL_POINTS = [("spare", f"{step}/{when}") for step in SPARE_STEPS for when in ("intent", "acted")]
-# The unit file is written, but systemd has not reloaded it.
-ALL_KILL_POINTS += [("spare", "render/written")]
-ALL_KILL_POINTS += [("kept", f"{step}/{when}") for step in KEPT_STEPS for when in ("intent", "acted")]
-# One point where the step is retried, one where the operation stops, and one on a host with a member.
-SAMPLE_KILL_POINTS = [("spare", "certificates/acted"), ("spare", "unmask+enable+start/intent"), ("kept", "ledger/acted")]
+# The agent steps of a replacement: on the spare, on a host that keeps its member, and on the leader. The steps for intermediate CAs are
+# not first, because only a spare that has just lost its member is certain to need new ones.
+STEPS = {
+    "spare": ["certificates", "ca-key", "install-ca", "render", "unmask+enable+start"],
+    "kept": ["render"],
+    "leader": ["member-remove", "member-add", "member-promote"],
+}
+ALL_KILL_POINTS = [(role, f"{step}/{when}") for role, steps in STEPS.items() for step in steps for when in ("intent", "acted")]
+# The record is stored but not acknowledged; the unit file is written, but systemd has not reloaded it.
+ALL_KILL_POINTS += [("spare", "record/acted"), ("kept", "record/acted"), ("spare", "render/written")]
+# Two points on the new host, and one on a host without which the record has no majority.
+SAMPLE_KILL_POINTS = [("spare", "certificates/acted"), ("spare", "unmask+enable+start/intent"), ("kept", "record/acted")]
 
 
 def replace_while_an_agent_dies(testbed, role, point):
@@ -31,10 +35,10 @@ def replace_while_an_agent_dies(testbed, role, point):
     kept, spare = fleet.others(dead), fleet.spare
     # Connections are refused at once, which is faster than timing out. Another drill covers the timeouts.
     dead.power_loss(lose_unsynced=True, silent=False)
-    victim = spare if role == "spare" else kept[-1]
+    victim = {"spare": spare, "kept": kept[-1], "leader": fleet.leader(kept)}[role]
     fleet.crash_agent_at(victim, point)
     since = time.time()
-    _, outcome = fleet.run_to_completion("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
+    _, outcome = fleet.run_to_completion("member", "replace", dead.name, spare.name, "--yes")
     fleet.wait_for_crash(victim)
     changes = fleet.member_changes(kept[0], since)
     expect(len(changes) == 3, f"killed at {point}: expected one removal, one addition and one promotion: {changes}")
@@ -75,16 +79,16 @@ def test_the_quorum_is_lost_in_the_middle_of_a_replacement(testbed):
     survivor, spare = fleet.others(dead, lost)[0], fleet.spare
     dead.power_loss(lose_unsynced=True, silent=False)
     since = time.time()
-    command = fleet.start_command("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
+    command = fleet.start_command("member", "replace", dead.name, spare.name, "--yes")
     command.wait_for(rf"\[ok \] \d/\d remove {dead.name}")
     lost.power_loss(lose_unsynced=True, silent=False)
     output = command.finish(4)
     expect(
-        "NO-QUORUM" in output and f"start {lost.name}" in output,
+        "NO-QUORUM" in output and re.search(rf"bring back \d of: [h\d, ]*{lost.name}", output),
         f"the output does not report that starting {lost.name} restores the quorum:\n{output}")
     expect("covey op resume" in output, f"the output does not explain how to continue:\n{output}")
     status = fleet.operate("status", status=13)
-    expect("NO-QUORUM" in status and lost.name in status, f"status does not name {lost.name}:\n{status}")
+    expect(lost.name in status and "covey recover" in status, f"status does not name {lost.name} and covey recover:\n{status}")
     invariants.expect_unhealthy(survivor, "NO-QUORUM")
     refused = fleet.operate("op", "resume", status=3)
     expect(lost.name in refused, f"resume without a quorum does not name {lost.name}:\n{refused}")
@@ -92,9 +96,8 @@ def test_the_quorum_is_lost_in_the_middle_of_a_replacement(testbed):
     fleet.wait_for_agent(lost)
     until(lambda: fleet.statuses()[lost.name], 30, f"the member of {lost.name} does not come back")
     fleet.leader([lost, survivor])
-    fleet.operate("op", "resume")
-    changes = fleet.member_changes(survivor, since)
-    expect(len(changes) == 3, f"expected one removal, one addition and one promotion: {changes}")
+    fleet.operate("op", "resume", "--yes")
+    fleet.expect_one_promotion(survivor, since, "after the quorum was back")
     dead.boot()
     fleet.set_members(survivor, lost, spare)
     print(longest_gap_summary(testbed, started_at))

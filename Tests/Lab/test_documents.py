@@ -18,6 +18,7 @@ from systemdlab.processes import until
 pytestmark = pytest.mark.usefixtures("installed")
 
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.M | re.S)
+UID = re.compile(r"(?<=uid: )[^,}\s]+")
 # The documents' kv1 to kv4 are 10.0.0.11 to 10.0.0.14. In the lab they are h1 to h4, with the same last number.
 DOCUMENTED_NETWORK = "10.0.0."
 # The only settings that the documents do not have: the lab's disk is slower than a server's, and no drill here tests the quiet time.
@@ -33,7 +34,8 @@ class OperatorShell:
         (self.bin / "covey").symlink_to(fleet.binary)
         cases = "".join(
             f'root@{host.address}) shift; exec {shlex.join(host.wrap_command(["sh", "-c"]))} "$*" ;;\n' for host in fleet.all_hosts)
-        (self.bin / "ssh").write_text(f'#!/bin/sh\nwhile [ "$1" = -o ]; do shift 2; done\ncase $1 in\n{cases}esac\nexit 255\n')
+        # The options end with `--`.
+        (self.bin / "ssh").write_text(f'#!/bin/sh\nwhile [ "$1" = -o ]; do shift 2; done\nshift\ncase $1 in\n{cases}esac\nexit 255\n')
         (self.bin / "ssh").chmod(0o755)
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "COVEY"))}
         self.environment.update(PATH=f"{self.bin}:{os.environ['PATH']}", ETCDCTL_DIAL_TIMEOUT="60s", ETCDCTL_COMMAND_TIMEOUT="60s")
@@ -53,6 +55,9 @@ class OperatorShell:
         done = subprocess.run(
             ["bash", "-euo", "pipefail", "-c", f". ./exports\n{command}\nexport -p > exports"], cwd=self.fleet.directory,
             env=self.environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300)
+        if done.returncode == 3 and "--yes" in done.stdout and "--yes" not in command.split("#")[0]:
+            # A person would confirm the plan on the terminal.
+            return done.stdout + self.run(command.split("#")[0] + " --yes")
         assert done.returncode == 0, f"$ {command}\n{done.stdout}"
         if command.startswith("covey enroll"):
             # The command returns while the agents are still starting.
@@ -139,7 +144,9 @@ def test_the_three_host_tutorial(testbed, shell):
 
     shell.run_blocks(write_inventory)
     without_comments = re.sub(r"(?m)^#.*\n", "", fleet.inventory.read_text())
-    assert [without_comments.replace(LAB_SETTINGS, "")] == blocks(write_inventory, "yaml")
+    # Each run of `covey init` prints a new UID.
+    [documented] = blocks(write_inventory, "yaml")
+    assert UID.sub("", without_comments.replace(LAB_SETTINGS, "")) == UID.sub("", documented)
 
     shell.run_blocks(enroll)
     assert (fleet.directory / inline_code(enroll, ".covey/")).is_dir()
@@ -154,15 +161,10 @@ def test_the_three_host_tutorial(testbed, shell):
 
     [spare] = blocks(replace, "yaml")
     shell.add_host(spare)
-    output = shell.run_blocks(replace)
+    shell.run_blocks(replace)
     expect_kv2_replaced(fleet)
-    assert fleet.gateway(fleet.host("h4"), timeout=10).all_keys(b"greeting")[b"greeting"][0] == b"hello"
-    hints = [line for line in output.splitlines() if line.lstrip().startswith(inline_code(replace, "~"))]
-    assert all(any(name in hint for hint in hints) for name in ("kv2", "kv4")), output
-    address = fleet.host("h2").address
-    shell.edit_inventory(", role: spare", "")
-    shell.edit_inventory(f"kv2: {address}", f"kv2: {{address: {address}, role: spare}}")
-    shell.run(inline_code(replace, "covey apply"))
+    assert fleet.client(fleet.host("h4"), timeout=10).all_keys(b"greeting")[b"greeting"][0] == b"hello"
+    assert re.findall(r"(kv\d): .*role: spare", fleet.inventory.read_text()) == ["kv2"]
     assert "Nothing to do" in shell.run("covey apply")
 
     shell.run(inline_code(next_steps, "covey decommission"))

@@ -18,7 +18,7 @@ pytestmark = [runs_on(FLEET), under_load]
 
 
 def test_manual_changes_are_reported_and_repaired(testbed):
-    """An edited file, a masked unit and a missing certificate are repaired. Only the stopped member is restarted."""
+    """An edited file and a masked unit are repaired. Only the stopped member is restarted."""
     fleet, started_at = testbed.cluster, time.monotonic()
     leader = fleet.leader()
     edited, masked = fleet.followers()
@@ -26,13 +26,12 @@ def test_manual_changes_are_reported_and_repaired(testbed):
     edited.run(["sed", "-i", "s/^snapshot-count: .*/snapshot-count: 7/", f"{CONFIG}/server.yaml"])
     masked.run(["mkdir", "-p", f"{CONFIG}/server.d"])
     masked.run(["tee", f"{CONFIG}/server.d/site.yaml"], input="max-request-bytes: 2097152\n")
-    leader.run(["sh", "-c", f"mv {CONFIG}/tls/client.crt /var/tmp/client.crt"])
     masked.run(["systemctl", "mask", "--now", UNIT])
     output = fleet.operate("status", status=12)
     for expected in (f"{edited.name}: {CONFIG}/server.yaml differs in: snapshot-count", f"{masked.name}: the server unit is masked"):
         expect(expected in output, f"status does not contain {expected!r}:\n{output}")
     output = fleet.operate("apply", "--dry-run", "--detailed-exitcode", status=10)
-    for expected in ("- snapshot-count: 7", f"{leader.name}  certificate client: is missing", f"repair {masked.name}: enable and start"):
+    for expected in ("- snapshot-count: 7", f"repair {masked.name}: enable and start"):
         expect(expected in output, f"the plan does not show {expected!r}:\n{output}")
     fleet.operate("apply")
     fleet.wait_healthy()
@@ -106,7 +105,7 @@ def test_all_commands_follow_the_same_conventions(testbed):
     expect(fleet.operate("help", "apply") == fleet.operate("apply", "--help"), "help apply and apply --help differ")
     for args, code in (
         (["version"], 0), (["status"], 0), (["apply"], 0), (["operator", "request", "alice"], 2), (["restart", "nobody"], 2),
-        (["apply", "--reason", "x"], 2), (["ca", "import", "nothing", "--identity", "nobody"], 2),
+        (["apply", "--reason", "x"], 2), (["kit", "import", "nothing", "--identity", "nobody"], 2),
     ):
         done = subprocess.run(fleet.args(*args, "-o", "json"), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, timeout=60)
         expect(done.returncode == code, f"covey {' '.join(args)} -o json: exit {done.returncode}, not {code}:\n{done.stdout}")
@@ -119,7 +118,7 @@ def test_all_commands_follow_the_same_conventions(testbed):
     try:
         for options, code in (([], 0), (["--detailed-exitcode"], 10)):
             output = fleet.operate("status", *options, status=code)
-            expect("the inventory has changed since it took effect" in output, f"status does not report the changed inventory:\n{output}")
+            expect("this inventory differs from the one in effect" in output, f"status does not report the changed inventory:\n{output}")
     finally:
         fleet.inventory.write_text(original)
 
@@ -158,7 +157,7 @@ def test_a_full_disk_and_a_crash_loop_are_reported(testbed):
     host.fill_disk()
     try:
         expect_in_status(fleet, f"{host.name}: only 0 MiB free in /var/lib/covey/{NAME}")
-        invariants.wait_for_status_text(host, AGENT, "THE DISK WITH ITS DATA IS FULL")
+        invariants.wait_for_status_text(host, AGENT, "ONE OF ITS DISKS IS FULL")
         full = time.monotonic() - started_at
     finally:
         host.empty_disk()

@@ -3,45 +3,27 @@ and the evidence before anything is changed."""
 
 import contextlib
 import re
-import shutil
 import subprocess
 import time
 import urllib.request
 
 import pytest
 
-from drills.cluster import UNIT
+from drills.cluster import CONFIG, UNIT
 from drills.fleet import AGENT, check_exit_code
 from drills.gaps import longest_gap_summary
 from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
-from systemdlab.processes import LabError, run, until
+from harness.clock import clock_library
+from systemdlab.processes import until
 
 pytestmark = [runs_on(FLEET), under_load]
-
-# All hosts share the kernel's clock, so a preloaded library shifts the time for one agent.
-CLOCK_SHIM = """#define _GNU_SOURCE
-#include <sys/syscall.h>
-#include <time.h>
-#include <unistd.h>
-int clock_gettime(clockid_t clock, struct timespec *now) {
-    int result = syscall(SYS_clock_gettime, clock, now);
-    if (result == 0 && clock == CLOCK_REALTIME) now->tv_sec += SECONDS;
-    return result;
-}
-"""
 
 
 @contextlib.contextmanager
 def skewed_clock(fleet, host, seconds):
     """Shifts the clock of the host's agent, which is the clock that the checks query."""
-    compiler = shutil.which("cc") or shutil.which("clang")
-    if not compiler:
-        raise LabError("a C compiler (cc, clang) is needed to set an agent's clock")
-    source, library = fleet.directory / "clock.c", fleet.directory / "clock.so"
-    source.write_text(CLOCK_SHIM)
-    run([compiler, "-shared", "-fPIC", "-O1", f"-DSECONDS=({seconds})", "-o", library, source])
-    host.put(library, "/usr/lib/drill-clock.so", mode=0o755)
+    host.put(clock_library(fleet.directory, seconds), "/usr/lib/drill-clock.so", mode=0o755)
     settings = f"/etc/systemd/system/{AGENT}.d/97-clock.conf"
     host.run(["tee", settings], input="[Service]\nEnvironment=LD_PRELOAD=/usr/lib/drill-clock.so\n")
     restart_agent(fleet, host)
@@ -70,7 +52,7 @@ def test_clock_skew_is_reported(testbed):
     members = {host.name for host in fleet.hosts}
     for seconds in (180, -180):
         with skewed_clock(fleet, wrong, seconds):
-            for subcommand, code in (("preflight", 1), ("doctor", 1), (("member", "replace", old.name, wrong.name), 3)):
+            for subcommand, code in (("preflight", 1), ("doctor", 1), (("member", "replace", old.name, wrong.name, "--yes"), 3)):
                 output = fleet.operate(*((subcommand,) if isinstance(subcommand, str) else subcommand), status=code)
                 found = re.search(rf"the clock of {wrong.name} differs by (-?\d+) ms", output)
                 reported = found and abs(int(found[1]) - seconds * 1000) < 5000
@@ -78,6 +60,42 @@ def test_clock_skew_is_reported(testbed):
         expect("CLOCK" in output and "nothing was changed" in output, f"the refusal does not name the safety check:\n{output}")
         expect_members(fleet, members)
     print(f"{found[0]}; {longest_gap_summary(testbed, started_at)}")
+
+
+@pytest.mark.long
+def test_a_clock_that_is_weeks_ahead_causes_no_renewal(testbed):
+    """By the host's own clock, its certificates are due for renewal, and so would every new one be."""
+    fleet = testbed.cluster
+    host = fleet.followers()[0]
+    fleet.operate("certs", "renew", host.name)
+    generations = ["sh", "-c", f"readlink {CONFIG}/tls; ls -d {CONFIG}/tls-*"]
+    before = host.text(*generations)
+    with skewed_clock(fleet, host, 25 * 86_400 + 3_600):
+        # Several rounds of the agent's periodic checks.
+        time.sleep(60)
+        output = fleet.operate("status", status=11)
+        expect(f"the clock of {host.name} is 25 d ahead" in output, f"status does not report the clock:\n{output}")
+        expect(host.text(*generations) == before, f"{host.name} has renewed its certificates:\n{host.text(*generations)}")
+    fleet.wait_status_healthy()
+
+
+@pytest.mark.long
+def test_a_member_moves_to_a_new_address(testbed):
+    """The host loses its address and gets another one, and later the first one again. Its member keeps its ID and its data."""
+    fleet, started_at = testbed.cluster, time.monotonic()
+    host = fleet.followers()[0]
+    member_id = fleet.client(host).status()["member_id"]
+    for address in (f"{fleet.lab.network}.100", host.address):
+        host.change_address(address)
+        fleet.write_inventory()
+        fleet.enroll(host)
+        output = fleet.operate("apply")
+        expect(f"move {host.name} to its new address" in output, f"the plan does not move {host.name}:\n{output}")
+        fleet.wait_healthy()
+        expect(fleet.client(host).status()["member_id"] == member_id, f"{host.name} has another member")
+        expect(fleet.find_member(host, fleet.others(host)) == {"learner": False}, f"no voter has the address {address}")
+        expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
+    print(longest_gap_summary(testbed, started_at))
 
 
 def test_wrong_name_resolution_is_reported(testbed):
@@ -106,7 +124,7 @@ def test_wrong_name_resolution_is_reported(testbed):
 
     def enroll(text):
         fleet.inventory.write_text(text)
-        fleet.enroll(named)
+        fleet.enroll(named, wrapper=with_hosts_file)
 
     try:
         enroll(original.replace(f"address: {named.address}", f"address: {name}"))
@@ -118,7 +136,7 @@ def test_wrong_name_resolution_is_reported(testbed):
             reported = lines and f"{named.name} port 2378" in lines[0] and meaning in lines[0]
             expect(reported, f"preflight does not show how {host.name} resolves the name:\n{output}")
         expect(f"FAIL agents.handshake {right.name}" not in output, f"{right.name} resolves the name correctly but is reported:\n{output}")
-        output = operate("member", "replace", old.name, named.name, status=3)
+        output = operate("member", "replace", old.name, named.name, "--yes", status=3)
         # The leaving member does not need to reach anyone.
         reported = [host for host in (wrong, unresolving) if host != old]
         for host in reported:
@@ -163,7 +181,7 @@ def test_a_change_waits_after_an_unplanned_election(testbed):
         fleet.leader(fleet.others(leader))
         fleet.wait_healthy()
         old, new = fleet.followers()[0], fleet.spare
-        output = fleet.operate("member", "replace", old.name, new.name)
+        output = fleet.operate("member", "replace", old.name, new.name, "--yes")
         waited = re.search(r"unplanned leader election (\d+) s ago; waiting (\d+) s", output)
         expect(waited and int(waited[1]) + int(waited[2]) == 30, f"the replacement does not wait for the quiet time:\n{output}")
     finally:

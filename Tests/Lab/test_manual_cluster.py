@@ -190,7 +190,7 @@ def test_a_leader_cut_off_from_its_peers(testbed):
         lambda: leader.property(UNIT, "StatusText").startswith("NO LEADER"), 20,
         f"{leader.name} does not report the loss of its leadership")
     try:
-        cluster.gateway(leader, timeout=3).put(b"alone", b"x")
+        cluster.client(leader, timeout=3).put(b"alone", b"x")
     except (OSError, ValueError):
         pass
     else:
@@ -205,7 +205,7 @@ def test_a_one_way_partition_causes_no_election(testbed):
     """One-way partition: the member can send but not receive. It must not depose a leader that the others still follow."""
     cluster = testbed.cluster
     leader, isolated = cluster.leader(), cluster.followers()[0]
-    term = int(cluster.gateway(leader).post("/v3/maintenance/status", {})["raftTerm"])
+    term = cluster.client(leader).status()["term"]
     since = time.monotonic()
     for other in cluster.hosts:
         if other.name != isolated.name:
@@ -215,7 +215,7 @@ def test_a_one_way_partition_causes_no_election(testbed):
     gap = testbed.writer.longest_gap(since, time.monotonic())
     isolated.heal()
     cluster.wait_healthy()
-    now = int(cluster.gateway(leader).post("/v3/maintenance/status", {})["raftTerm"])
+    now = cluster.client(leader).status()["term"]
     expect(now == term, f"the term went from {term} to {now}: an unnecessary election")
     print(f"same term; write gap {gap:.2f} s")
 

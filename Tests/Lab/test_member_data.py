@@ -3,7 +3,7 @@
 import time
 
 from drills import invariants
-from drills.cluster import DATA, NAME, UNIT
+from drills.cluster import AGENT_STATE, DATA, UNIT
 from drills.damage import FOREIGN_DATA, DATA_LOST, restore_own_data, start_on_foreign_data, restart_on_old_data
 from drills.fleet import wipe
 from drills.suites import FLEET, runs_on, under_load
@@ -51,9 +51,10 @@ def test_records_of_an_agent_are_deleted(testbed):
     process = host.property(UNIT, "MainPID")
     host.run(["systemctl", "stop", "covey-agent.service"])
     # Keep the audit log, because `covey audit --verify` would rightly report its loss.
-    host.run(["rm", f"/var/lib/covey-agent/{NAME}/ledger.json", f"{DATA}.identity.json"])
+    host.run(["rm", f"{AGENT_STATE}/record", f"{AGENT_STATE}/promise", f"{DATA}.identity.json"])
     host.run(["systemctl", "start", "covey-agent.service"])
     fleet.wait_for_agent(host)
+    until(lambda: host.run(["test", "-s", f"{AGENT_STATE}/record"], check=False).returncode == 0, 30, "the record is not restored")
     output = fleet.operate("doctor", status=(0, 1))
     expect("away" not in output and f"mv {DATA}" not in output, f"doctor advises to move live data:\n{output}")
     expect_settled(testbed)
@@ -61,8 +62,8 @@ def test_records_of_an_agent_are_deleted(testbed):
 
 
 def test_a_host_is_reinstalled(testbed):
-    """A host is reinstalled with the same name and address and an empty disk. `apply` refuses and names the command to run. The host's
-    audit log starts over."""
+    """A host is reinstalled with the same name and address and an empty disk. `apply` rebuilds its member, after confirmation. The
+    host's audit log starts over."""
     fleet = testbed.cluster
     host = fleet.followers()[0]
     fleet.operate("audit", "--verify")
@@ -70,9 +71,9 @@ def test_a_host_is_reinstalled(testbed):
     fleet.install_on(host)
     fleet.enroll(host)
     output = fleet.operate("apply", status=3)
-    expect(f"covey member rebuild {host.name}" in output, f"apply does not suggest member rebuild:\n{output}")
+    expect(f"REMOVES member {host.name}" in output and "--yes" in output, f"apply does not ask for confirmation:\n{output}")
     since = time.monotonic()
-    output = fleet.operate("member", "rebuild", host.name)
+    output = fleet.operate("apply", "--yes")
     expect("can lose 0" in output, f"the output does not report the reduced fault tolerance:\n{output}")
     took = time.monotonic() - since
     output = fleet.operate("audit", "--verify")
@@ -85,7 +86,7 @@ def test_no_member_is_removed_while_a_remaining_one_is_partitioned(testbed):
     """A remaining member is reachable by the operator but not by its peers. Only the members' own peer connectivity reveals this."""
     fleet, new = testbed.cluster, testbed.cluster.spare
     cut, old = fleet.followers()
-    command = fleet.start_command("member", "replace", old.name, new.name, "--catch-up-timeout", "10s")
+    command = fleet.start_command("member", "replace", old.name, new.name, "--yes", "--catch-up-timeout", "10s")
     command.wait_for(r"\[ok \] \d+/\d+ prepare ")
     cut.partition([host for host in fleet.all_hosts if host is not cut])
     output = command.finish(status=(1, 3, 4))
@@ -94,6 +95,6 @@ def test_no_member_is_removed_while_a_remaining_one_is_partitioned(testbed):
     expect(kept == {"learner": False}, f"{old.name} was removed although {cut.name} was cut off:\n{output}")
     fleet.wait_healthy()
     if "covey op abort" in output:
-        fleet.operate("op", "abort")
+        fleet.operate("op", "abort", "--yes")
     expect_settled(testbed)
     print(output.strip().splitlines()[-1][:200])

@@ -17,9 +17,9 @@ from systemdlab.processes import LabError, until
 pytestmark = under_load
 
 
-def expect_quarantined(host):
+def expect_quarantined(fleet, host):
     expect(host.property(UNIT, "ActiveState") == "inactive", f"{host.name}: the replaced member still runs")
-    expect(NAME in host.text("ls", "/var/lib/covey/quarantine"), f"{host.name}: the replaced member's data is not quarantined")
+    expect("removed" in fleet.quarantined(host), f"{host.name}: the replaced member's data is not quarantined")
 
 
 @runs_on(FLEET)
@@ -60,15 +60,15 @@ def test_all_members_are_replaced_one_by_one(testbed):
     gap_report, started_at, term = gaps.GapReport(testbed.writer), time.monotonic(), raft_term(fleet)
     for old in list(fleet.hosts):
         new, at, was_leader = fleet.spare, time.monotonic(), fleet.leader().name == old.name
-        member_id = int(fleet.gateway(old).post("/v3/maintenance/status", {})["header"]["member_id"])
+        member_id = fleet.client(old).status()["member_id"]
         started, kept = time.time(), fleet.others(old)[0]
-        command = fleet.start_command("member", "replace", old.name, new.name)
+        command = fleet.start_command("member", "replace", old.name, new.name, "--yes")
         command.finish()
         if was_leader:
             expect_transfer_before_removal(kept, member_id, started)
         testbed.writer.wait_for_more()
         gap_report.add(at, gaps.phase_starts(fleet, command, kept, started))
-        expect_quarantined(old)
+        expect_quarantined(fleet, old)
         fleet.set_members(*fleet.others(old), new)
         expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     took, terms = time.monotonic() - started_at, raft_term(fleet) - term
@@ -80,9 +80,9 @@ def test_all_members_are_replaced_one_by_one(testbed):
 def test_a_live_member_is_replaced(testbed):
     fleet, since = testbed.cluster, time.monotonic()
     old, new = fleet.leader(), fleet.spare
-    fleet.operate("member", "replace", old.name, new.name)
+    fleet.operate("member", "replace", old.name, new.name, "--yes")
     gap = longest_gap_summary(testbed, since)
-    expect_quarantined(old)
+    expect_quarantined(fleet, old)
     fleet.set_members(*fleet.others(old), new)
     print(gap)
 
@@ -127,9 +127,9 @@ def test_a_dead_member_is_replaced(testbed):
     dead, spare = fleet.leader(), fleet.spare
     dead.power_loss(lose_unsynced=True)
     output = fleet.operate("member", "replace", dead.name, spare.name, status=3)
-    expect("FENCE" in output and f"--attest-dead {dead.name}" in output, f"the refusal does not suggest --attest-dead:\n{output}")
+    expect(f"REMOVES member {dead.name}" in output and "--yes" in output, f"the command does not ask for confirmation:\n{output}")
     invariants.expect_unhealthy(fleet.others(dead)[0], "AT-RISK")
-    fleet.operate("member", "replace", dead.name, spare.name, "--attest-dead", dead.name)
+    fleet.operate("member", "replace", dead.name, spare.name, "--yes")
     took, gap = time.monotonic() - started_at, longest_gap_summary(testbed, started_at)
     dead.boot()
     fleet.set_members(*fleet.others(dead), spare)
@@ -169,10 +169,10 @@ def scale(testbed, *counts):
             # Include the leader, which must transfer leadership first.
             leader = fleet.leader()
             leaving = [leader, *fleet.others(leader)][:len(names) - count]
-            output = fleet.operate("member", "remove", *[host.name for host in leaving])
+            output = fleet.operate("member", "remove", *[host.name for host in leaving], "--yes")
             hosts = fleet.others(*leaving)
             for host in leaving:
-                expect_quarantined(host)
+                expect_quarantined(fleet, host)
         steps = re.findall(r"\[ok \] \d+/\d+ (?:add|remove) .*  voters (\d), can lose (\d)", output)
         between = range(len(names), count, 1 if count > len(names) else -1)
         wanted = [(str(voters), str((voters - 1) // 2)) for voters in [*list(between)[1:], count]]
@@ -188,7 +188,7 @@ def scale(testbed, *counts):
 
 
 def raft_term(fleet):
-    return max(int(status["raftTerm"]) for status in fleet.statuses().values() if status)
+    return max(status["term"] for status in fleet.statuses().values() if status)
 
 
 @runs_on(FLEET)

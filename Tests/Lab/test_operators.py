@@ -18,13 +18,13 @@ pytestmark = [runs_on(FLEET), under_load]
 
 # Points at which to interrupt a replacement: a pattern in its output, or a predicate on the new host's entry in the member list.
 INTERRUPTION_POINTS = {
-    "the operation has started": r"  op members-",
-    "the spare is prepared": r"\[ok \] 1/3 prepare",
+    "the operation has started": r"\bop apply-",
+    "the spare is prepared": r"\[ok \] 1/4 prepare",
     "there is a learner": lambda member: member is not None,
     "the learner is promoted": lambda member: member == {"learner": False},
-    "the spare is added": r"\[ok \] 2/3 add",
+    "the spare is added": r"\[ok \] 2/4 add",
     "the old data is quarantined": r"  data quarantined: ",
-    "the old member is removed": r"\[ok \] 3/3 remove",
+    "the old member is removed": r"\[ok \] 3/4 remove",
 }
 
 
@@ -42,7 +42,7 @@ def interrupt_replacements(testbed, points, seed):
     for name in points:
         old, new, since = fleet.followers()[0], fleet.spare, time.time()
         kept = fleet.others(old)
-        args = ("member", "replace", old.name, new.name)
+        args = ("member", "replace", old.name, new.name, "--yes")
         command = fleet.start_command(*args)
         wait_for_point(fleet, command, INTERRUPTION_POINTS[name], new, kept)
         interrupt(command)
@@ -54,14 +54,15 @@ def interrupt_replacements(testbed, points, seed):
                 f"{context}: the output does not explain how to continue:\n{output}")
             expect("STOPPED: interrupted" in output, f"{context}: the operation stopped for another reason:\n{output}")
             expect(" open " in fleet.operate("op", "ls"), f"{context}: the operation is not open any more")
-            fleet.operate("op", "resume")
+            # A learner that has not started counts as a missing voter, which makes it worse than DEGRADED.
+            expect("covey op resume" in fleet.operate("status", status=(11, 12)), f"{context}: status does not report the open operation")
+            fleet.operate("op", "resume", "--yes")
         elif command.process.returncode == 1:
             expect("nothing was changed" in output.lower(), f"{context}: the output does not report that nothing was changed:\n{output}")
             fleet.operate(*args)
         outcome = {0: "was done already", 1: "restarted", 4: "resumed"}[command.process.returncode]
         outcomes.append(f"{name}: {outcome}")
-        changes = fleet.member_changes(kept[0], since)
-        expect(len(changes) == 3, f"{context}: expected one addition, one promotion and one removal: {changes}")
+        fleet.expect_one_promotion(kept[0], since, context)
         fleet.set_members(*kept, new)
         fleet.clear_quarantine()
     return f"seed {seed}: {', '.join(outcomes)}; {longest_gap_summary(testbed, started_at)}"
@@ -78,17 +79,16 @@ def test_a_change_resumes_with_its_original_inventory(testbed):
     fleet, started_at = testbed.cluster, time.monotonic()
     old, new = fleet.followers()[0], fleet.spare
     kept, original = fleet.others(old), fleet.inventory.read_text()
-    command = fleet.start_command("member", "replace", old.name, new.name)
-    command.wait_for(r"\[ok \] 1/3 prepare")
+    command = fleet.start_command("member", "replace", old.name, new.name, "--yes")
+    command.wait_for(r"\[ok \] 1/4 prepare")
     interrupt(command)
     command.finish(4)
     lines = [line for line in original.splitlines(keepends=True) if not line.startswith(f"    {new.name}:")]
     fleet.inventory.write_text("".join(lines).replace("quota: 256MiB", "quota: 300MiB"))
-    try:
-        output = fleet.operate("op", "resume")
-    finally:
-        fleet.inventory.write_text(original)
-    expect("was started with an inventory that differs" in output, f"resume does not report which inventory it uses:\n{output}")
+    output = fleet.operate("op", "resume", "--yes")
+    expect("covey pull" in output, f"resume does not say how to update the file:\n{output}")
+    fleet.operate("pull")
+    expect("the inventory that it was started with" in output, f"resume does not report which inventory it uses:\n{output}")
     expect(fleet.find_member(new, kept) == {"learner": False}, f"{new.name} is not a voter")
     expect(str(256 << 20) in new.text("cat", f"/etc/covey/{NAME}/server.yaml"), f"{new.name} has settings that were written later")
     fleet.set_members(*kept, new)
@@ -107,7 +107,7 @@ def test_two_operators_at_once(testbed):
     fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()
     first, second = fleet.followers()
     spare = fleet.spare
-    commands = [(old, fleet.start_command("member", "replace", old.name, spare.name)) for old in (first, second)]
+    commands = [(old, fleet.start_command("member", "replace", old.name, spare.name, "--yes")) for old in (first, second)]
     output = {old.name: command.finish((0, 3, 5, 6)) for old, command in commands}
     codes = {old.name: command.process.returncode for old, command in commands}
     winners = [old for old, command in commands if command.process.returncode == 0]
@@ -116,7 +116,7 @@ def test_two_operators_at_once(testbed):
         expect(old in winners or "Nothing to do" not in output[old.name], f"the refused operator got no explanation:\n{output[old.name]}")
     if not winners:
         # Each got part of the lock, and both have released it.
-        fleet.operate("member", "replace", first.name, spare.name)
+        fleet.operate("member", "replace", first.name, spare.name, "--yes")
         winners = [first]
     changes = fleet.member_changes(fleet.others(first, second)[0], since)
     expect(len(changes) == 3, f"expected one addition, one promotion and one removal: {changes}")
@@ -167,7 +167,7 @@ def test_a_setting_is_changed(testbed):
             expect(re.search(rf"Max open files +{files} ", limits), f"{host.name} runs with the old unit's limits:\n{limits}")
         expect("Nothing to do" in fleet.operate("apply"), "a second apply is not a no-op")
     finally:
-        fleet.inventory.write_text(original)
+        fleet.write_inventory()
     # The same crash while reverting, with no later step on that host: the agent's periodic check must trigger the daemon-reload.
     fleet.crash_agent_at(victim, "render/written")
     started = fleet.start_command("apply", "--soak", "1s")

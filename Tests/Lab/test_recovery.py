@@ -10,11 +10,11 @@ import pytest
 from drills import invariants
 from drills.cluster import DATA, NAME, UNIT
 from drills.recovery import expect_settled, stored, write
-from drills.suites import FLEET, runs_on
+from drills.suites import FLEET, UPSTREAM, runs_on
 from harness.checks import expect
 from systemdlab.processes import until
 
-pytestmark = runs_on(FLEET)
+pytestmark = runs_on(FLEET, *UPSTREAM, long=UPSTREAM)
 CLUSTER_REPLACED = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
 
 
@@ -47,12 +47,12 @@ def recover_from_two_lost_disks(testbed):
     offline.power_loss(lose_unsynced=True, silent=False)
     output = fleet.operate("recover", "plan")
     expect(f"NOTHING IS LOST if {offline.name} comes back" in output, f"the plan does not mention the lossless option:\n{output}")
-    expect(
-        f"{leader.name} was the leader, so it has every write that was acknowledged" in output,
-        f"the expected data loss is not reported:\n{output}")
+    # etcd's files do not say which member was the leader.
+    estimate = "data loss: none" if fleet.engine else f"{leader.name} was the leader, so it has every write that was acknowledged"
+    expect(estimate in output, f"the expected data loss is not reported:\n{output}")
     plan = f"recovery-{NAME}.json"
-    expect("--confirm" in fleet.operate("recover", "apply", plan, status=2), "the refusal does not mention --confirm")
-    fleet.operate("recover", "apply", plan, "--confirm", NAME)
+    expect("--yes" in fleet.operate("recover", "apply", plan, status=3), "the refusal does not mention --yes")
+    fleet.operate("recover", "apply", plan, "--yes")
     took = time.monotonic() - started_at
     fleet.hosts = fleet.others(offline)
     kept = {**stored(fleet, b"before"), **stored(fleet, b"after")}
@@ -66,7 +66,7 @@ def recover_from_two_lost_disks(testbed):
         f"the server of {offline.name} is not masked, although its cluster was replaced")
     invariants.expect_journal_documented(offline, f"MESSAGE_ID={CLUSTER_REPLACED}")
     fleet.hosts = sorted([*fleet.hosts, offline], key=lambda host: host.name)
-    fleet.operate("apply")
+    fleet.operate("apply", "--yes")
     expect_settled(fleet)
     # The cluster has a new ID from here on.
     testbed.cluster_ids = set()
@@ -87,14 +87,14 @@ def test_the_cluster_is_restored_from_a_snapshot(testbed):
     snapshot, before = recover_from_two_lost_disks(testbed)
     # The disks are small, and earlier drills have left quarantined data.
     fleet.clear_quarantine()
-    revision = int(fleet.gateway(fleet.leader()).post("/v3/maintenance/status", {})["header"]["revision"])
+    revision = fleet.client(fleet.leader()).status()["revision"]
     started_at = time.monotonic()
-    output = fleet.operate("restore", snapshot, "--confirm", NAME)
+    output = fleet.operate("restore", snapshot, "--yes")
     took = time.monotonic() - started_at
     expect("LOST: everything since then" in output, f"the expected data loss is not reported:\n{output}")
     expect(stored(fleet, b"before").keys() == before.keys(), "keys from the backup are missing")
     expect(not stored(fleet, b"after"), "keys written after the backup exist")
-    now = int(fleet.gateway(fleet.leader()).post("/v3/maintenance/status", {})["header"]["revision"])
+    now = fleet.client(fleet.leader()).status()["revision"]
     expect(now > revision, f"the revision went from {revision} to {now}")
     expect_settled(fleet)
     # The cluster has a new ID from here on.

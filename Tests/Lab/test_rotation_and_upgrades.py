@@ -1,32 +1,33 @@
 """Rotates CAs and upgrades binaries while clients write. A faulty release is rolled back automatically."""
 
-import http.client
 import json
+import os
 import re
 import shutil
-import ssl
 import subprocess
 import time
 
 import pytest
 
+from drills.client import MemberClient
 from drills.cluster import NAME, UNIT
 from drills.fleet import interrupt
 from drills.gaps import longest_gap_summary
-from drills.suites import FLEET, runs_on, under_load
+from drills.suites import ETCD34, FLEET, UPSTREAM, runs_on, under_load
 from harness.checks import expect
+from harness.environment import installed
 from systemdlab.processes import run, until
 
-pytestmark = [runs_on(FLEET), under_load, pytest.mark.long]
+pytestmark = [under_load, pytest.mark.long]
 
 
 def pids(fleet):
     return {host.name: host.property(UNIT, "MainPID") for host in fleet.hosts}
 
 
-def issuer(fleet, host):
-    """Returns the issuer of the certificate on the host's client port."""
-    args = ["sh", "-c", f"openssl s_client -connect {host.address}:2379 </dev/null 2>/dev/null | openssl x509 -noout -issuer"]
+def issuers(fleet, host, port=2379):
+    """Returns the issuers in the certificate chain that the host presents."""
+    args = ["sh", "-c", f"openssl s_client -connect {host.address}:{port} </dev/null 2>/dev/null | grep '^ *i:'"]
     return subprocess.run(fleet.lab.wrap_command(args), stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
@@ -40,32 +41,30 @@ class OldClient:
             shutil.copy(path, self.directory)
 
     def is_served(self, host):
-        context = ssl.create_default_context(cafile=str(self.directory / "ca.crt"))
-        context.load_cert_chain(str(self.directory / "client.crt"), str(self.directory / "client.key"))
-        connection = http.client.HTTPSConnection(host.address, 2379, timeout=5, context=context)
+        client = MemberClient(host, [self.directory / name for name in ("ca.crt", "client.crt", "client.key")], timeout=5)
         try:
-            connection.request("POST", "/v3/maintenance/status", "{}")
-            return connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
+            return bool(client.status())
+        except OSError:
             return False
         finally:
-            connection.close()
+            client.close()
 
 
+@runs_on(FLEET)
 def test_ca_rotation_needs_no_restart(testbed):
     """Drill 32: an agent is killed during the rotation. The rotation lists the clients that still use the old CA and waits for them."""
     fleet, started_at, before = testbed.cluster, time.monotonic(), pids(testbed.cluster)
     victim, old = fleet.followers()[0], OldClient(fleet)
     fleet.crash_agent_at(victim, "trust/switched")
-    _, outcome = fleet.run_to_completion("certs", "rotate-ca", "peer")
+    _, outcome = fleet.run_to_completion("certs", "rotate-ca", "peer", "--yes")
     fleet.wait_for_crash(victim)
     fleet.wait_for_agent(victim)
-    fleet.operate("certs", "rotate-ca", "agent")
+    fleet.operate("certs", "rotate-ca", "agent", "--yes")
     # The writer and the watcher count as such clients.
-    rotate_client_ca = ("certs", "rotate-ca", "client", "--quiet-period", "0s")
+    rotate_client_ca = ("certs", "rotate-ca", "client", "--quiet-period", "0s", "--yes")
     output = fleet.operate(*rotate_client_ca, status=4)
     expect(re.search(r"root +10\.73\.0\.1 +now", output), f"the clients that still use the old CA are not listed:\n{output}")
-    expect("G2" in issuer(fleet, victim), f"{victim.name} presents a certificate from {issuer(fleet, victim)}")
+    expect("G2" in issuers(fleet, victim), f"{victim.name} presents a certificate from {issuers(fleet, victim)}")
     expect(old.is_served(victim), "a client with an old certificate is refused before the old CA is removed")
     testbed.writer.reconnect.set()
     testbed.watcher.stop()
@@ -80,6 +79,20 @@ def test_ca_rotation_needs_no_restart(testbed):
     fleet.operate("certs", "verify")
     expect(pids(fleet) == before, "the rotation restarted a member")
     print(f"three CAs rotated in {time.monotonic() - started_at:.1f} s, the first {outcome}; {longest_gap_summary(testbed, started_at)}")
+
+
+@runs_on(*UPSTREAM)
+def test_the_certificates_and_a_ca_of_etcd_members_are_rotated(testbed):
+    """etcd picks up new certificates by itself, but reads its trusted CAs only when it starts."""
+    fleet, started_at, before = testbed.cluster, time.monotonic(), pids(testbed.cluster)
+    for host in fleet.hosts:
+        fleet.operate("certs", "renew", host.name)
+    expect(pids(fleet) == before, "the renewal restarted a member")
+    fleet.operate("certs", "rotate-ca", "peer", "--yes", timeout=600)
+    for host in fleet.hosts:
+        expect("G2" in issuers(fleet, host, 2380), f"{host.name} presents a certificate from {issuers(fleet, host, 2380)}")
+    fleet.operate("certs", "verify")
+    print(longest_gap_summary(testbed, started_at))
 
 
 class Releases:
@@ -133,6 +146,7 @@ class Releases:
 UPGRADE = ("upgrade", "--canary", "2s", "--soak", "1s")
 
 
+@runs_on(FLEET)
 def test_a_failing_release_is_rolled_back(testbed):
     """Drills 19 and 21."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -154,6 +168,7 @@ def test_a_failing_release_is_rolled_back(testbed):
     print(f"{time.monotonic() - started_at:.1f} s; {longest_gap_summary(testbed, started_at)}")
 
 
+@runs_on(FLEET)
 def test_a_slow_release_is_rolled_back(testbed):
     """Drill 21, latency: the new release adds 20 ms to each WAL sync. The slowdown must last five minutes to cause a rollback."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -167,6 +182,7 @@ def test_a_slow_release_is_rolled_back(testbed):
     print(f"{time.monotonic() - started_at:.1f} s; {longest_gap_summary(testbed, started_at)}")
 
 
+@runs_on(FLEET)
 def test_members_are_upgraded_and_rolled_back(testbed):
     """Drills 22 and 23: an upgrade is interrupted during the canary phase, resumed while an agent is killed, and finalized. A second
     upgrade is then reverted with `covey rollback`."""
@@ -205,3 +221,15 @@ def test_members_are_upgraded_and_rolled_back(testbed):
     fleet.operate("rollback", status=3)
     rolled_back = longest_gap_summary(testbed, since)
     print(f"{time.monotonic() - started_at:.1f} s, {outcome}; {interrupted}; uninterrupted: {upgraded}; rollback: {rolled_back}")
+
+
+@runs_on(ETCD34)
+def test_etcd_is_upgraded_to_the_next_minor_version(testbed, options):
+    """Follows docs/how-to/manage-upstream-etcd.md. The members keep the new version, so this is the last drill of its suite."""
+    fleet, started_at = testbed.cluster, time.monotonic()
+    for host in fleet.all_hosts:
+        host.put(installed(os.path.join(options.etcd35, "etcd"), "make deps"), fleet.engine, mode=0o755)
+    fleet.operate("restart", "--soak", "1s")
+    versions = [one["Status"]["version"] for one in json.loads(fleet.control("endpoint", "status", "--write-out=json"))]
+    expect(len(versions) == 3 and all(version.startswith("3.5.") for version in versions), f"the members run {versions}")
+    print(longest_gap_summary(testbed, started_at))

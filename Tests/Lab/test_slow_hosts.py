@@ -1,6 +1,6 @@
 """Slow or one-way networks and slow disks, while members change."""
 
-import http.client
+import contextlib
 import json
 import re
 import time
@@ -8,7 +8,7 @@ import time
 import pytest
 
 from drills.cluster import NAME, UNIT
-from drills.fleet import AGENT
+from drills.fleet import AGENT, interrupt
 from drills.gaps import longest_gap_summary
 from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
@@ -29,14 +29,14 @@ def test_the_learner_is_cut_off_while_it_is_promoted(testbed):
 
 @pytest.mark.long
 def test_responses_to_the_operator_are_lost_while_a_learner_is_promoted(testbed):
-    """Drill 9, one-way partition: requests arrive, but responses are lost."""
+    """Drill 9, one-way partition: requests arrive at the agents, but their responses are lost."""
     fleet, lines = testbed.cluster, []
     for _ in range(3):
         members = list(fleet.hosts)
 
         def drop_responses(old, new):
             for host in members:
-                host.drop_responses(fleet.lab.operator_address, 2379)
+                host.drop_responses(fleet.lab.operator_address, 2378)
 
         def heal(new):
             for host in members:
@@ -50,7 +50,7 @@ def replace_with_fault_at_promotion(testbed, fault, heal, seconds):
     fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()
     old, new = fleet.followers()[0], fleet.spare
     kept = fleet.others(old)
-    command = fleet.start_command("member", "replace", old.name, new.name)
+    command = fleet.start_command("member", "replace", old.name, new.name, "--yes")
     seen = until(lambda: fleet.find_member(new, kept), 60, f"{new.name} does not become a member", pause=0.005)
     # Once the learner responds, it catches up and is promoted within moments.
     until(lambda: fleet.statuses_of([new])[new.name], 60, f"the member of {new.name} does not respond", pause=0.005)
@@ -60,7 +60,7 @@ def replace_with_fault_at_promotion(testbed, fault, heal, seconds):
     heal(new)
     output = command.finish((0, 4))
     if "STOPPED" in output:
-        fleet.operate("op", "resume")
+        fleet.operate("op", "resume", "--yes")
     changes = fleet.member_changes(kept[0], since)
     expect(len(changes) == 3, f"expected one addition, one promotion and one removal: {changes}")
     fleet.set_members(*kept, new)
@@ -77,7 +77,7 @@ def test_a_slow_learner_is_not_promoted(testbed):
     old, new = fleet.followers()[0], fleet.spare
     new.throttle(MEGABYTE)
     members = {host.name for host in fleet.hosts}
-    command = fleet.start_command("member", "replace", old.name, new.name, "--catch-up-timeout", "8s")
+    command = fleet.start_command("member", "replace", old.name, new.name, "--yes", "--catch-up-timeout", "8s")
     until(lambda: fleet.find_member(new, fleet.hosts), 60, f"{new.name} does not become a learner")
     # The slow member must remain a learner for as long as the command runs.
     roles = set()
@@ -88,40 +88,92 @@ def test_a_slow_learner_is_not_promoted(testbed):
     output = command.finish(1)
     expect(roles == {True}, f"a learner that had not caught up was promoted:\n{output}")
     expect(
-        "did not catch up within" in output and "removed" in output, f"the output does not report the timeout and the removal:\n{output}")
+        f"{new.name} is not a voter" in output and "the learner was removed" in output,
+        f"the output does not report the timeout and the removal:\n{output}")
     expect(fleet.find_member(new, fleet.hosts) is None, "the learner is still a member")
     expect(new.property(UNIT, "ActiveState") == "inactive", f"the member of {new.name} still runs")
-    expect("aborted" in new.text("ls", "/var/lib/covey/quarantine"), "the learner's data is not quarantined")
+    expect("aborted" in fleet.quarantined(new), "the learner's data is not quarantined")
     listing = fleet.operate("member", "ls")
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
     new.heal()
-    fleet.operate("member", "replace", old.name, new.name)
+    fleet.operate("member", "replace", old.name, new.name, "--yes")
     fleet.set_members(*fleet.others(old), new)
     fleet.control("del", "--prefix", "large/")
     print(longest_gap_summary(testbed, started_at))
 
 
 def test_a_spare_without_free_space_fails_early(testbed):
-    """The DISK safety check refuses the spare. With an override, the operation fails early and can be aborted."""
+    """The DISK safety check refuses the spare. With an override, the operation fails early, and is rolled back or can be aborted."""
     fleet, started_at = testbed.cluster, time.monotonic()
     old, new = fleet.followers()[0], fleet.spare
     members = {host.name for host in fleet.hosts}
-    args = ("member", "replace", old.name, new.name)
+    args = ("member", "replace", old.name, new.name, "--yes")
     new.fill_disk()
     try:
         output = fleet.operate(*args, status=3)
         expect("DISK" in output and new.name in output, f"the safety check does not name {new.name}:\n{output}")
         started = time.monotonic()
-        output = fleet.operate(*args, "--override", "DISK", "--reason", "drill", status=4)
+        output = fleet.operate(*args, "--override", "DISK", "--reason", "drill", status=(1, 4))
         took = time.monotonic() - started
     finally:
         new.empty_disk()
-    fleet.operate("op", "abort")
+    if "STOPPED" in output:
+        fleet.operate("op", "abort", "--yes")
     expect("No space left on device" in output, f"the output does not give the reason:\n{output}")
     expect(fleet.find_member(new, fleet.hosts) is None, f"{new.name} is still a member")
     listing = fleet.operate("member", "ls")
     expect(members == {line.split()[0] for line in listing.splitlines()[1:]}, f"the membership changed:\n{listing}")
     print(f"failed after {took:.1f} s; {longest_gap_summary(testbed, started_at)}")
+
+
+@contextlib.contextmanager
+def full_state_disk(host):
+    """Moves the agent's state to a small file system without free space, and back afterwards."""
+    state, copy = "/var/lib/covey-agent", "/var/tmp/agent-state"
+    host.run(["sh", "-ec", f"""
+        systemctl stop {AGENT}
+        cp -a {state} {copy}
+        mount -t tmpfs -o size=32m,mode=700 drill {state}
+        cp -a {copy}/. {state}
+        rm -r {copy}
+        systemctl start {AGENT}
+        ! cat /dev/zero > {state}/.fill"""])
+    yield
+    host.run(["sh", "-ec", f"""
+        systemctl stop {AGENT}
+        rm {state}/.fill
+        cp -a {state} {copy}
+        umount {state}
+        find {state} -mindepth 1 -delete
+        cp -a {copy}/. {state}
+        rm -r {copy}
+        systemctl start {AGENT}"""])
+
+
+@pytest.mark.long
+def test_a_full_state_disk_does_not_block_the_replacement_of_its_host(testbed):
+    """The host cannot store the cluster record. Its replacement is started, aborted, and then carried out."""
+    fleet, started_at = testbed.cluster, time.monotonic()
+    old, new = fleet.followers()[0], fleet.spare
+    args = ("member", "replace", old.name, new.name, "--yes")
+    with full_state_disk(old):
+        command = fleet.start_command(*args)
+        command.wait_for(r"\[ok \] \d/\d prepare")
+        # Without its peers, the learner cannot be promoted before the interruption arrives.
+        new.partition(fleet.hosts)
+        until(lambda: fleet.find_member(new, fleet.hosts), 60, f"{new.name} does not become a learner")
+        command.wait_for(f"{new.name} is not a voter yet")
+        interrupt(command)
+        command.finish(4)
+        new.heal()
+        output = fleet.operate("status", status=12)
+        expect(f"{old.name}: cannot store the cluster record" in output, f"status does not report the full disk:\n{output}")
+        fleet.operate("op", "abort", "--yes")
+        expect(fleet.find_member(new, fleet.hosts) is None, f"{new.name} is still a member after the abort")
+        fleet.operate(*args)
+        expect(fleet.find_member(old, fleet.others(old)) is None, f"{old.name} is still a member")
+    fleet.set_members(*fleet.others(old), new)
+    print(longest_gap_summary(testbed, started_at))
 
 
 def test_a_disk_that_syncs_slowly_is_reported(testbed):
@@ -160,7 +212,7 @@ def test_a_disk_that_syncs_slowly_is_reported(testbed):
         fleet.operate("member", "move-leader", "--to", fleet.others(slow)[0].name)
         after = write_rate(testbed)
     finally:
-        fleet.inventory.write_text(original)
+        fleet.write_inventory()
         slow.normal_sync(UNIT)
         slow.normal_sync(AGENT)
     # The speed-up depends on the machine, so it is not checked.
@@ -199,7 +251,7 @@ def test_leadership_moves_away_from_a_slow_disk(testbed):
         expect("move-leader" in fleet.operate("audit"), "the audit log does not record the transfer")
     finally:
         slow.normal_sync(UNIT)
-        fleet.inventory.write_text(original)
+        fleet.write_inventory()
         fleet.operate("apply")
     print(f"after {took:.0f} s: {entry['MESSAGE']}; {longest_gap_summary(testbed, started_at)}")
 
@@ -207,8 +259,8 @@ def test_leadership_moves_away_from_a_slow_disk(testbed):
 def put(fleet, key, value):
     """Returns None if the write failed, which a leader change on a busy machine can cause."""
     try:
-        return fleet.gateway(fleet.hosts[0], timeout=10).put(key, value)
-    except (OSError, ValueError, http.client.HTTPException):
+        return fleet.client(fleet.hosts[0], timeout=10).put(key, value)
+    except (OSError, ValueError):
         return None
 
 

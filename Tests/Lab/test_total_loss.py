@@ -6,7 +6,6 @@ import random
 import shutil
 import subprocess
 import time
-from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 
 from drills import backups, targets
@@ -60,7 +59,8 @@ def restore_after_total_loss(testbed, target):
     kept = stored(fleet, b"latest")
     lost = [key for key, revision in written.items() if kept.get(key, (b"", 0))[1] != revision]
     expect(not lost, f"{len(lost)} writes that were in the target are lost, {lost[:1]}:\n{output}")
-    expect(count_filled_keys(fleet) == count, f"{count_filled_keys(fleet)} of {count} keys were restored")
+    restored = fleet.client(fleet.leader(), timeout=30).count(b"filling/")
+    expect(restored == count, f"{restored} of {count} keys were restored")
     expect((fleet.state / "pki/client-ca.crt").read_bytes() == ca, "the client CA was not restored")
     expect_settled(fleet)
     return f"{MEGABYTES} MB restored and serving {took:.1f} s after the command started:\n{output}"
@@ -75,7 +75,7 @@ def restore(fleet, home, source):
     args = ["nsenter", "-t", fleet.lab.holder, "-n", "--", "unshare", "--mount", "--"]
     args += ["sh", "-c", 'mount --bind "$0" ~ && exec "$@"', home, "env", "-C", fleet.directory, fleet.binary]
     args += ["restore", *source, "--identity", key, "--to", fleet.inventory]
-    args += ["--remote-shell", fleet.remote_shell(fleet.all_hosts), "--confirm", NAME]
+    args += ["--remote-shell", fleet.remote_shell(fleet.all_hosts), "--yes"]
     try:
         done = subprocess.run(list(map(str, args)), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600)
     except subprocess.TimeoutExpired as expired:
@@ -84,8 +84,9 @@ def restore(fleet, home, source):
 
 
 def new_cluster(testbed):
-    """Creates a cluster with new CAs, discarding any earlier one."""
+    """Creates a cluster with a new UID and new CAs, discarding any earlier one."""
     fleet = testbed.cluster
+    fleet.inventory.unlink()
     reset_hosts(testbed)
     fleet.enroll(*fleet.all_hosts)
     fleet.operate("apply")
@@ -99,6 +100,7 @@ def reset_hosts(testbed):
         list(pool.map(destroy, fleet.all_hosts))
     for directory in (fleet.directory / ".covey", fleet.directory / "home"):
         shutil.rmtree(directory, ignore_errors=True)
+    (fleet.directory / f"{NAME}-recovery-kit.age").unlink(missing_ok=True)
     fleet.settings = []
     fleet.write_inventory()
     fleet.install()
@@ -111,19 +113,9 @@ def destroy(host):
 
 def fill(fleet):
     """Writes incompressible values. Returns the number of keys."""
-    client, generator = fleet.gateway(fleet.leader(), timeout=30), random.Random(36)
+    client, generator = fleet.client(fleet.leader(), timeout=30), random.Random(36)
     count = MEGABYTES * 1_000_000 // VALUE_BYTES
     for first in range(0, count, 100):
         puts = [(b"filling/%08d" % i, generator.randbytes(VALUE_BYTES)) for i in range(first, min(first + 100, count))]
-        client.post("/v3/kv/txn", {"success": [{"requestPut": {"key": encode(key), "value": encode(value)}} for key, value in puts]})
+        client.put_all(puts)
     return count
-
-
-def count_filled_keys(fleet):
-    """Counts the keys written by `fill` that the cluster has."""
-    wanted = {"key": encode(b"filling/"), "range_end": encode(b"filling0"), "count_only": True}
-    return int(fleet.gateway(fleet.leader(), timeout=30).post("/v3/kv/range", wanted).get("count", 0))
-
-
-def encode(value):
-    return b64encode(value).decode()

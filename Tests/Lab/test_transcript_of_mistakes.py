@@ -5,7 +5,7 @@ import time
 from drills.cluster import CONFIG, DATA, UNIT
 from drills.damage import (
     DATA_LOST, FOREIGN_DATA, HOST_PROBLEM, crash_repeatedly, restart_on_old_data, restore_own_data, start_on_foreign_data)
-from drills.expiry import expire
+from drills.expiry import MANUAL_RENEWAL, expire
 from drills.fleet import AGENT
 from drills.invariants import HEALTH
 from drills.suites import TRANSCRIPTS, runs_on, under_load
@@ -37,17 +37,19 @@ def masked_unit(testbed, host):
 
 
 def deleted_certificate(testbed, host):
-    """The server certificate and key of {host} were deleted."""
-    host.run(["sh", "-c", f"rm {CONFIG}/tls/server.*"])
-    yield host, AGENT, HOST_DRIFT, "covey apply"
-    testbed.cluster.operate("apply")
+    """The server certificate and key of {host} were deleted, and automatic renewal is off."""
+    with testbed.cluster.applied(MANUAL_RENEWAL):
+        host.run(["sh", "-c", f"rm {CONFIG}/tls/server.*"])
+        yield host, AGENT, HOST_DRIFT, "covey apply"
+        testbed.cluster.operate("apply")
 
 
 def expired_certificates(testbed, host):
-    """The certificates of {host} expired yesterday, and its server was restarted."""
-    expire(testbed.cluster, host)
-    yield host, AGENT, CERTIFICATES, f"covey certs repair {host.name}"
-    testbed.cluster.operate("certs", "repair", host.name)
+    """The certificates of {host} expired yesterday, because automatic renewal is off, and its server was restarted."""
+    with testbed.cluster.applied(MANUAL_RENEWAL):
+        expire(testbed.cluster, host)
+        yield host, AGENT, CERTIFICATES, f"covey certs repair {host.name}"
+        testbed.cluster.operate("certs", "repair", host.name)
 
 
 def full_disk(testbed, host):
@@ -61,7 +63,7 @@ def data_deleted_while_running(testbed, host):
     """The data directory of {host} was deleted. Its server still has the deleted files open."""
     host.run(["rm", "-r", f"{DATA}/member"])
     yield host, AGENT, HOST_PROBLEM, f"covey member rebuild {host.name}"
-    testbed.cluster.operate("member", "rebuild", host.name)
+    testbed.cluster.operate("member", "rebuild", host.name, "--yes")
 
 
 def start_without_data(testbed, host):
@@ -70,7 +72,7 @@ def start_without_data(testbed, host):
     host.run(["sh", "-c", f"rm -r {DATA}/* {DATA}.identity.json"])
     host.run(["systemctl", "start", "--no-block", UNIT])
     yield host, AGENT, HOST_PROBLEM, f"covey member rebuild {host.name}"
-    testbed.cluster.operate("member", "rebuild", host.name)
+    testbed.cluster.operate("member", "rebuild", host.name, "--yes")
 
 
 def crash_loop(testbed, host):
@@ -83,7 +85,7 @@ def crash_loop(testbed, host):
 def power_loss(testbed, host):
     """{host} has lost power. The output is from {other}."""
     host.power_loss(lose_unsynced=True, silent=False)
-    remedy = f"restore power to {host.name}, or covey member replace {host.name} SPARE --attest-dead {host.name}"
+    remedy = f"restore power to {host.name}, or covey member replace {host.name} SPARE"
     yield testbed.cluster.others(host)[0], UNIT, UNREACHABLE, remedy
     host.boot()
     testbed.cluster.wait_for_agent(host)

@@ -22,7 +22,7 @@ extension JournalMessage {
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a12", text: "agent: server start refused",
             subject: "The agent refused to start the server of cluster @COVEY_CLUSTER@",
             explanation: """
-                The data on @COVEY_MEMBER@ does not match the membership record. Starting an existing member with an empty data
+                The data on @COVEY_MEMBER@ does not match the cluster record. Starting an existing member with an empty data
                 directory, or with another member's data, could corrupt the cluster.
 
                 Put the correct data back, or rebuild the member from the others: covey member rebuild @COVEY_MEMBER@
@@ -31,11 +31,10 @@ extension JournalMessage {
             id: "c2f1a9d47be04b6e8a35d90e6f7b1c48", text: "agent: records recovered",
             subject: "The agent's record of cluster @COVEY_CLUSTER@ was missing and was restored",
             explanation: """
-                Files in /var/lib/covey-agent on @COVEY_MEMBER@ were deleted. The agent rebuilt its membership record from the running
-                server's configuration. The member was not affected.
+                Files in /var/lib/covey-agent on @COVEY_MEMBER@ were deleted. The agent restored the cluster record from the copy
+                in its configuration directory, and fetches any newer one from the other hosts. The member was not affected.
 
-                Other hosts may have a newer record: covey apply copies it to this one. This host's step journal and audit log start
-                over; those of the other hosts are complete.
+                No action is needed. This host's step journal and audit log start over; those of the other hosts are complete.
                 """),
         JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a13", text: "agent: ready",
@@ -136,8 +135,7 @@ extension JournalMessage {
                 tenth of its lifetime.
 
                 To list all certificates: covey certs ls. To renew them: covey certs renew @COVEY_MEMBER@. If they have expired: covey
-                certs repair @COVEY_MEMBER@. For automatic renewal, list issuer hosts in spec.tls.peerCA.key.issuers and
-                spec.tls.clientCA.key.issuers.
+                certs repair @COVEY_MEMBER@.
                 """),
         JournalMessage(
             id: "b1f4d6a07c3e4f52a9c81e0d35f7a202", text: "agent: certificates renewed",
@@ -153,41 +151,24 @@ extension JournalMessage {
             explanation: """
                 The message gives the cause. The old certificates remain in use, and the agent retries every few minutes.
 
-                If an issuer host lacks its intermediate CA: covey ca distribute. To renew manually: covey certs renew @COVEY_MEMBER@
-                """),
-        JournalMessage(
-            id: "b1f4d6a07c3e4f52a9c81e0d35f7a204", text: "agent: certificates issued",
-            subject: "Certificates of @COVEY_MEMBER@ were issued for cluster @COVEY_CLUSTER@",
-            explanation: """
-                This host has an intermediate CA of the cluster, and issued certificates at the request of another host's agent.
-
-                No action is needed.
+                To renew them from an operator's machine, and give the host new intermediate CAs: covey certs renew @COVEY_MEMBER@
                 """),
         JournalMessage(
             id: "b1f4d6a07c3e4f52a9c81e0d35f7a205", text: "agent: agent certificate is expiring",
             subject: "The agent certificate on @COVEY_MEMBER@ is about to expire, or is valid again",
             explanation: """
                 This certificate identifies the agent to operators and to other agents. Members keep running without it, but once it has
-                expired the host cannot be managed.
+                expired the host cannot be managed. It lasts as long as the agent CA.
 
-                While it is valid: covey certs renew @COVEY_MEMBER@. After it has expired: covey enroll @COVEY_MEMBER@, or covey enroll
-                --token @COVEY_MEMBER@. For automatic renewal, list issuer hosts in the inventory.
+                To replace the CA before it expires: covey certs rotate-ca agent
                 """),
         JournalMessage(
             id: "b1f4d6a07c3e4f52a9c81e0d35f7a206", text: "agent: agent certificate renewed",
             subject: "The agent certificate on @COVEY_MEMBER@ was renewed",
             explanation: """
-                The agent generated a new key, obtained a certificate for it, and verified that its own port serves the new certificate.
+                An operator issued a certificate for a new key, and the agent verified that its own port serves it.
 
                 No action is needed.
-                """),
-        JournalMessage(
-            id: "b1f4d6a07c3e4f52a9c81e0d35f7a207", text: "agent: agent certificate not renewed",
-            subject: "Renewal of the agent certificate on @COVEY_MEMBER@ failed",
-            explanation: """
-                The message gives the cause. The old certificate remains in use, and the agent retries every few minutes.
-
-                If an issuer host lacks its intermediate CA: covey ca distribute. To renew manually: covey certs renew @COVEY_MEMBER@
                 """),
     ]
 }

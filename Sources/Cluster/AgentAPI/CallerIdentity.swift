@@ -1,5 +1,4 @@
-// Who works on a cluster, and with which certificates: the operator, who has the authorities, or the agent of a host that conducts
-// a convergence. Such an agent has no authorities, and other agents let it do only what their own files allow.
+// The identity and the credentials of an operation's coordinator: an operator, or an agent that reconciles its inventory file.
 
 import Certificates
 import Crypto
@@ -12,9 +11,9 @@ package struct CallerIdentity: Sendable {
     package var owner: String
     package var toAgents: TLSCredentials
     package var toMembers: TLSCredentials
-    /// Nil when holders issue the certificates.
+    /// Nil on a machine without the CA keys.
     package var caSet: ClusterCAs?
-    /// The operator's folder; nil for an agent.
+    /// The operator's state directory; nil for an agent.
     package var directory: StateDirectory?
 
     package init(
@@ -27,8 +26,7 @@ package struct CallerIdentity: Sendable {
         self.directory = directory
     }
 
-    /// On a machine with the authorities, this also renews the operator's own certificates. On others they were granted with `covey
-    /// operator`.
+    /// On a machine with the CAs, this also renews the operator's certificates. Other machines get theirs with `covey operator`.
     package static func ofOperator(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) -> CallerIdentity {
         var caSet: ClusterCAs?
         let hasGrant = try PKIFileSystem.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")

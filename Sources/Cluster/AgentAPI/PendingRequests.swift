@@ -1,15 +1,17 @@
-// Tells people when a command waits for an answer.
+// Tracks requests in flight.
 
 import Linux
 import Planner
 
-/// The questions that have not been answered yet, so that a command can say what it is waiting for.
+/// The requests without a response yet, so that a command can report what it is waiting for.
 package final class PendingRequests: Sendable {
     private struct Entry {
         var text: String
         var since: UInt64
     }
     private let all = Mutex<(next: Int, open: [Int: Entry])>((0, [:]))
+
+    package init() {}
 
     package func begin(_ text: String) -> Int {
         all.withLock { all in
@@ -21,7 +23,7 @@ package final class PendingRequests: Sendable {
 
     package func end(_ number: Int) { all.withLock { $0.open[number] = nil } }
 
-    /// Those that have been open for a while, with those that were asked right after them: hosts are asked side by side.
+    /// The overdue requests, together with those sent just after them, because hosts are called in parallel.
     package func overdue(at now: UInt64) -> [String] {
         all.withLock { all in
             guard let first = all.open.values.map(\.since).min(), now > first + WaitReporter.initialDelay else { return [] }

@@ -1,7 +1,8 @@
-// The certificates that somebody shows to members, or to agents, by their paths.
+// The paths of a caller's certificate, its key, and the CAs that it trusts.
 
 import CoveyClient
 import Inventory
+import Linux
 
 package struct TLSCredentials: Sendable, Equatable {
     package var trustedCA: String
@@ -14,7 +15,7 @@ package struct TLSCredentials: Sendable, Equatable {
         self.key = key
     }
 
-    /// Those for members, in the folder where the operator or an agent keeps them. Members without TLS are shown none.
+    /// The credentials for members, in an operator's or an agent's directory; none if the members do not use TLS.
     package init(toMembersOf inventory: Inventory, in directory: String) {
         self = inventory.clientCA.isNone ? .none : TLSCredentials(directory)
     }
@@ -23,9 +24,14 @@ package struct TLSCredentials: Sendable, Equatable {
         self.init(trustedCA: directory + "/ca.crt", certificate: directory + "/client.crt", key: directory + "/client.key")
     }
 
-    /// For members that speak without TLS.
+    /// For members without TLS.
     package static let none = TLSCredentials(trustedCA: "", certificate: "", key: "")
     package var isPlaintext: Bool { self == .none }
+
+    /// Changes whenever one of the files does. A file that cannot be inspected has an empty stamp, and loading it reports why.
+    package var stamp: [[Int64]] {
+        isPlaintext ? [] : [trustedCA, certificate, key].map { path in bestEffort { try FileSystem.status(path).stamp } ?? [] }
+    }
 
     /// For a client of the members; nil without TLS.
     package var tls: ClientConfiguration.TLS? { isPlaintext ? nil : .init(trustedCA: trustedCA, certificate: certificate, key: key) }

@@ -1,13 +1,12 @@
-// The authorities of one role on the operator's machine, also while one replaces another:
+// The CAs of one role on the operator's machine, including those of a rotation in progress:
 //
-//     peer-ca.crt         certifies now
-//     peer-ca.next.crt    is to be trusted by everybody, then takes over
-//     peer-ca.former.crt  certified before, and is trusted until nobody rests on it
-//     client-ca.bridge.crt  the present one, certified by the one before: whoever trusts only that one accepts what it certifies
-//     retired/            what was taken out of trust, with its key, readable by this user only
+//     peer-ca.crt           issues certificates now
+//     peer-ca.next.crt      takes over once every host trusts it
+//     peer-ca.former.crt    the previous CA, trusted until no certificate depends on it
+//     client-ca.bridge.crt  the current CA cross-signed by the previous one, for clients that trust only that one
+//     retired/              CAs that are no longer trusted, with their keys
 //
-// Each has its .key. Two files cannot be renamed at once, so `init` completes what a crash left in between. There is thus always
-// one issuing authority with the right key.
+// Each CA has a .key file, unless its key was lost. Two files cannot be renamed atomically, so `init` completes an interrupted promotion.
 
 import Crypto
 import Glibc
@@ -18,16 +17,16 @@ import Primitives
 package struct CAStore: Sendable {
     private let directory: String
     private let name: String
-    private let role: IntermediateCAKind
+    private let role: CAKind
 
     package private(set) var current: Certificate
     package private(set) var next: Certificate?
     package private(set) var previous: Certificate?
-    /// Appended to each certificate that is shown to outsiders; empty when there is none.
+    /// Appended to the certificates that the current CA issues; empty if there is none.
     package private(set) var crossCertificate: [UInt8] = []
 
     /// `directory` contains the CA of this role.
-    package init(_ directory: String, _ role: IntermediateCAKind) throws(PKIError) {
+    package init(_ directory: String, _ role: CAKind) throws(PKIError) {
         self.directory = directory
         self.role = role
         name = "\(role.rawValue)-ca"
@@ -49,52 +48,69 @@ package struct CAStore: Sendable {
     private static func certificate(_ path: String) throws(PKIError) -> Certificate { try Certificate.load(path)[0] }
     private func path(_ place: String, _ ending: String) -> String { "\(directory)/\(name)\(place).\(ending)" }
 
-    // MARK: What there is
+    // MARK: Reading
 
     package var names: CARotation.LocalCAs {
         CARotation.LocalCAs(current: current.commonName, next: next?.commonName, former: previous?.commonName)
     }
 
+    /// The current CA with its key. Nil if the key was lost (`covey enroll --reclaim`); such a CA can only be rotated away.
+    package func issuer() throws(PKIError) -> CertificateAuthority? {
+        guard try PKIFileSystem.exists(path("", "key")) else { return nil }
+        return try CertificateAuthority(certificate: current, key: try PrivateKey.load(path("", "key"), mustBePrivate: true))
+    }
+
+    /// The CAs of this role that were rotated away.
+    package func retired() throws(PKIError) -> [Certificate] {
+        let files = try PKIFileSystem.perform { () throws(SystemError) in try FileSystem.namesIfExists(in: directory + "/retired") }
+        return try files.filter { $0.hasPrefix(name + "-") && $0.hasSuffix(".crt") }.map { file throws(PKIError) in
+            try Self.certificate("\(directory)/retired/\(file)")
+        }
+    }
+
     private var all: [Certificate] { [current, next, previous].compactMap { $0 } }
 
-    /// The authorities that everybody should trust now.
+    /// The CAs that must be trusted now.
     package var bundle: [UInt8] { all.flatMap(\.pem) }
 
-    /// The bundle with only these authorities.
+    /// The bundle with only these CAs.
     package func bundle(of names: [String]) -> [UInt8] { all.filter { names.contains($0.commonName) }.flatMap(\.pem) }
 
-    /// The name of the authority with this fingerprint, or the fingerprint itself when it is unknown.
+    /// The name of the CA with this fingerprint, or the fingerprint itself if it is unknown.
     package func name(of fingerprint: String) -> String {
         all.first { Hexadecimal.encode($0.fingerprint) == fingerprint }?.commonName ?? fingerprint
     }
 
-    /// The serial numbers of the operators' certificates that the former authority had issued when it was replaced.
+    /// The serial numbers of the operators' certificates that the previous CA had issued when it was replaced.
     package func previousOperatorSerials() throws(PKIError) -> Set<String> {
         // A missing file means that there were none.
         let bytes = try PKIFileSystem.readIfExists(path(".former", "operators")) ?? []
         return Set(String(decoding: bytes, as: UTF8.self).split(separator: "\n").map(String.init))
     }
 
-    // MARK: What becomes of it
+    // MARK: Rotating
 
-    /// Creates a new authority, which does not issue certificates yet.
+    /// Creates a new CA, which does not issue certificates yet.
     package mutating func createNext(now: Int64, seconds: Int64) throws(PKIError) {
-        let made = try CertificateAuthority.create(
-            name: CARotation.successor(of: current.commonName), organizations: current.organizations, now: now, validitySeconds: seconds)
+        let made = try CertificateAuthority.root(
+            role, name: CARotation.successor(of: current.commonName), organizations: current.organizations, uid: current.clusterUID,
+            now: now, seconds: seconds)
         try PKIFileSystem.write(made.key.pem, to: path(".next", "key"), mode: 0o600)
         try PKIFileSystem.write(made.certificate.pem, to: path(".next", "crt"), mode: 0o644)
         try PKIFileSystem.syncParent(of: path(".next", "crt"))
         try reload()
     }
 
-    /// From now on the next authority issues certificates. `isBridged`: false when the old key may have been stolen. `operators`:
-    /// the serial numbers of the operators' certificates that the old authority issued.
+    /// Makes the next CA the current one. `isBridged` is false if the old key may have been stolen. `operators` are the serial numbers
+    /// of the operators' certificates that the old CA issued.
     package mutating func promoteNext(isBridged: Bool, operators: [String], now: Int64) throws(PKIError) {
         guard let next else { throw .library(what: path(".next", "crt"), reason: "does not exist: no new CA was created") }
-        let old = try CertificateAuthority(certificate: current, key: try PrivateKey.load(path("", "key"), mustBePrivate: true))
-        if isBridged && role != .peer {
+        let old = try issuer()
+        if let old, isBridged, role != .peer {
             var profile = CertificateTemplate(
                 commonName: next.commonName, organizations: next.organizations, usages: [], isCA: true, now: now, validitySeconds: 0)
+            profile.units = next.units
+            profile.backdate(for: role)
             profile.notAfter = min(current.notAfter, next.notAfter)
             let key = try PrivateKey.load(path(".next", "key"), mustBePrivate: true)
             try PKIFileSystem.write(try old.issue(profile, for: key).pem, to: path(".bridge", "crt"), mode: 0o644)
@@ -102,14 +118,18 @@ package struct CAStore: Sendable {
             try PKIFileSystem.remove(path(".bridge", "crt"))
         }
         try PKIFileSystem.write(Array(operators.joined(separator: "\n").utf8), to: path(".former", "operators"), mode: 0o600)
-        try PKIFileSystem.write(old.key.pem, to: path(".former", "key"), mode: 0o600)
-        try PKIFileSystem.write(old.certificate.pem, to: path(".former", "crt"), mode: 0o644)
+        if let old {
+            try PKIFileSystem.write(old.key.pem, to: path(".former", "key"), mode: 0o600)
+        } else {
+            try PKIFileSystem.remove(path(".former", "key"))
+        }
+        try PKIFileSystem.write(current.pem, to: path(".former", "crt"), mode: 0o644)
         try PKIFileSystem.syncParent(of: path(".former", "crt"))
         try Self.finishRenames(directory, name)
         try reload()
     }
 
-    /// Nobody trusts the former authority any more. It is kept, because somebody may have to look up what it certified.
+    /// Stops trusting the previous CA. Its files are kept for audits.
     package mutating func retirePrevious() throws(PKIError) {
         guard let previous else { return }
         let place = "\(directory)/retired"
@@ -121,15 +141,18 @@ package struct CAStore: Sendable {
         try reload()
     }
 
-    // MARK: After a crash
+    // MARK: Crash recovery
 
-    /// Completes an interrupted takeover. The former authority's files are written before the next one's are moved, and keys come
-    /// before certificates. So if both exist, the move had begun.
+    /// Completes an interrupted promotion. The previous CA's files are written before the next CA's are renamed, and the key is renamed
+    /// before the certificate.
     private static func finishRenames(_ directory: String, _ name: String) throws(PKIError) {
         let next = "\(directory)/\(name).next", current = "\(directory)/\(name)"
         guard try PKIFileSystem.exists(next + ".crt") else { return }
         if try PKIFileSystem.exists(next + ".key") {
-            guard try PKIFileSystem.exists(current + ".former.crt") else { return }
+            // A previous CA that is not a copy of the current one is left from an earlier rotation.
+            guard try PKIFileSystem.exists(current + ".former.crt"),
+                try certificate(current + ".former.crt").fingerprint == certificate(current + ".crt").fingerprint
+            else { return }
             try move(next + ".key", current + ".key")
         }
         try move(next + ".crt", current + ".crt")

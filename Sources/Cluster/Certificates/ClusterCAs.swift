@@ -1,8 +1,8 @@
-// What the operator's machine stores for a cluster: its authorities, and the operator's own identity.
+// A cluster's CAs and the operator's own identity, on the operator's machine.
 //
 //     .covey/main/pki/          agent-ca, client-ca, peer-ca: .crt and .key (0600); issued, revoked: see IssuedCertificateIndex
-//     .covey/main/operator/     agent.crt, agent.key, ca.crt: shown to agents
-//     .covey/main/client/       client.crt, client.key, ca.crt: shown to members
+//     .covey/main/operator/     agent.crt, agent.key, ca.crt: for calling agents
+//     .covey/main/client/       client.crt, client.key, ca.crt: for calling members
 //
 // Operators whom another operator admitted (`covey operator`) have only the last two.
 
@@ -13,7 +13,7 @@ import Linux
 import Planner
 import Primitives
 
-package struct ClusterCAs {
+package struct ClusterCAs: Sendable {
     private static let second: Int64 = 1_000_000_000
     private static let year: Int64 = 365 * 86_400
 
@@ -21,25 +21,25 @@ package struct ClusterCAs {
     package let inventory: Inventory
     package let now: Int64
     package let agents: CertificateAuthority
-    /// Lacks the roles whose certificates somebody else issues.
-    private let issuing: [CARole: CertificateAuthority]
-    private let bundles: [IntermediateCAKind: [UInt8]]
-    private let crossCertificates: [IntermediateCAKind: [UInt8]]
+    /// Lacks the roles that are external or without TLS, and those whose key was lost.
+    private let issuing: [CAKind: CertificateAuthority]
+    private let current: [CAKind: Certificate]
+    private let bundles: [CAKind: [UInt8]]
+    private let crossCertificates: [CAKind: [UInt8]]
     /// What was created, one line each.
     package private(set) var events: [String] = []
 
     package static func operatorDirectory(_ directory: StateDirectory) -> String { directory.root + "/operator" }
 
-    /// Whether this machine has the authorities' keys.
+    /// Whether this machine has the CA keys.
     package static func areOnThisMachine(_ directory: StateDirectory) -> Bool { FileSystem.mayExist(directory.pki + "/agent-ca.key") }
 
-    /// For the first enrollment, which creates missing CAs. Creating them anywhere else would start a second cluster with
-    /// the same name.
+    /// Creates missing CAs. Only enrollment may do this, because existing hosts would not trust a new CA.
     package static func creatingIfMissing(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) -> ClusterCAs {
         try ClusterCAs(directory, inventory, makesMissing: true)
     }
 
-    /// Loads the authorities.
+    /// Loads the CAs.
     package init(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) {
         try self.init(directory, inventory, makesMissing: false)
     }
@@ -52,200 +52,194 @@ package struct ClusterCAs {
             try directory.create()
             try PKIFileSystem.makeDirectories(directory.pki)
         }
-        var made: [String] = []
-        let note = makesMissing ? { (what: String) in made.append(what) } : nil
-        agents = try Self.loadOrCreateCA("agent", 10 * Self.year, directory, inventory, now, note)
-        var issuing: [CARole: CertificateAuthority] = [:]
-        var bundles: [IntermediateCAKind: [UInt8]] = [:]
-        var bridges: [IntermediateCAKind: [UInt8]] = [:]
-        func take(_ store: CAStore, _ role: IntermediateCAKind) { (bundles[role], bridges[role]) = (store.bundle, store.crossCertificate) }
-        take(try CAStore(directory.pki, .agent), .agent)
-        for role in CARole.allCases {
-            let settings = role.settings(inventory)
-            if let given = try ExternalCA(settings, now: now) {
-                issuing[role] = given.ca
-                bundles[IntermediateCAKind(role)] = given.bundle
-            } else if settings.externalDirectory == nil && !settings.isNone {
-                let own = try Self.loadOrCreateCA(role.rawValue, settings.lifetime / Self.second, directory, inventory, now, note)
-                issuing[role] = own
-                take(try CAStore(directory.pki, IntermediateCAKind(role)), IntermediateCAKind(role))
+        var issuing: [CAKind: CertificateAuthority] = [:]
+        var current: [CAKind: Certificate] = [:]
+        var bundles: [CAKind: [UInt8]] = [:]
+        var crossCertificates: [CAKind: [UInt8]] = [:]
+        for kind in [CAKind.agent, .client, .peer] {
+            let settings = CARole(rawValue: kind.rawValue)?.settings(inventory)
+            if let settings, let external = try ExternalCA(settings, now: now) {
+                (issuing[kind], current[kind], bundles[kind]) = (external.ca, external.ca.certificate, external.bundle)
+                continue
             }
+            if let settings, settings.externalDirectory != nil || settings.isNone { continue }
+            let path = "\(directory.pki)/\(kind.rawValue)-ca"
+            if try !PKIFileSystem.exists(path + ".crt") {
+                guard try !PKIFileSystem.exists(path + ".key") else { throw Self.incompletePair(missing: path + ".crt") }
+                guard makesMissing else { throw Self.missingCA(path + ".crt") }
+                let ca = try CertificateAuthority.root(
+                    kind, name: "\(inventory.name) \(kind.rawValue) CA", organizations: [inventory.name], uid: inventory.uid, now: now,
+                    seconds: settings.map { $0.lifetime / Self.second } ?? 10 * Self.year)
+                try PKIFileSystem.write(ca.key.pem, to: path + ".key", mode: 0o600)
+                try PKIFileSystem.write(ca.certificate.pem, to: path + ".crt", mode: 0o644)
+                try PKIFileSystem.syncParent(of: path)
+                events.append("created the \(kind.rawValue) CA in \(directory.pki)")
+            }
+            let store = try CAStore(directory.pki, kind)
+            try Self.check(store.current, kind, path: path + ".crt", uid: inventory.uid, now: now)
+            (issuing[kind], current[kind]) = (try store.issuer(), store.current)
+            (bundles[kind], crossCertificates[kind]) = (store.bundle, store.crossCertificate)
         }
-        if let given = try ExternalOperatorCertificate(inventory, to: directory.client, now: now) { bundles[.client] = given.bundle }
-        (self.issuing, self.bundles, self.crossCertificates) = (issuing, bundles, bridges)
-        events = made
+        guard let agents = issuing[.agent] else { throw Self.incompletePair(missing: directory.pki + "/agent-ca.key") }
+        if let external = try ExternalOperatorCertificate(inventory, to: directory.client, now: now) { bundles[.client] = external.bundle }
+        (self.agents, self.issuing, self.current) = (agents, issuing, current)
+        (self.bundles, self.crossCertificates) = (bundles, crossCertificates)
         try renewOperatorCertificates()
     }
 
-    private static func loadOrCreateCA(
-        _ role: String, _ seconds: Int64, _ directory: StateDirectory, _ inventory: Inventory, _ now: Int64,
-        _ made: ((String) -> Void)?
-    ) throws(PKIError) -> CertificateAuthority {
-        let certificate = "\(directory.pki)/\(role)-ca.crt"
-        let key = "\(directory.pki)/\(role)-ca.key"
-        let (hasCertificate, hasKey) = (try PKIFileSystem.exists(certificate), try PKIFileSystem.exists(key))
-        if hasCertificate || hasKey {
-            // What a crash left between two renames is finished first.
-            do throws(PKIError) { if let held = IntermediateCAKind(rawValue: role) { _ = try CAStore(directory.pki, held) } } catch {
-                throw incompletePairError(certificate, key) ?? error
-            }
-            if let missing = incompletePairError(certificate, key) { throw missing }
-            guard let first = try Certificate.load(certificate).first else { throw .noCertificate(source: certificate) }
-            guard first.secondsLeft(now: now) > 0 else {
-                let remedy =
-                    role == "agent"
-                    ? "; move it and its key aside, run `covey agent release` on every host, then covey enroll HOST --release TOKEN" : ""
-                throw .library(what: certificate, reason: "the CA has expired\(remedy)")
-            }
-            return try CertificateAuthority(certificate: first, key: PrivateKey.load(key, mustBePrivate: true))
+    private static func check(_ ca: Certificate, _ kind: CAKind, path: String, uid: String?, now: Int64) throws(PKIError) {
+        if let uid, let owner = ca.clusterUID, owner != uid {
+            throw .library(what: path, reason: "belongs to cluster \(owner), not to \(uid); check metadata.uid and --state-dir")
         }
-        guard let made else {
-            throw .library(
-                what: certificate,
-                reason: "does not exist. The CAs are on the machine where `covey enroll` was first run; to manage the cluster from "
-                    + "this machine: covey operator request")
-        }
-        let ca = try CertificateAuthority.create(
-            name: "\(inventory.name) \(role) CA", organizations: [inventory.name], now: now, validitySeconds: seconds)
-        try PKIFileSystem.write(ca.key.pem, to: key, mode: 0o600)
-        try PKIFileSystem.write(ca.certificate.pem, to: certificate, mode: 0o644)
-        made("created the \(role) CA in \(directory.pki)")
-        return ca
-    }
-
-    /// A folder that was copied or put back in part.
-    private static func incompletePairError(_ certificate: String, _ key: String) -> PKIError? {
-        [certificate, key].first { !FileSystem.mayExist($0) }.map {
-            .library(
-                what: $0,
-                reason: "does not exist, but the CA's other file (key or certificate) does. Nothing was changed. Restore the file "
-                    + "from a copy of this directory, or restore all CAs from a backup: covey ca import")
+        guard ca.secondsLeft(now: now) > 0 else {
+            let remedy = kind == .agent ? "; move it and its key aside, then run: covey enroll --reclaim" : ""
+            throw .library(what: path, reason: "the CA has expired\(remedy)")
         }
     }
 
-    /// Renewed at two thirds of its life, whenever the operator does something.
+    /// For a machine that has no credentials for a cluster.
+    package static let noAccessAdvice = """
+        For a new cluster: covey enroll
+        If another machine manages the cluster: covey operator request NAME
+        If that machine is lost: covey kit import FILE, or without a recovery kit: covey enroll --reclaim
+        """
+
+    /// For a machine whose certificates the agents reject.
+    package static func outdatedAdvice(_ path: String) -> String {
+        "the CAs may have been rotated. Get a new grant (covey operator request), or move \(path) aside and run: covey enroll --reclaim"
+    }
+
+    private static func missingCA(_ path: String) -> PKIError { .library(what: path, reason: "does not exist.\n\(noAccessAdvice)") }
+
+    /// For a directory that was only partly copied or restored.
+    private static func incompletePair(missing path: String) -> PKIError {
+        .library(
+            what: path,
+            reason: "does not exist, but the CA's other file (key or certificate) does. Nothing was changed. Restore the file "
+                + "from a copy of this directory, or restore all CAs from the recovery kit: covey kit import FILE")
+    }
+
+    /// Any command renews the operator's certificates once two thirds of their lifetime have passed.
     private mutating func renewOperatorCertificates() throws(PKIError) {
-        var places = [(Self.operatorDirectory(directory), "agent", "operator", agents, Self.year)]
-        if let clients = issuing[.client] {
-            // When users are enabled, a certificate with this name is the user root.
-            places.append((directory.client, "client", "root", clients, inventory.leafLifetime / Self.second))
-        }
-        for (place, file, name, ca, seconds) in places {
+        // With authentication on, the common name of the client certificate is the user.
+        let identities: [(kind: CAKind, directory: String, name: String, seconds: Int64)] = [
+            (.agent, Self.operatorDirectory(directory), Principal.operator("").description, Self.year),
+            (.client, directory.client, OperatorCertificateGrant.root, inventory.leafLifetime / Self.second),
+        ]
+        for (kind, place, name, seconds) in identities where current[kind] != nil {
             try PKIFileSystem.makeDirectories(place)
-            let trusted = bundle(file == "client" ? .client : .agent)
-            // While an authority is being replaced, both are trusted.
-            if try PKIFileSystem.readIfExists(place + "/ca.crt") != trusted {
-                try PKIFileSystem.write(trusted, to: place + "/ca.crt", mode: 0o644)
+            if try PKIFileSystem.readIfExists(place + "/ca.crt") != bundle(kind) {
+                try PKIFileSystem.write(bundle(kind), to: place + "/ca.crt", mode: 0o644)
             }
-            let path = "\(place)/\(file).crt"
-            // A certificate that cannot be read is replaced.
-            if let there = try? Certificate.load(path).first, now - there.notBefore < seconds * 2 / 3,
-                try PKIFileSystem.exists("\(place)/\(file).key"),
-                CertificateChainVerifier.verificationError([there], trusted: [ca.certificate], usages: [.client], at: now) == nil
+            guard let ca = issuing[kind] else { continue }
+            let path = "\(place)/\(kind.rawValue)"
+            // A certificate or key that cannot be read is replaced.
+            if let old = try? Certificate.load(path + ".crt")[0], let key = try? PrivateKey.load(path + ".key"), old.belongs(to: key),
+                old.secondsLeft(now: now) > seconds / 3,
+                CertificateChainVerifier.verificationError([old], trusted: [ca.certificate], usages: [.client], at: now) == nil
             {
                 continue
             }
             let key = try PrivateKey.generate()
-            let profile = CertificateTemplate(
-                commonName: name, organizations: [inventory.name], usages: [.client], now: now, validitySeconds: seconds
-            )
+            var profile = CertificateTemplate(
+                commonName: name, organizations: [inventory.name], usages: [.client], now: now, validitySeconds: seconds)
+            profile.setUnits(uid: inventory.uid)
+            profile.backdate(for: kind)
             let leaf = try ca.issue(profile, for: key)
-            try recordIssued(leaf, file == "client" ? .client : .agent, OperatorCertificateGrant.owner("root"))
-            try PKIFileSystem.write(key.pem, to: "\(place)/\(file).key", mode: 0o600)
-            try PKIFileSystem.write(leaf.pem, to: path, mode: 0o644)
-            events.append("issued the operator's \(file) certificate")
+            try recordIssued(leaf, kind, OperatorCertificateGrant.owner(OperatorCertificateGrant.root))
+            try PKIFileSystem.write(key.pem, to: path + ".key", mode: 0o600)
+            try PKIFileSystem.write(leaf.pem, to: path + ".crt", mode: 0o644)
+            events.append("issued the operator's \(kind.rawValue) certificate")
         }
     }
 
-    // MARK: Issuing
-
-    /// Only the key is taken from the request. Names and addresses come from the inventory.
-    package func issue(_ kind: String, _ host: Inventory.Host, _ pem: [UInt8]) throws(PKIError) -> Certificate {
-        let request = try CertificateSigningRequest(pem: pem)
-        guard request.commonName == host.name else {
-            throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for \(host.name)")
-        }
-        guard let kind = CertificateKind(rawValue: kind) else {
-            throw .malformedRequest(reason: "unknown certificate kind \(kind)")
-        }
-        guard let root = issuing[kind.ca] else { throw externalCAError(IntermediateCAKind(kind.ca)) }
-        let leaf = try root.issue(kind.profile(host, inventory, now: now), for: request)
-        try recordIssued(leaf, IntermediateCAKind(kind.ca), host.name)
-        return leaf
-    }
-
-    /// Records every certificate, because one that is not in the book could not be revoked after its host is gone.
-    package func recordIssued(_ certificate: Certificate, _ ca: IntermediateCAKind, _ owner: String) throws(PKIError) {
-        try issuedIndex.add([.init(certificate, by: ca, owner: owner)], now: now)
-    }
+    // MARK: CAs and indexes
 
     package var issuedIndex: IssuedCertificateIndex { IssuedCertificateIndex(directory.pki + "/issued") }
     package var revoked: IssuedCertificateIndex { IssuedCertificateIndex(directory.pki + "/revoked") }
 
-    /// The authorities that hosts must trust for this role; empty when hosts find them in their own folders.
-    package func bundle(_ role: IntermediateCAKind) -> [UInt8] { bundles[role] ?? localCA(role)?.certificate.pem ?? [] }
+    /// The CAs that hosts must trust for this role; empty if hosts get them from an external directory.
+    package func bundle(_ role: CAKind) -> [UInt8] { bundles[role] ?? [] }
 
-    /// Appended to each certificate that the authority issues, so that whoever trusts only the previous authority accepts it, too.
-    package func crossCertificate(_ role: IntermediateCAKind) -> [UInt8] { crossCertificates[role] ?? [] }
+    /// Appended to each certificate that the CA issues, so that clients that trust only the previous CA accept it too.
+    package func crossCertificate(_ role: CAKind) -> [UInt8] { crossCertificates[role] ?? [] }
 
-    /// `kind`: the kind of a member's certificate.
+    /// `kind` is server, peer or client.
     package func crossCertificate(for kind: String) -> [UInt8] {
-        CertificateKind(rawValue: kind).map { crossCertificate(IntermediateCAKind($0.ca)) } ?? []
+        CertificateKind(rawValue: kind).map { crossCertificate(CAKind($0.ca)) } ?? []
     }
 
-    /// Nil when nobody here has the key.
-    package func localCA(_ role: IntermediateCAKind) -> CertificateAuthority? {
-        switch role {
-        case .client: issuing[.client]
-        case .peer: issuing[.peer]
-        case .agent: agents
+    /// The certificate of the current CA, even if its key was lost; nil if the role is external or without TLS.
+    package func currentCA(_ role: CAKind) -> Certificate? { current[role] }
+
+    /// Nil if this machine does not have the CA's key.
+    package func localCA(_ role: CAKind) -> CertificateAuthority? { issuing[role] }
+
+    /// Like `localCA`, but explains why the key is not here.
+    package func issuer(_ role: CAKind) throws(PKIError) -> CertificateAuthority {
+        if let ca = issuing[role] { return ca }
+        guard current[role] != nil else {
+            throw .library(what: "spec.tls.\(role.rawValue)CA", reason: "has mode external or none, so Covey does not have this CA's key")
         }
+        throw .library(
+            what: "\(directory.pki)/\(role.rawValue)-ca.key",
+            reason: "does not exist, so this CA cannot issue certificates. Restore the key (covey kit import FILE), or replace the CA: "
+                + "covey certs rotate-ca \(role.rawValue)")
     }
 
-    package var clients: CertificateAuthority { root(.client) }
+    // MARK: Issuing. Only the key is taken from a request; names and addresses come from the inventory.
 
-    /// Callers have checked that it is there.
-    package func root(_ role: CARole) -> CertificateAuthority {
-        guard let own = issuing[role] else { unreachable("\(role.rawValue) certificates are issued externally") }
-        return own
+    /// Adds a certificate to the index, so that it can be revoked without its owner's help.
+    package func recordIssued(_ certificate: Certificate, _ ca: CAKind, _ owner: String) throws(PKIError) {
+        try issuedIndex.add([.init(certificate, by: ca, owner: owner)], now: now)
     }
 
-    private func externalCAError(_ role: IntermediateCAKind) -> PKIError {
-        .library(what: "spec.tls.\(role.rawValue)CA", reason: "has mode external or none, so Covey does not have this CA's key")
+    /// Issues a member's certificate. `inventory` replaces the one that the CAs were loaded with.
+    package func issue(_ kind: String, _ host: Inventory.Host, _ pem: [UInt8], inventory: Inventory? = nil) throws(PKIError) -> Certificate
+    {
+        guard let kind = CertificateKind(rawValue: kind) else { throw .malformedRequest(reason: "unknown certificate kind \(kind)") }
+        let request = try request(pem, commonName: host.name, of: host.name)
+        return try issue(kind.profile(host, inventory ?? self.inventory, now: now), CAKind(kind.ca), request, owner: host.name)
     }
 
-    /// Certifies a host that will issue certificates in the name of the root. It may only issue leaves, and only as long as the
-    /// root is valid.
-    package func issueIntermediateCA(_ role: IntermediateCAKind, _ host: Inventory.Host, _ pem: [UInt8]) throws(PKIError) -> Certificate {
-        let request = try CertificateSigningRequest(pem: pem)
-        guard request.commonName == host.name else {
-            throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for \(host.name)")
+    /// Issues a CA that can certify only the host's own names, cannot issue further CAs, and expires with the root.
+    package func issueIntermediateCA(
+        _ role: CARole, _ host: Inventory.Host, _ pem: [UInt8], inventory: Inventory? = nil
+    ) throws(PKIError) -> Certificate {
+        let (inventory, request) = (inventory ?? self.inventory, try request(pem, commonName: host.name, of: host.name))
+        let root = try issuer(CAKind(role)).certificate
+        guard root.pathLength != 0 else {
+            throw .library(what: root.subject, reason: "does not allow intermediate CAs (pathlen 0); set spec.tls.renewal: operator")
         }
-        guard let root = localCA(role) else { throw externalCAError(role) }
-        guard root.certificate.pathLength != 0 else {
-            throw .library(
-                what: root.certificate.subject,
-                reason: "does not allow intermediate CAs (pathlen 0); do not configure any host to hold one")
-        }
-        // The name tells which authority it is, because one may replace another.
-        let isOwn = CARole(rawValue: role.rawValue)?.settings(inventory).files == nil
-        let name = isOwn ? root.certificate.commonName : "\(inventory.name) \(role.rawValue) CA"
+        // CA rotation recognizes the root by the intermediate's name.
+        let name = role.settings(inventory).files == nil ? root.commonName : "\(inventory.name) \(role.rawValue) CA"
         var profile = CertificateTemplate(
-            commonName: CARotation.issuing(name, by: host.name), organizations: [inventory.name], usages: [],
-            isCA: true, now: now, validitySeconds: 0)
+            commonName: CARotation.issuing(name, by: host.name), organizations: [inventory.name], usages: [], isCA: true, now: now,
+            validitySeconds: root.notAfter - now)
+        profile.setUnits(uid: inventory.uid, host: host.name)
         profile.pathLength = 0
-        profile.permittedSubject = ([inventory.name], [Certificate.hostUnit])
-        profile.notAfter = root.certificate.notAfter
-        return try root.issue(profile, for: request)
+        profile.permittedHosts = CertificateKind.intermediateNames(role, host, inventory)
+        return try issue(profile, CAKind(role), request, owner: host.name)
     }
 
     package func issueAgent(_ host: Inventory.Host, _ pem: [UInt8]) throws(PKIError) -> Certificate {
+        let request = try request(pem, commonName: AgentIdentity.commonName(host.name), of: "the agent on \(host.name)")
+        return try issue(AgentIdentity.profile(host, inventory, ca: agents.certificate, now: now), .agent, request, owner: host.name)
+    }
+
+    private func request(_ pem: [UInt8], commonName: String, of owner: String) throws(PKIError) -> CertificateSigningRequest {
         let request = try CertificateSigningRequest(pem: pem)
-        guard request.commonName == AgentIdentity.commonName(host.name) else {
-            throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for the agent on \(host.name)")
+        guard request.commonName == commonName else {
+            throw .malformedRequest(reason: "the CSR is for \"\(QuotedScalar.printable(request.commonName))\", not for \(owner)")
         }
-        let leaf = try agents.issue(AgentIdentity.profile(host, inventory.name, now: now), for: request)
-        try recordIssued(leaf, .agent, host.name)
-        return leaf
+        return request
+    }
+
+    private func issue(
+        _ profile: CertificateTemplate, _ role: CAKind, _ request: CertificateSigningRequest, owner: String
+    ) throws(PKIError) -> Certificate {
+        let certificate = try issuer(role).issue(profile, for: request)
+        try recordIssued(certificate, role, owner)
+        return certificate
     }
 }

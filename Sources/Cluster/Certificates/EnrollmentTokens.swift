@@ -1,8 +1,8 @@
 // One-time tokens with which a host can request its agent's identity: `ID.SECRET`. A token is valid for one host, for a short time,
-// and once. Only its hash is stored, and a used token leaves a file that says so.
+// and once. Only its hash is stored, and its file is renamed when it is used.
 //
-//     .covey/main/tokens/ID.json    waiting
-//     .covey/main/tokens/ID.used    gone
+//     .covey/main/tokens/ID.json    unused
+//     .covey/main/tokens/ID.used    used
 
 import Crypto
 import Digest
@@ -53,7 +53,7 @@ package struct EnrollmentTokens: Sendable {
         return "\(id).\(secret)"
     }
 
-    /// Uses up the token. A wrong one changes nothing.
+    /// Consumes the token. An invalid one changes nothing.
     package func redeem(_ token: String, for host: String, now: Int64) throws(Refusal) {
         let path = try check(token, for: host, now: now)
         // When two hosts use the token at the same moment, only one succeeds.
@@ -89,7 +89,7 @@ package struct EnrollmentTokens: Sendable {
         // Expired tokens are refused anyway, so one that cannot be read or removed now is left for the next call.
         for name in bestEffort({ try FileSystem.names(in: directory) }) ?? [] {
             guard let bytes = bestEffort({ try FileSystem.read("\(directory)/\(name)") }) else { continue }
-            // A damaged token is of no use either.
+            // A damaged token file is deleted too.
             let json = try? JSONValue(parsing: bytes)
             if now - (json?["expires"]?.int64 ?? 0) > 86_400 { FileSystem.removeBestEffort("\(directory)/\(name)") }
         }
@@ -102,7 +102,7 @@ package struct EnrollmentTokens: Sendable {
     }
 }
 
-/// The fingerprint by which a person compares an authority: `sha256:` and the hash of the certificate.
+/// The fingerprint by which users verify a CA: `sha256:` and the hash of its certificate.
 package enum CAFingerprint {
     package static func of(_ ca: Certificate) -> String { "sha256:" + Hexadecimal.encode(ca.fingerprint) }
 

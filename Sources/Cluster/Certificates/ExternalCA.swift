@@ -1,14 +1,14 @@
-// An authority that somebody else manages. Its files are read each time they are needed, and never written.
+// An existing CA that the inventory names (`mode: files`). Its files are read when needed, and never written.
 
 import Crypto
 import Inventory
 
 package struct ExternalCA {
     package let ca: CertificateAuthority
-    /// The authority's certificate and those that follow it in the file. All of them are trusted.
+    /// The CA's certificate and any that follow it in the file. All of them are trusted.
     package let bundle: [UInt8]
 
-    /// Nil when the cluster has its own authority.
+    /// Nil unless the settings name such files.
     package init?(_ settings: Inventory.CASettings, now: Int64) throws(PKIError) {
         guard let files = settings.files else { return nil }
         bundle = try PKIFileSystem.read(files.certificate)

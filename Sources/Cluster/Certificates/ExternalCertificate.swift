@@ -1,11 +1,10 @@
-// Certificates that somebody else issues, from an authority whose key nobody here has (spec.tls.*CA.mode is `external`). Others write
-// them into a folder on each host, and the agent only reads them:
+// Externally issued certificates (`mode: external`). Another tool writes them into a directory on each host, which the agent only reads:
 //
 //     client-ca.crt  server.crt server.key  client.crt client.key      of clientCA
 //     peer-ca.crt    peer.crt peer.key                                 of peerCA
 //
-// New files are checked like certificates from a holder and copied into the member's folder. The agent looks at them regularly. A
-// replaced certificate is treated like a renewal: the ports must show it, or the old one comes back.
+// The agent polls the directory, validates new files, and copies them into the member's directory. A replacement is treated like a
+// renewal: it is rolled back unless the ports present the new certificate.
 
 import Crypto
 import Inventory
@@ -22,12 +21,12 @@ package struct ExternalCertificate {
     package let key: [UInt8]
     package let bundle: [UInt8]
 
-    /// Nil when the certificate is issued by an authority of the cluster, or by one whose key the operator has.
+    /// Nil if Covey issues this kind of certificate.
     package static func directory(_ kind: CertificateKind, _ inventory: Inventory) -> String? {
         kind.ca.settings(inventory).externalDirectory
     }
 
-    /// `root`: the agent's root folder, which precedes the path in the inventory.
+    /// `root` is the agent's root directory, which is prepended to the path in the inventory.
     package init(_ kind: CertificateKind, _ host: Inventory.Host, _ inventory: Inventory, root: String, now: Int64) throws(Refusal) {
         let directory = root + (Self.directory(kind, inventory) ?? "")
         let path = "\(directory)/\(kind.rawValue)"
@@ -67,15 +66,15 @@ package struct ExternalCertificate {
     }
 }
 
-/// The same for the operator: the certificate to show to members is in the folder of that name on the operator's machine.
+/// The operator's externally issued client certificate, from the directory of the same name on the operator's machine.
 package struct ExternalOperatorCertificate {
     package let bundle: [UInt8]
 
-    /// Copies the certificate to the folder in which commands look for it.
+    /// Copies the certificate to the directory from which commands load it.
     package init?(_ inventory: Inventory, to place: String, now: Int64) throws(PKIError) {
         guard let given = inventory.clientCA.externalDirectory else { return nil }
-        // Of an adopted cluster `covey adopt` has put them in place. When this is one of the hosts, the folder has what the host shows
-        // its member.
+        // For an adopted cluster, `covey adopt` has installed the files. If this machine is one of the hosts, the external directory
+        // holds that host's certificate instead of the operator's.
         let isAdopted = inventory.hosts.contains { $0.unit != nil }
         let isInPlace = isAdopted && FileSystem.mayExist(place + "/client.crt")
         let path = (isInPlace ? place : given) + "/client"

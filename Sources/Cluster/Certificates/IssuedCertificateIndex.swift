@@ -1,11 +1,9 @@
-// A record of issued or revoked certificates, with what a revocation list needs to know about each. One line of JSON is appended
-// for each certificate. When a host is gone, its certificates could not be revoked without this record.
+// An append-only index of certificates, one line of JSON each, with the facts that a revocation list needs.
 //
-//     .covey/main/pki/issued                        by the operator's authorities
-//     .covey/main/pki/revoked                       what every host is to know
-//     /etc/covey/agent/intermediates/main/issued      by a host with an intermediate CA
-//     /var/lib/covey-agent/main/revoked             what this host takes from nobody any more
+//     .covey/main/pki/issued      issued on this machine
+//     .covey/main/pki/revoked     revoked on this machine; the next operation adds them to the cluster record
 
+import AgentProtocol
 import Crypto
 import Glibc
 import JSON
@@ -17,49 +15,56 @@ import Protobuf
 package struct IssuedCertificateIndex: Sendable {
     package let path: String
 
-    /// Above this size the book is rewritten without expired certificates.
-    private static let bytesMax = 256 << 10
-
     package init(_ path: String) { self.path = path }
 
-    /// The certificates that have not expired, each once, the oldest first.
+    /// The unexpired certificates, without duplicates, oldest first. A missing index is empty.
     package func all(now: Int64) throws(PKIError) -> [AgentPB.IssuedCertificate] {
-        // A missing book is empty.
         guard let bytes = try PKIFileSystem.readIfExists(path) else { return [] }
         var seen: Set<String> = []
-        return bytes.split(separator: 0x0a).compactMap { line in
-            // A crash may cut the last line short. It was never acknowledged, so it is skipped.
-            guard let json = try? JSONValue(parsing: Array(line)), let record = AgentPB.IssuedCertificate(json), record.notAfter > now
-            else { return nil }
-            return seen.insert(record.serial).inserted ? record : nil
+        var entries: [AgentPB.IssuedCertificate] = []
+        let lines = Self.withoutTornLine(bytes).split(separator: 0x0a, omittingEmptySubsequences: false)
+        for (index, line) in lines.enumerated() where !line.isEmpty {
+            guard let entry = Self.entry(line) else {
+                throw .library(
+                    what: "\(path):\(index + 1)",
+                    reason: "is not a valid certificate entry. Restore the file from a copy, or repair or delete that line")
+            }
+            if entry.notAfter > now, seen.insert(entry.serial).inserted { entries.append(entry) }
         }
+        return entries
     }
 
-    /// The records are on the disk when this returns.
-    package func add(_ records: [AgentPB.IssuedCertificate], now: Int64) throws(PKIError) {
-        guard !records.isEmpty else { return }
-        if let status = try PKIFileSystem.perform({ () throws(SystemError) in try FileSystem.statusIfExists(path) }),
-            status.size > Self.bytesMax
-        {
-            return try PKIFileSystem.write(Self.lines(all(now: now) + records), to: path, mode: 0o600)
-        }
-        // The line break ends a line that a crash may have cut short.
-        let text = Array("\n".utf8) + Self.lines(records)
+    /// The entries are durable when this returns.
+    package func add(_ entries: [AgentPB.IssuedCertificate], now: Int64) throws(PKIError) {
+        let entries = entries.filter { $0.notAfter > now }
+        guard !entries.isEmpty else { return }
         try PKIFileSystem.perform { () throws(SystemError) in
             let file = try DiskFile(opening: path, O_WRONLY | O_CREAT | O_APPEND)
-            // A single write, because others may append at the same time.
-            try file.append(text)
+            // Other commands may append at the same time. Closing the file releases the lock.
+            guard flock(file.descriptor, LOCK_EX) == 0 else { throw SystemError("lock", path) }
+            let kept = Self.withoutTornLine(try FileSystem.read(path))
+            guard ftruncate(file.descriptor, off_t(kept.count)) == 0 else { throw SystemError("truncate", path) }
+            let separator = kept.isEmpty || kept.last == 0x0a ? "" : "\n"
+            try file.append(Array((separator + entries.map { $0.json.text() + "\n" }.joined()).utf8))
             try file.sync()
+            if kept.isEmpty { try FileSystem.syncParent(of: path) }
         }
     }
 
-    private static func lines(_ records: [AgentPB.IssuedCertificate]) -> [UInt8] {
-        Array(records.map { $0.json.text() + "\n" }.joined().utf8)
+    /// A crash may leave an incomplete last line, which was never acknowledged.
+    private static func withoutTornLine(_ bytes: [UInt8]) -> ArraySlice<UInt8> {
+        let start = bytes.lastIndex(of: 0x0a).map { $0 + 1 } ?? 0
+        return entry(bytes[start...]) == nil ? bytes[..<start] : bytes[...]
+    }
+
+    private static func entry(_ line: ArraySlice<UInt8>) -> AgentPB.IssuedCertificate? {
+        // The caller decides what an invalid line means.
+        (try? JSONValue(parsing: Array(line))).flatMap { AgentPB.IssuedCertificate($0) }.flatMap { $0.isSound ? $0 : nil }
     }
 }
 
 extension AgentPB.IssuedCertificate {
-    package init(_ certificate: Certificate, by ca: IntermediateCAKind, owner: String) {
+    package init(_ certificate: Certificate, by ca: CAKind, owner: String) {
         self.init(
             ca: ca.rawValue, serial: Hexadecimal.encode(certificate.serial), owner: owner,
             notAfter: certificate.notAfter)
@@ -85,9 +90,9 @@ extension AgentPB.IssuedCertificate {
         return record
     }
 
-    /// Checks a record that another host sent, since it may contain anything.
+    /// Whether the fields are well-formed.
     package var isSound: Bool {
-        IntermediateCAKind(rawValue: ca) != nil && serial.utf8.count <= 64 && Hexadecimal.decode(serial)?.isEmpty == false
+        CAKind(rawValue: ca) != nil && serial.utf8.count <= 64 && Hexadecimal.decode(serial)?.isEmpty == false
             && owner.utf8.count <= 100
     }
 }

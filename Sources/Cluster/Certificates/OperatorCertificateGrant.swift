@@ -1,11 +1,11 @@
-// How a colleague becomes an operator without getting the folder with the authorities:
+// How a colleague becomes an operator without a copy of the CAs:
 //
-//     their machine    covey operator request alice > alice.request      keys made there, which stay there
-//     the root's       covey operator add alice.request > alice.grant    two certificates
+//     their machine    covey operator request alice > alice.request      the keys are generated there, and never leave
+//     the CA machine   covey operator add alice.request > alice.grant    two certificates
 //     their machine    covey operator accept alice.grant
 //
-// Neither text is secret. Agents and audit logs know these operators as `operator:alice`. For members they are the user root, with
-// a certificate of their own that is revoked with them.
+// Neither file is secret. Agents and audit logs know this operator as `operator:alice`. Members know every operator as the user root, but
+// each has their own certificate, which is revoked with them.
 
 import Crypto
 import Inventory
@@ -14,7 +14,7 @@ import Linux
 import Planner
 import Primitives
 
-/// One operator's keys to be certified: for agents, and for members if their certificates are issued here.
+/// An operator's signing requests: one for calling agents, and one for calling members.
 package struct OperatorCSR: Equatable {
     package var name: String
     package var cluster: String
@@ -43,8 +43,7 @@ package struct OperatorCSR: Equatable {
 package struct OperatorCertificateGrant: Equatable {
     package var name: String
     package var cluster: String
-    /// Certificates in PEM form, and the authorities that the operator must trust. `client` is empty when somebody else issues the
-    /// members' certificates.
+    /// The certificates and the CAs to trust, in PEM form. `client` is empty if the client CA is external.
     package var agent: String
     package var agentCA: String
     package var client: String
@@ -69,52 +68,56 @@ package struct OperatorCertificateGrant: Equatable {
 
     // MARK: Names
 
-    /// The owner as the books of certificates record it.
+    /// The owner's name in the certificate index.
     package static func owner(_ name: String) -> String { ownerPrefix + name }
     package static let ownerPrefix = "operator "
-    /// The name of the operator who has the authorities.
+    /// The name of the operator who holds the CA keys, and of etcd's superuser.
     package static let root = "root"
 
     package static func commonName(_ name: String) -> String { "operator:\(name)" }
 
-    // MARK: Texts
+    // MARK: Messages
 
     package static let renewalAdvice = "run covey operator request here, then covey operator add on the machine with the CAs"
 
-    // MARK: Giving
+    // MARK: Issuing
 
     /// Only the keys are taken from the request.
     package init(_ request: OperatorCSR, by caSet: ClusterCAs, seconds: Int64) throws(PKIError) {
         let cluster = caSet.inventory.name
-        func issue(_ role: IntermediateCAKind, _ commonName: String, _ pem: String) throws(PKIError) -> String {
-            guard let ca = caSet.localCA(role) else { return "" }
-            let asked = try CertificateSigningRequest(pem: Array(pem.utf8))
-            guard asked.commonName == Self.commonName(request.name) else {
-                throw .malformedRequest(reason: "the CSR is for \"\(asked.commonName)\", not for \(request.name)")
+        func issue(_ role: CAKind, _ commonName: String, _ pem: String) throws(PKIError) -> String {
+            guard caSet.currentCA(role) != nil else { return "" }
+            let ca = try caSet.issuer(role)
+            let csr = try CertificateSigningRequest(pem: Array(pem.utf8))
+            guard csr.commonName == Self.commonName(request.name) else {
+                throw .malformedRequest(reason: "the CSR is for \"\(csr.commonName)\", not for \(request.name)")
             }
-            let profile = CertificateTemplate(
+            var profile = CertificateTemplate(
                 commonName: commonName, organizations: [cluster], usages: [.client], now: caSet.now, validitySeconds: seconds)
-            let leaf = try ca.issue(profile, for: asked)
+            profile.setUnits(uid: caSet.inventory.uid)
+            profile.backdate(for: role)
+            let leaf = try ca.issue(profile, for: csr)
             try caSet.recordIssued(leaf, role, Self.owner(request.name))
             return String(decoding: leaf.pem, as: UTF8.self)
         }
         (name, self.cluster) = (request.name, cluster)
         agent = try issue(.agent, Self.commonName(request.name), request.agent)
-        // When users are enabled, a certificate with this name is the user root.
+        // With authentication on, the common name is the user.
         client = try issue(.client, Self.root, request.client)
         agentCA = String(decoding: caSet.bundle(.agent), as: UTF8.self)
         clientCA = String(decoding: caSet.bundle(.client), as: UTF8.self)
     }
 
-    // MARK: Taking
+    // MARK: Requesting and accepting
 
-    /// The folder and file name of each certificate: for agents, then for members.
+    /// The directory and file name of each certificate: for agents, then for members.
     private static func certificateLocations(_ directory: StateDirectory) -> [(directory: String, name: String)] {
         [(ClusterCAs.operatorDirectory(directory), "agent"), (directory.client, "client")]
     }
 
     /// Creates new keys. The current ones stay in use until the new ones are certified.
     package static func request(_ name: String, _ cluster: String, _ directory: StateDirectory) throws(PKIError) -> OperatorCSR {
+        try directory.create()
         var requests: [String] = []
         for place in certificateLocations(directory) {
             let key = try PrivateKey.generate()
@@ -147,8 +150,7 @@ package struct OperatorCertificateGrant: Equatable {
         }
     }
 
-    /// Checks the identity of an operator who was admitted by another one. If it has expired, or has no certificate for members,
-    /// the operator learns that before any host is asked.
+    /// Checks the certificates of an operator who has no CAs, so that a missing or expired one is reported before any host is contacted.
     package static func check(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) {
         let now = Int64(Clock.wall() / 1_000_000_000)
         _ = try ExternalOperatorCertificate(inventory, to: directory.client, now: now)

@@ -1,12 +1,17 @@
-// The folder of a local cluster. It contains everything that `covey up` knows about the cluster.
+// The directory in which this machine keeps its state for one cluster. It is `NAME`, or `NAME-UID` if another cluster has the same name.
 //
 //     .covey/main/
-//       ledger.json               what was made: token, cluster id, members
-//       lock                      held while a `covey up` runs
-//       pki/                      the two authorities, keys 0600
-//       client/                   certificate and key of the operator, `env` to source in a shell
+//       uid                       the UID of the cluster that the directory belongs to
+//       record                    the newest cluster record that this machine has verified
+//       pki/                      the CAs, keys 0600
+//       client/                   the operator's certificate and key, and `env` to source in a shell
+//
+// A local cluster (`covey up`) has no UID and no record, but:
+//
+//       ledger.json               token, cluster ID and members
+//       lock                      held while `covey up` runs
 //       members/m1/               data/, tls/, log, identity.json
-//       quarantine/               data that was set aside, never deleted
+//       quarantine/               quarantined data, which is never deleted
 
 import CLinux
 import Crypto
@@ -19,19 +24,60 @@ package struct StateDirectory: Sendable, Equatable {
     /// An absolute path, because members are started with paths below it.
     package var root: String
 
-    package init(_ base: String, cluster: String) {
-        let absolute = base.hasPrefix("/") ? base : Self.workingDirectory() + "/" + base
-        root = Self.normalized(absolute) + "/" + cluster
+    /// The UID that was pinned when this value was created; nil if there was none.
+    package let uid: String?
+    private let requestedUID: String?
+
+    /// Without a `uid`, the directory is `base/cluster`, whichever cluster it belongs to.
+    package init(_ base: String, cluster: String, uid: String?) throws(PKIError) {
+        let plain = Self.normalized(base.hasPrefix("/") ? base : Self.workingDirectory() + "/" + base) + "/" + cluster
+        let pinned = try Self.pinnedUID(plain)
+        requestedUID = uid
+        guard let uid, pinned != uid else {
+            (root, self.uid) = (plain, pinned)
+            return
+        }
+        let qualified = "\(plain)-\(uid.prefix(8))"
+        let other = try Self.pinnedUID(qualified)
+        // A local cluster pins no UID, but its CAs must not be shared either.
+        if pinned == nil, other != uid, try !PKIFileSystem.exists(plain + "/ledger.json") {
+            (root, self.uid) = (plain, nil)
+            return
+        }
+        if let other, other != uid { throw Self.conflict(qualified, other, uid) }
+        (root, self.uid) = (qualified, other)
     }
 
-    /// Also tells git to ignore the folder, because it contains keys.
+    private static func pinnedUID(_ root: String) throws(PKIError) -> String? {
+        guard let bytes = try PKIFileSystem.readIfExists(root + "/uid") else { return nil }
+        let text = String(decoding: bytes, as: UTF8.self).filter { !$0.isWhitespace }
+        guard Hexadecimal.decode(text)?.count == 16 else {
+            throw .library(what: root + "/uid", reason: "is not a cluster UID; write the inventory's metadata.uid into it")
+        }
+        return text
+    }
+
+    private static func conflict(_ root: String, _ pinned: String, _ wanted: String) -> PKIError {
+        .library(what: root, reason: "belongs to cluster \(pinned), not to \(wanted); choose another directory with --state-dir")
+    }
+
+    /// Creates the directory and pins the UID. Also makes git ignore the directory, because it contains keys.
     package func create() throws(PKIError) {
         try PKIFileSystem.makeDirectories(root)
+        if let requestedUID {
+            if let pinned = try Self.pinnedUID(root) {
+                guard pinned == requestedUID else { throw Self.conflict(root, pinned, requestedUID) }
+            } else {
+                try PKIFileSystem.write(Array((requestedUID + "\n").utf8), to: root + "/uid", mode: 0o644)
+                try PKIFileSystem.syncParent(of: root + "/uid")
+            }
+        }
         let ignored = root.split(separator: "/").dropLast().map { "/" + $0 }.joined() + "/.gitignore"
-        // If only the cluster's own folder can be written, the owner of the others has taken care of this.
+        // If the base directory is not writable, ignoring it is its owner's responsibility.
         if !FileSystem.mayExist(ignored) { bestEffort { try FileSystem.write(Array("*\n".utf8), to: ignored, mode: 0o644) } }
     }
 
+    package var record: String { root + "/record" }
     package var ledger: String { root + "/ledger.json" }
     package var lock: String { root + "/lock" }
     package var pki: String { root + "/pki" }
@@ -47,7 +93,7 @@ package struct StateDirectory: Sendable, Equatable {
     /// Whether the member has data on disk. A directory that cannot be read may hold some.
     package func hasData(_ name: String) -> Bool { FileSystem.mayExist(data(name) + "/member") }
 
-    /// Moves a member's data and identity aside, and returns their new place.
+    /// Moves a member's data and identity into quarantine, and returns their new path.
     package func quarantine(_ name: String, stamp: String) throws(PKIError) -> String {
         let place = "\(root)/quarantine/\(stamp)-\(name)"
         try PKIFileSystem.makeDirectories(place)

@@ -1,5 +1,6 @@
 // Samples the members' metrics: every twenty seconds for the plots, and more often while the status page is open.
 
+import ClusterIO
 import Inventory
 import Linux
 import Operations

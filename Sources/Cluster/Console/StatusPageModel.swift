@@ -1,5 +1,6 @@
 // One cluster as the status page shows it. Health and advice come from the report of `covey status`, so the two cannot differ.
 
+import AgentProtocol
 import JSON
 import Planner
 import Primitives

@@ -1,6 +1,6 @@
 // The canonical form of an inventory: JSON with every default written out, hosts sorted by name, sizes in bytes and durations in
-// nanoseconds. Two files with the same meaning therefore have the same digest. The digest excludes the generation, which only numbers the
-// successive versions of the inventory.
+// nanoseconds. Two files with the same meaning therefore have the same digest. The digest excludes the uid and the generation, which only
+// identify the cluster and the version, and the hooks, which belong to one operator's file.
 
 import Digest
 import Formats
@@ -8,33 +8,25 @@ import JSON
 import Primitives
 
 package enum CanonicalInventory {
-    package static func json(_ resolved: ResolvedSetting, withGeneration: Bool = true) -> JSONValue {
-        var value = node(resolved)
-        if !withGeneration, case .object(var members) = value,
-            let index = members.firstIndex(where: { $0.name == "metadata" }),
-            let metadata = members[index].value.members
-        {
-            members[index].value = .object(metadata.filter { $0.name != "generation" })
-            value = .object(members)
-        }
-        return value
-    }
+    private static let excluded: Set<[String]> = [["metadata", "uid"], ["metadata", "generation"], ["spec", "hooks"]]
 
     package static func digest(_ resolved: ResolvedSetting) -> InventoryDigest {
-        let text = json(resolved, withGeneration: false).text()
+        let text = node(resolved, at: []).text()
         return InventoryDigest(hex: Hexadecimal.encode(SHA256Digest.hash(Array(text.utf8))))
     }
 
-    private static func node(_ resolved: ResolvedSetting) -> JSONValue {
+    private static func node(_ resolved: ResolvedSetting, at path: [String]) -> JSONValue {
         switch resolved.content {
         case .absent: .null
         case .text(let text): .string(text)
         case .flag(let value): .bool(value)
         case .integer(let value), .size(let value), .duration(let value): .number(value)
         case .fraction(let value): .number(String(value))
-        case .list(let values): .array(values.map(node))
+        case .list(let values): .array(values.map { node($0, at: path) })
         case .table(let members), .record(let members):
-            .object(members.filter { !$0.value.isAbsent }.map { JSONValue.Member($0.name, node($0.value)) })
+            .object(
+                members.filter { !$0.value.isAbsent && !excluded.contains(path + [$0.name]) }
+                    .map { JSONValue.Member($0.name, node($0.value, at: path + [$0.name])) })
         }
     }
 }

@@ -5,7 +5,7 @@ import CLI
 extension Inventory {
     func crossChecks() -> [InventoryProblem] {
         hostAddresses() + ports() + voterCount() + zones() + times() + sizes() + certificates() + listening()
-            + directories() + engines() + accesses() + artifacts() + backupChecks() + foreignUnits()
+            + directories() + engines() + accesses() + artifacts() + backupChecks() + foreignUnits() + authentication()
     }
 
     private func place(_ path: String) -> SourcePosition {
@@ -89,9 +89,10 @@ extension Inventory {
                     "spec.hosts", "\(count) voters exceed the limit of seven", "use 3 or 5: each write waits for a majority")
             ]
         }
-        if count % 2 == 0 && !resolved.flag("spec.policy.evenVoters") {
+        if count % 2 == 0 && !allowsEvenVoters {
+            // Not an error: commands write the actual membership into the file. The planner refuses it as a target.
             return [
-                problem(
+                warning(
                     "spec.hosts", "\(count) voters tolerate \(tolerance) failures, no more than \(count - 1) would",
                     "use an odd number, make one a spare, or accept it with spec.policy.evenVoters: true")
             ]
@@ -159,11 +160,7 @@ extension Inventory {
                     "at least \(DurationText.format(2 * leafLifetime))"))
         }
         for (name, ca) in [("peerCA", peerCA), ("clientCA", clientCA)] {
-            found += issuerHosts(ca.issuers, "spec.tls.\(name).key.issuers")
             found += files(ca, "spec.tls.\(name)") + leaves(ca, "spec.tls.\(name)")
-            if ca.isNone && !ca.issuers.isEmpty {
-                found.append(problem("spec.tls.\(name).key.issuers", "mode none has no CA", "leave them out"))
-            }
         }
         if let open = unencryptedTrafficWarning {
             found.append(warning("spec.tls", open, "keep the ports on an isolated network: docs/how-to/ports-and-firewall.md"))
@@ -199,24 +196,13 @@ extension Inventory {
         if ca.externalDirectory == nil && isGiven {
             found.append(problem("\(path).directory", "applies only to mode external", "write mode: external, or leave it out"))
         }
-        if ca.externalDirectory != nil && !ca.issuers.isEmpty {
-            found.append(
-                problem("\(path).key.issuers", "Covey does not have this CA's key, so it cannot create intermediate CAs", "leave them out"))
-        }
         return found
     }
 
-    private func issuerHosts(_ names: [String], _ path: String) -> [InventoryProblem] {
-        var found: [InventoryProblem] = []
-        var seen: Set<String> = []
-        for name in names {
-            if !seen.insert(name).inserted { found.append(problem(path, "names \(name) twice", "remove the duplicate")) }
-            if !hosts.contains(where: { $0.name == name }) {
-                found.append(
-                    problem(path, "there is no host \(name)", "hosts: " + hosts.map(\.name).joined(separator: ", ")))
-            }
-        }
-        return found
+    private func authentication() -> [InventoryProblem] {
+        guard enablesAuthentication, clientCA.isNone || clientCA.externalDirectory != nil else { return [] }
+        let path = "spec.auth.enabled"
+        return [problem(path, "needs client certificates that Covey issues", "set spec.tls.clientCA.mode to managed or files")]
     }
 
     private func listening() -> [InventoryProblem] {

@@ -96,8 +96,6 @@ package struct Inventory: Sendable, Equatable {
     package struct CASettings: Sendable, Equatable {
         /// The lifetime of the CA certificate, in nanoseconds.
         package var lifetime: Int64
-        /// The hosts with an intermediate CA, in the order in which they are tried.
-        package var issuers: [String] = []
         /// The certificate and key of an existing CA, on the operator's machine.
         package var files: Files?
         /// The directory on each host that contains externally issued certificates.
@@ -112,6 +110,8 @@ package struct Inventory: Sendable, Equatable {
     }
 
     package var name: String
+    /// Distinguishes clusters with the same name: 32 hexadecimal digits. Nil if the file has none.
+    package var uid: String?
     /// The file's `metadata.generation`; 0 if it has none, in which case the ledger assigns generation numbers.
     package var generation: Int64
     package var supervisor: Supervisor
@@ -147,12 +147,17 @@ package struct Inventory: Sendable, Equatable {
     package var openFilesMax: Int64
     package var peerCA: CASettings
     package var clientCA: CASettings
+    /// Whether each member's host renews its own certificates with intermediate CAs. Otherwise the operator renews them.
+    package var renewsOnHosts: Bool
+    /// Whether `covey apply` creates the user root and enables authentication. False leaves authentication as it is.
+    package var enablesAuthentication: Bool
     package var leafLifetime: Int64
     package var renewAt: Double
     package var extraNames: [String: [String]]
     package var minimumTLS: String
     package var logLevel: String
     package var logFormat: String
+    package var allowsEvenVoters: Bool
     package var minimumTolerance: Int
     /// The quiet period after an unplanned election before the membership may change, in nanoseconds.
     package var quietTime: Int64
@@ -219,6 +224,7 @@ extension Inventory {
     private init(_ resolved: ResolvedSetting) {
         guard let spec = resolved.find("spec") else { unreachable("the schema requires spec") }
         name = resolved.text("metadata.name")
+        uid = resolved.textIfAny("metadata.uid")
         generation = resolved.integer("metadata.generation")
         supervisor = spec.choice("supervisor")
         engine =
@@ -253,6 +259,8 @@ extension Inventory {
         openFilesMax = spec.integer("limits.openFiles")
         peerCA = CASettings(spec, "tls.peerCA")
         clientCA = CASettings(spec, "tls.clientCA")
+        renewsOnHosts = spec.text("tls.renewal") == "hosts"
+        enablesAuthentication = spec.flag("auth.enabled")
         leafLifetime = spec.integer("tls.leaf.lifetime")
         renewAt = spec.fraction("tls.leaf.renewAt")
         extraNames = Dictionary(
@@ -260,6 +268,7 @@ extension Inventory {
         minimumTLS = spec.text("tls.minVersion")
         logLevel = spec.text("log.level")
         logFormat = spec.text("log.format")
+        allowsEvenVoters = spec.flag("policy.evenVoters")
         minimumTolerance = Int(spec.integer("policy.minTolerance"))
         quietTime = spec.integer("policy.quietTime")
         movesLeaderOffSlowDisk = spec.flag("policy.leaderOffSlowDisk")
@@ -303,7 +312,6 @@ extension Inventory.Artifact {
 extension Inventory.CASettings {
     fileprivate init(_ spec: ResolvedSetting, _ path: String) {
         lifetime = spec.integer(path + ".lifetime")
-        issuers = spec.texts(path + ".key.issuers")
         // `CrossChecks` reports a missing certificate or key, so empty paths are tolerated here.
         if spec.text(path + ".mode") == "files" {
             files = Files(

@@ -22,7 +22,7 @@ package struct InventoryProblem: Error, Sendable, Equatable {
 
     /// `cluster.yaml:7:14: error: spec.network.client: 70000 is not a port; allowed: 1 to 65535`
     package func line(file: String) -> String {
-        let subject = path.isEmpty ? "" : path + ": "
+        let subject = path.isEmpty ? "" : QuotedScalar.printable(path) + ": "
         let kind = severity == .error ? "error" : "warning"
         return "\(file):\(place.line):\(place.column): \(kind): \(subject)\(what)"
             + (remedy.isEmpty ? "" : "; \(remedy)")

@@ -16,6 +16,8 @@ package enum InventorySchema {
                     "name", .text(.name), required: true, becomes: "directory names, unit names, certificates",
                     "The cluster's name, unique among the clusters of a host."),
                 SettingDefinition(
+                    "uid", .text(uid), "Distinguishes this cluster from others with the same name. Covey sets it; do not change it."),
+                SettingDefinition(
                     "generation", .integer(0...Int64.max), default: "0",
                     "Raise this with every change: an inventory older than the one in effect is refused. With 0, this check is off."
                 ),
@@ -39,6 +41,7 @@ package enum InventorySchema {
         SettingDefinition("limits", .record(limits), "Resource limits of the server."),
         SettingDefinition(
             "tls", .record(tls), "CAs and certificates. Clients and peers use mutual TLS unless their mode is `none`."),
+        SettingDefinition("auth", .record(auth), "Authentication of clients as etcd users."),
         SettingDefinition("log", .record(log), "Log level and format of the server."),
         SettingDefinition("backup", .record(backup), "Backups and point-in-time recovery. Each backup is verified by a test restore."),
         SettingDefinition("maintenance", .record(maintenance), pending: true, "Maintenance windows and tasks."),
@@ -59,7 +62,7 @@ package enum InventorySchema {
             "binary", .text(.path), follows: "/usr/bin/etcd, for engine etcd", becomes: "ExecStart=",
             "The path of the upstream etcd binary on every host."),
         SettingDefinition(
-            "version", .text(.any), follows: "the version of the artifact, or of the hosts' package",
+            "version", .text(versionText), follows: "the version of the artifact, or of the hosts' package",
             becomes: "a check before a release is installed",
             "The version to run. A release with another version is refused."),
         SettingDefinition(
@@ -240,14 +243,8 @@ package enum InventorySchema {
                 .record([
                     SettingDefinition(
                         "file", .text(.path),
-                        "For mode files: the CA's private key, on the operator's machine, readable only by its owner."),
-                    SettingDefinition(
-                        "issuers", .list(.text(.name), countMax: 7), becomes: "an intermediate CA on each host",
-                        """
-                        Hosts that get an intermediate CA, so that certificates renew automatically. Each generates its own key; \
-                        the root CA's key stays with the operator. If the list is empty, renew manually: covey certs renew.
-                        """),
-                ]), "The CA's key, and the hosts with an intermediate CA."),
+                        "For mode files: the CA's private key, on the operator's machine, readable only by its owner.")
+                ]), "The CA's key."),
         ]
     }
 
@@ -269,8 +266,20 @@ package enum InventorySchema {
                     "Additional DNS names and IP addresses for server certificates, by host."),
             ]), "The certificates of members and clients."),
         SettingDefinition(
+            "renewal", .choice(["hosts", "operator"]), default: "hosts", becomes: "intermediate CAs on each member's host",
+            """
+            Who renews certificates. `hosts`: each member's host holds intermediate CAs that are constrained to its own names, and \
+            renews its own certificates. `operator`: for CAs that allow no intermediates; renew with `covey certs renew`.
+            """),
+        SettingDefinition(
             "minVersion", .choice(["TLS1.2", "TLS1.3"]), default: "TLS1.2", becomes: "--tls-min-version",
             "The oldest version of TLS that is accepted."),
+    ]
+
+    private static let auth: [SettingDefinition] = [
+        SettingDefinition(
+            "enabled", .flag, default: "false",
+            "With true, `covey apply` creates the user root and enables etcd authentication. With false, authentication is left as it is.")
     ]
 
     private static let log: [SettingDefinition] = [
@@ -383,19 +392,40 @@ package enum InventorySchema {
     // MARK: Text formats
 
     private static let place = StringValidationRule("location", allowed: TargetSettings.allowed, pattern: "^(/|s3://|sftp://)") {
-        TargetSettings.location($0) != nil
+        switch TargetSettings.location($0) {
+        case nil: false
+        case .s3: true
+        case .directory(let path): StringValidationRule.path.accepts(path)
+        // ssh may substitute the user and the host into a shell command, such as a ProxyCommand.
+        case .sftp(let user, let host, _, _):
+            (isWord(host, punctuation: "._-") || AddressText.isIP(host)) && user.map { isWord($0, punctuation: "._-") } != false
+        }
     }
 
-    private static let service = StringValidationRule(
+    /// Whether the text has only ASCII letters, digits and this punctuation, and cannot be mistaken for an option.
+    private static func isWord(_ text: String, punctuation: String) -> Bool {
+        !text.isEmpty && text.utf8.first != 0x2d
+            && text.utf8.allSatisfy { byte in
+                switch byte {
+                case 0x30...0x39, 0x41...0x5a, 0x61...0x7a: true
+                default: punctuation.utf8.contains(byte)
+                }
+            }
+    }
+
+    private static let uid = StringValidationRule("uid", allowed: "32 lower-case hexadecimal digits", pattern: "^[0-9a-f]{32}$") { text in
+        text.utf8.count == 32 && text.utf8.allSatisfy { (0x30...0x39).contains($0) || (0x61...0x66).contains($0) }
+    }
+
+    private static let versionText = StringValidationRule("version", allowed: "a version such as 3.6.4") {
+        $0.utf8.count <= 100 && isWord($0, punctuation: "._+~-")
+    }
+
+    static let service = StringValidationRule(
         "service", allowed: "the name of a systemd service, such as etcd.service", pattern: #"^[A-Za-z0-9:_.@-]+\.service$"#
     ) { text in
         text.hasSuffix(".service") && (9...200).contains(text.utf8.count)
-            && text.utf8.allSatisfy { byte in
-                switch byte {
-                case 0x2d, 0x2e, 0x30...0x3a, 0x40...0x5a, 0x5f, 0x61...0x7a: true
-                default: false
-                }
-            }
+            && isWord(text, punctuation: ":_.@-")
     }
 
     private static let recipient = StringValidationRule(
@@ -412,7 +442,7 @@ package enum InventorySchema {
 
     private static let webAddress = StringValidationRule("URL", allowed: "https://HOST or https://HOST:PORT", pattern: "^https?://") {
         ($0.hasPrefix("https://") || $0.hasPrefix("http://")) && $0.utf8.count <= 300 && $0.split(separator: "/").count == 2
-            && !$0.contains("@") && !$0.contains(" ")
+            && isWord($0, punctuation: ":/._-[]")
     }
 
     private static let hexDigest = StringValidationRule("digest", allowed: "64 hexadecimal digits", pattern: "^[0-9a-f]{64}$") {

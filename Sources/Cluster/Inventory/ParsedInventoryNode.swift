@@ -1,4 +1,6 @@
-// A parsed file before validation: a plain tree in which every value has its source position. The YAML or JSON parser builds it.
+// A parsed file before validation: a plain tree in which every value has its source position.
+
+import YAML
 
 package struct ParsedInventoryNode: Sendable, Equatable {
     package indirect enum Content: Sendable, Equatable {
@@ -26,6 +28,15 @@ package struct ParsedInventoryNode: Sendable, Equatable {
         self.place = place
     }
 
+    package init(_ node: YAMLNode) {
+        place = SourcePosition(line: node.line, column: node.column)
+        switch node.content {
+        case .scalar(let text, let isPlain): content = .scalar(text, plain: isPlain)
+        case .sequence(let items): content = .sequence(items.map { Self($0) })
+        case .mapping(let entries): content = .mapping(entries.map { Entry(Self($0.key), Self($0.value)) })
+        }
+    }
+
     /// Whether the value is null: left empty, or written as `~` or `null`.
     var isNull: Bool {
         guard case .scalar(let text, plain: true) = content else { return false }
@@ -35,7 +46,7 @@ package struct ParsedInventoryNode: Sendable, Equatable {
     /// The kind of value, for messages.
     var kind: String {
         switch content {
-        case .scalar(let text, _): "\"\(text)\""
+        case .scalar(let text, _): QuotedScalar.text(text)
         case .sequence: "a list"
         case .mapping: "a group of keys"
         }

@@ -139,7 +139,11 @@ struct SchemaResolver {
         let secret = ["password", "secret", "token", "privateKey", "key"].contains {
             name.lowercased().hasSuffix($0.lowercased())
         }
-        if secret {
+        if name == "issuers" && path.hasSuffix("CA.key") {
+            addProblem(
+                key.place, join(path, name), "is no longer supported: each member's host renews its own certificates",
+                "remove it, and see spec.tls.renewal")
+        } else if secret {
             addProblem(
                 key.place, join(path, name), "there is no such key, and an inventory holds no secrets",
                 allowedKeys(names))

@@ -109,12 +109,16 @@ package struct StringValidationRule: Sendable {
     }
 
     static let path = StringValidationRule(
-        "path", allowed: "an absolute path below /, without . and .. parts", pattern: "^/[^/].*"
+        "path", allowed: "an absolute path below / of letters, digits and ._-+@:=,~ without . and .. parts", pattern: "^/[^/].*"
     ) { text in
-        let parts = text.dropFirst().split(separator: "/", omittingEmptySubsequences: false)
-        return text.hasPrefix("/") && text.utf8.count <= 512
-            && parts.allSatisfy { !$0.isEmpty && $0 != "." && $0 != ".." }
-            && !text.unicodeScalars.contains { $0.value < 0x21 || $0 == "%" || $0 == "\"" || $0 == "\\" || $0 == "$" }
+        // Paths are written unquoted into unit files and tmpfiles.d, which interpret quotes, specifiers and globs. Split bytes, because
+        // a slash followed by a combining mark is a different Character.
+        let parts = text.utf8.dropFirst().split(separator: 0x2f, omittingEmptySubsequences: false)
+        return text.utf8.first == 0x2f && text.utf8.count <= 512
+            && parts.allSatisfy { part in part.count > 2 || part.contains { $0 != 0x2e } }
+            && text.unicodeScalars.allSatisfy {
+                $0.properties.isAlphabetic || ("0"..."9").contains($0) || "/._-+@:=,~".unicodeScalars.contains($0)
+            }
     }
 
     static let cidr = StringValidationRule("network", allowed: "an IP network such as 10.0.0.0/24") { text in
@@ -158,7 +162,7 @@ package enum AddressText {
                 let isLast = i == halves.count - 1 && j == parts.count - 1
                 if isLast && isIPv4(String(part)) {
                     groups += 2
-                } else if !part.isEmpty, part.count <= 4, UInt16(part, radix: 16) != nil, part.first != "+" {
+                } else if !part.isEmpty, part.count <= 4, UInt16(part, radix: 16) != nil, part.first != "+", part.first != "-" {
                     groups += 1
                 } else {
                     return false

@@ -10,25 +10,34 @@ package struct HostRecord: Sendable, Equatable {
     package var name: String
     package var address: String
     package var port: Int
+    /// The name and the UID of the one cluster that the host belongs to.
+    package var cluster: String
+    package var uid: String
 
     package static let defaultPort = 2378
 
-    package init(name: String, address: String, port: Int) {
+    package init(name: String, address: String, port: Int, cluster: String, uid: String) {
         self.name = name
         self.address = address
         self.port = port
+        self.cluster = cluster
+        self.uid = uid
     }
 
     package init?(_ json: JSONValue) {
-        guard let name = json["name"]?.string, let address = json["address"]?.string, let port = json["port"]?.int64
+        guard let name = json["name"]?.string, let address = json["address"]?.string, let port = json["port"]?.int64,
+            let cluster = json["cluster"]?.string, isPlainName(cluster), let uid = json["uid"]?.string, !uid.isEmpty
         else {
             return nil
         }
-        self.init(name: name, address: address, port: Int(port))
+        self.init(name: name, address: address, port: Int(port), cluster: cluster, uid: uid)
     }
 
     package var json: JSONValue {
-        .object([.init("name", .string(name)), .init("address", .string(address)), .init("port", .number(port))])
+        .object([
+            .init("name", .string(name)), .init("address", .string(address)), .init("port", .number(port)),
+            .init("cluster", .string(cluster)), .init("uid", .string(uid)),
+        ])
     }
 }
 

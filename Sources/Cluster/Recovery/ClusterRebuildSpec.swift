@@ -1,4 +1,4 @@
-// Specifies how a cluster is rebuilt from one copy of its data: a surviving member's, or a backup. One host starts a new incarnation of the
+// Specifies how a cluster is rebuilt from one copy of its data: a surviving member's, or a backup. One host starts a new timeline of the
 // cluster with that data, and the others join it empty. The specification is recorded with the operation so that it can be resumed after a
 // crash.
 
@@ -19,14 +19,14 @@ package struct ClusterRebuildSpec: Sendable, Equatable {
         }
     }
 
-    /// The host that starts the new incarnation.
+    /// The host that starts the new timeline.
     package var host: String
     package var peerURL: String
-    /// The token of the new incarnation.
+    /// The token of the new timeline.
     package var token: String
     package var member: MemberID
     package var cluster: ClusterID
-    /// The token of the incarnation that ends; empty when there was none.
+    /// The token of the timeline that ends; empty when there was none.
     package var ended: String
     /// Nil to use the data of the host's own member.
     package var backup: Backup?
@@ -36,6 +36,10 @@ package struct ClusterRebuildSpec: Sendable, Equatable {
     package var lost: [String]
     /// The hosts whose API servers are stopped first, and started at the end.
     package var apiServers: [String] = []
+    /// The name of the quarantined data on `host` to start from, instead of its member's data; empty otherwise.
+    package var quarantined = ""
+    /// The lost hosts that the operator has excluded although they may respond. They are never contacted.
+    package var distrusted: [String] = []
 
     package init(
         host: String, peerURL: String, token: String, member: MemberID, cluster: ClusterID, ended: String, backup: Backup? = nil,
@@ -59,6 +63,8 @@ package struct ClusterRebuildSpec: Sendable, Equatable {
             .init("bumpRevision", .number(bump)), .init("lost", .array(lost.map { .string($0) })),
         ]
         if !apiServers.isEmpty { members.append(.init("apiServers", .array(apiServers.map { .string($0) }))) }
+        if !quarantined.isEmpty { members.append(.init("quarantined", .string(quarantined))) }
+        if !distrusted.isEmpty { members.append(.init("distrusted", .array(distrusted.map { .string($0) }))) }
         if let backup {
             members.append(
                 .init(
@@ -88,6 +94,8 @@ package struct ClusterRebuildSpec: Sendable, Equatable {
         (self.host, self.peerURL, self.token, self.ended) = (host, peerURL, token, ended)
         (self.member, self.cluster) = (MemberID(member), ClusterID(cluster))
         (self.bump, self.lost) = (bump, lost.compactMap(\.string))
+        quarantined = json["quarantined"]?.string ?? ""
+        distrusted = json["distrusted"]?.array?.compactMap(\.string) ?? []
         apiServers = json["apiServers"]?.array?.compactMap(\.string) ?? []
     }
 }

@@ -105,7 +105,7 @@ package struct OfflineMemberState: Sendable, Equatable {
     package var voters: [Member] { members.filter { !$0.isLearner } }
 
     /// The highest revision that applying the rest of the log can reach; an entry creates at most one.
-    package var revisionMax: Int64? { revision.map { $0 + Int64(clamping: end.index - min(end.index, applied)) } }
+    package var revisionMax: Int64? { revision.map { Int64(clamping: Int128($0) + Int128(end.index - min(end.index, applied))) } }
 }
 
 // MARK: JSON

@@ -18,6 +18,10 @@ package struct VoterRecoveryState: Sendable, Equatable {
     package var offlineState: OfflineMemberState?
     /// Why there is no data, or why the server is not running; empty if unknown.
     package var problem: String
+    /// False for a member that Raft has removed, or whose timeline has ended. Its data can still be the source of a recovery.
+    package var canVote = true
+    /// Its host is no longer at the address that the other members know, or a distrusted host may have disabled the member.
+    package var isCutOff = false
 
     package init(
         name: String, hasAgent: Bool = true, isRunning: Bool = false, offlineState: OfflineMemberState? = nil, problem: String = ""
@@ -56,15 +60,33 @@ package struct RecoveryAssessment: Sendable, Equatable {
         ranked = self.voters.filter { $0.offlineState != nil }.sorted(by: Self.isBetter)
     }
 
-    package var needed: Int { voters.count / 2 + 1 }
+    /// Counts the voters that the survivors' data lists, in place of those in the cluster record. They differ after an interrupted change,
+    /// or after etcd's membership calls were used directly. `ids` has the ID of each host's member.
+    package func usingRaftConfiguration(ids: [String: MemberID]) -> RecoveryAssessment {
+        let lists = ranked.compactMap(\.offlineState).map { Set($0.voters.map(\.id)) }.filter { !$0.isEmpty }
+        // The most common list, and among equally common ones that of the best data.
+        guard let listed = lists.max(by: { a, b in lists.count { $0 == a } < lists.count { $0 == b } }) else { return self }
+        var voters = voters
+        for index in voters.indices { voters[index].canVote = ids[voters[index].name].map(listed.contains) == true }
+        voters += listed.subtracting(ids.values).map { "member \($0)" }.sorted().map {
+            VoterRecoveryState(name: $0, hasAgent: false, problem: "it is not in the cluster record")
+        }
+        return RecoveryAssessment(voters, cluster: best?.offlineState?.cluster)
+    }
+
+    package var needed: Int { voters.count(where: \.canVote) / 2 + 1 }
     package var best: VoterRecoveryState? { ranked.first }
 
     /// Voters that are unreachable.
-    package var unreachable: [VoterRecoveryState] { voters.filter { $0.offlineState == nil && !$0.hasAgent && !$0.isRunning } }
+    package var unreachable: [VoterRecoveryState] {
+        voters.filter { $0.canVote && $0.offlineState == nil && !$0.hasAgent && !$0.isRunning }
+    }
 
     package var verdict: Verdict {
         // A fenced member cannot vote. A running member whose data cannot be inspected counts as present.
-        let present = voters.filter { $0.offlineState.map { !$0.isFenced } ?? $0.isRunning }
+        let present = voters.filter { $0.canVote && ($0.offlineState.map { !$0.isFenced } ?? $0.isRunning) }
+        // Two members can communicate as long as one of them is where the other expects it.
+        if present.count >= max(2, needed), present.allSatisfy(\.isCutOff) { return .lacks(1, of: unreachable.map(\.name)) }
         if present.count >= needed { return .hasQuorum(start: present.filter { !$0.isRunning }.map(\.name)) }
         if ranked.isEmpty && present.isEmpty && unreachable.isEmpty { return .noData }
         return .lacks(needed - present.count, of: unreachable.map(\.name))

@@ -18,7 +18,7 @@ package struct RecoveryPlan: Sendable, Equatable {
     }
 
     package var cluster: String
-    /// The token of the incarnation that ends.
+    /// The token of the timeline that ends.
     package var token: String
     /// When the plan was made, in seconds since 1970.
     package var made: Int64
@@ -30,6 +30,8 @@ package struct RecoveryPlan: Sendable, Equatable {
     package var bump: Int64
     /// Messages that describe the data loss.
     package var losses: [String]
+    /// The hosts that are neither contacted nor believed.
+    package var excluded: [String] = []
 
     package init(
         cluster: String, token: String, made: Int64, survivors: [Survivor], lost: [String], bump: Int64, losses: [String]
@@ -81,7 +83,7 @@ package struct RecoveryPlan: Sendable, Equatable {
                         ])
                     })),
             .init("lost", .array(lost.map { .string($0) })), .init("bumpRevision", .number(bump)),
-            .init("losses", .array(losses.map { .string($0) })),
+            .init("losses", .array(losses.map { .string($0) })), .init("excluded", .array(excluded.map { .string($0) })),
         ])
     }
 
@@ -89,7 +91,8 @@ package struct RecoveryPlan: Sendable, Equatable {
     package init?(_ json: JSONValue) {
         guard json["schemaVersion"]?.int64 == Self.format, json["kind"]?.string == "RecoveryPlan", let cluster = json["cluster"]?.string,
             let token = json["token"]?.string, let made = json["made"]?.int64, let list = json["survivors"]?.array, !list.isEmpty,
-            let lost = json["lost"]?.array, let bump = json["bumpRevision"]?.int64, bump > 0, let losses = json["losses"]?.array
+            let lost = json["lost"]?.array, let bump = json["bumpRevision"]?.int64, bump > 0, let losses = json["losses"]?.array,
+            let excluded = json["excluded"]?.array
         else { return nil }
         var survivors: [Survivor] = []
         for one in list {
@@ -101,5 +104,6 @@ package struct RecoveryPlan: Sendable, Equatable {
         self.init(
             cluster: cluster, token: token, made: made, survivors: survivors, lost: lost.compactMap(\.string), bump: bump,
             losses: losses.compactMap(\.string))
+        self.excluded = excluded.compactMap(\.string)
     }
 }

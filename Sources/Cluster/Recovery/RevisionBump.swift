@@ -6,8 +6,9 @@ package enum RevisionBump {
     /// The safety margin. It exceeds the number of revisions that clients could have written without any surviving member knowing.
     package static let distance: Int64 = 1_000_000_000
 
-    /// The amount to add to the restored revision. `seen`: the highest known revision. Nil if the revision would overflow.
+    /// The amount to add to the restored revision. `seen`: the highest known revision. Nil if it is negative or would overflow.
     package static func bump(restored: Int64, seen: Int64) -> Int64? {
+        guard restored >= 0 else { return nil }
         let (ahead, isOver) = (max(seen, restored) - restored).addingReportingOverflow(distance)
         // One revision must remain for the next write.
         return isOver || ahead >= Int64.max - restored ? nil : ahead

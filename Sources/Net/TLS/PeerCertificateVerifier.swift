@@ -1,5 +1,5 @@
-// Verifies the peer's certificate: first the chain (by OpenSSL), then revocation by serial number, then the allowed names and hosts, and,
-// for incoming connections from members, the source address.
+// Verifies the peer's certificate: first the chain (by OpenSSL), then revocation of any certificate in it, then the allowed names and
+// hosts, and, for incoming connections from members, the source address.
 
 import COpenSSL
 import Crypto
@@ -20,7 +20,10 @@ enum PeerCertificateVerifier {
             return 0
         }
         guard let leaf = unsafe X509_STORE_CTX_get0_cert(store) else { return 0 }
-        guard let failure = unsafe checkLeaf(Certificate(shared: leaf), material) else { return 1 }
+        let chain = unsafe certificates(in: X509_STORE_CTX_get0_chain(store))
+        guard let failure = unsafe checkRevocation(chain, material.revocation) ?? checkLeaf(Certificate(shared: leaf), material) else {
+            return 1
+        }
         session?.refuse(failure)
         if case .revoked = failure {
             unsafe X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REVOKED)
@@ -31,13 +34,25 @@ enum PeerCertificateVerifier {
         return 0
     }
 
-    /// Checks the rules other than chain validity. A client that resumes a session also applies them to the certificate from the original
+    /// The certificates in an OpenSSL stack.
+    static func certificates(in stack: OpaquePointer?) -> [Certificate] {
+        var all: [Certificate] = []
+        for i in unsafe 0..<covey_certificates_count(stack) {
+            if let next = unsafe covey_certificates_at(stack, i) { unsafe all.append(Certificate(shared: next)) }
+        }
+        return all
+    }
+
+    /// Checks every certificate of a verified chain, so that revoking an intermediate CA revokes everything that it has issued.
+    static func checkRevocation(_ chain: [Certificate], _ list: RevocationList?) -> TLSFailure.CertificateError? {
+        guard let list, let revoked = chain.first(where: { list.contains($0.serial) }) else { return nil }
+        return .revoked(serial: Hexadecimal.encode(revoked.serial))
+    }
+
+    /// Checks the allowed names and hosts. A client that resumes a session also applies this to the certificate from the original
     /// handshake.
     static func checkLeaf(_ leaf: Certificate, _ material: TLSMaterial) -> TLSFailure.CertificateError? {
         let configuration = material.configuration
-        if let revocation = material.revocation, revocation.contains(leaf.serial) {
-            return .revoked(serial: Hexadecimal.encode(leaf.serial))
-        }
         if !configuration.allowedCommonNames.isEmpty && !configuration.allowedCommonNames.contains(leaf.commonName) {
             return .commonName(found: leaf.commonName, allowed: configuration.allowedCommonNames)
         }

@@ -36,6 +36,7 @@ package struct TLSConfiguration: Sendable, Equatable {
     package var keyFile = ""
     /// PEM bundles with trusted CAs; empty for the system's own.
     package var trustedCAFiles: [String] = []
+    /// A revocation list in PEM or DER. A peer is rejected if any certificate in its verified chain is listed.
     package var revocationFile = ""
     package var verification: PeerVerification
     /// The peer certificate must have one of these common names; empty for any.

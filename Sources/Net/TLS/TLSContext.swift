@@ -55,7 +55,9 @@ package final class TLSContext: Sendable {
     /// Creates a session for a connection to `host`, a name or an address for which the server's certificate must be valid.
     package func makeClientSession(host: String, ticket: TLSSessionTicket? = nil) -> TLSSession {
         invariant(configuration.role == .client, "a client's context")
-        return TLSSession(current(), host: configuration.serverName.isEmpty ? host : configuration.serverName, ticket: ticket)
+        return TLSSession(
+            current(), host: configuration.serverName.isEmpty ? host : configuration.serverName, ticket: ticket,
+            context: configuration.verification == .required && !configuration.revocationFile.isEmpty ? self : nil)
     }
 
     /// The certificate presented to peers, for metrics and expiry warnings.
@@ -86,7 +88,9 @@ package final class TLSContext: Sendable {
         return trusted.isEmpty || chain.contains { trusted.contains($0.fingerprint) }
     }
 
-    func revokes(_ leaf: Certificate) -> Bool { state.withLock { $0.material.revocation }?.contains(leaf.serial) == true }
+    func revokes(_ chain: [Certificate]) -> Bool {
+        PeerCertificateVerifier.checkRevocation(chain, state.withLock { $0.material.revocation }) != nil
+    }
 
     /// Checks the files at most about once a second, because every open connection calls this once a second.
     private func reloadIfDue() {

@@ -74,6 +74,8 @@ import Primitives
     /// A server presents no certificate when a session is resumed. So resume only if its earlier certificate is still valid.
     private func mayResume(_ ticket: TLSSessionTicket) -> Bool {
         guard material.configuration.verification == .required else { return true }
+        // A resumed session has no verified chain, so a revoked intermediate CA would go unnoticed.
+        guard material.revocation == nil else { return false }
         guard let leaf = ticket.certificate, !ticket.isExpired(now: Int64(Clock.wall() / 1_000_000_000)) else { return false }
         return PeerCertificateVerifier.checkLeaf(leaf, material) == nil
     }
@@ -241,16 +243,18 @@ import Primitives
         material.configuration.verification == .required ? peerCertificate()?.issuer : nil
     }
 
-    /// Whether the peer's certificate identifies a cluster host rather than a user.
-    package var peerIsHost: Bool {
-        material.configuration.verification == .required && peerCertificate()?.units.contains(Certificate.hostUnit) == true
+    /// The cluster host that the peer's verified certificate names; nil for other certificates.
+    package var peerHostName: String? {
+        material.configuration.verification == .required ? peerCertificate()?.hostName : nil
     }
 
-    /// Whether the peer's certificate is on the current revocation list, which may be newer than the handshake.
+    /// Whether any certificate in the peer's chain is on the current revocation list, which may be newer than the handshake.
     package var isRevoked: Bool {
-        guard let context, state == .established, context.hasRevocations, let leaf = peerCertificate() else { return false }
-        return context.revokes(leaf)
+        guard let context, state == .established, context.hasRevocations else { return false }
+        return context.revokes(verifiedChain)
     }
+
+    private var verifiedChain: [Certificate] { unsafe PeerCertificateVerifier.certificates(in: SSL_get0_verified_chain(ssl)) }
 
     /// Whether the peer's CA was trusted at the handshake but has since been removed from the trust bundles.
     package var isDistrusted: Bool {
@@ -273,13 +277,7 @@ import Primitives
     package func peer() -> TLSPeer? {
         guard let leaf = peerCertificate() else { return nil }
         let isVerified = material.configuration.verification == .required
-        var chain: [Certificate] = []
-        if let verified = unsafe SSL_get0_verified_chain(ssl), isVerified {
-            for i in unsafe 0..<covey_certificates_count(verified) {
-                if let next = unsafe covey_certificates_at(verified, i) { unsafe chain.append(Certificate(shared: next)) }
-            }
-        }
-        return TLSPeer(leaf, chain: chain, isVerified: isVerified)
+        return TLSPeer(leaf, chain: isVerified ? verifiedChain : [], isVerified: isVerified)
     }
 
     // MARK: OpenSSL callbacks

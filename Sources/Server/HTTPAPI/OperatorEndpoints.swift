@@ -45,7 +45,7 @@ package final class OperatorEndpoints: ClientCertificateObserver {
     // MARK: Requests
 
     package func serve(_ request: HTTPRequest, _ peer: PeerIdentity) -> PlainHTTPResponse {
-        guard peer.isTLS, peer.commonName == "root", !peer.isHost else {
+        guard peer.isTLS, peer.commonName == "root" else {
             return .text(403, "this endpoint requires a client certificate with the common name root\n")
         }
         switch (request.method, request.path) {

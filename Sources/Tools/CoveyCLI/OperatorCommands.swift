@@ -1,14 +1,15 @@
-// The list of all operator's commands. Each has a file of its own, with its definition and its code.
+// The operator's commands. Each file in Commands has the definitions and the code of one topic.
 //
 // Exit codes: 0 done, 1 failed, 2 wrong usage, 3 refused without any change, 4 stopped midway (the output says how to continue), 5
 // another operation holds the cluster. `status` has its own codes, see ClusterReport.
 
+import ClusterIO
 import Operations
 
 package enum OperatorCommands {
     package static let all: [Subcommand] = [
         .up, .status, .statusPage, .top, .who, .validate, .plan, .starterInventory, .schema, .render,
-        .enroll, .apply,
+        .enroll, .apply, .pull,
         .group(
             "member", "add, remove, replace and list members",
             [.addMembers, .removeMembers, .replaceMember, .rebuildMember, .listMembers, .moveLeader]),
@@ -16,9 +17,9 @@ package enum OperatorCommands {
         .group(
             "certs", "list, renew, verify and rotate certificates",
             [.listCertificates, .renewCertificates, .repairCertificates, .verifyCertificates, .rotateCA, .listClients]),
-        .group(
-            "ca", "list, distribute, export and import CAs",
-            [.listCAs, .distributeCAs, .exportCAs, .importCAs]),
+        .group("ca", "list and distribute CAs", [.listCAs, .distributeCAs]),
+        .group("kit", "export and import the recovery kit", [.exportKit, .importKit]),
+        .group("host", "evict a compromised host", [.evictHost]),
         .group(
             "operator", "grant other people access to manage the cluster from their own machines",
             description: """
@@ -39,6 +40,7 @@ package enum OperatorCommands {
             "recover", "recover from quorum loss (disaster recovery)",
             [.planRecovery, .applyRecovery]),
         .restore,
+        .group("quarantine", "list and restore quarantined data", [.listQuarantine, .restoreQuarantine]),
         .pause, .resume, .decommission, .environment, .kubeadm.with([.restoreControlPlane]),
     ]
 }

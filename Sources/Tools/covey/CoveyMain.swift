@@ -99,12 +99,13 @@ import Proxies
           covey du        show space used per key prefix; also: quota (limit a prefix), who (last change of a key)
           covey util      work on snapshot files and data directories, without a server (covey util --help)
           covey up        run a local cluster from an inventory (covey up --help)
-          covey enroll    issue agent certificates to hosts; then: preflight, apply
+          covey enroll    issue agent certificates to hosts; then: preflight, apply, pull
           covey status    show member health; also: doctor (diagnose problems), op and audit (operation history)
           covey ui        live status page in a browser, with recent history; also: top (load per member)
           covey member    add, remove, replace, rebuild; also: restart, upgrade, rollback, finalize, pause, decommission
           covey certs     manage certificates; also: ca (CAs), operator (operator access), artifact (signed releases)
-          covey backup    create, list, verify and read backups; also: restore (from a backup), recover (from quorum loss)
+          covey kit       export and import the recovery kit; also: host evict (cut off a compromised host)
+          covey backup    create, list, verify and read backups; also: restore, recover (from quorum loss), quarantine
           covey kubeadm   configure a Kubernetes control plane to use the cluster; also: env
           covey agent     run the host agent, which carries out these operations
           covey validate  check an inventory; also: init, plan, render, schema

@@ -24,7 +24,7 @@ struct GRPCCallGenerator {
     private static let endsAuthentication = ["/AuthDisable", "/UserDelete", "/UserChangePassword", "/UserRevokeRole", "/RoleDelete"]
 
     static func all() -> [MethodDescriptor] {
-        RPC.all.filter { !$0.path.hasPrefix("/coveyagentpb.") }.sorted { $0.path < $1.path }
+        RPC.all.sorted { $0.path < $1.path }
     }
 
     init(seed: UInt64, _ tokens: [String], without: [String]) {

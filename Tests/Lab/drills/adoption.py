@@ -1,5 +1,6 @@
 """An etcd cluster that runs under Debian's unit with its own certificates, for agents to adopt."""
 
+import re
 import subprocess
 
 from .certificates import CA
@@ -48,7 +49,8 @@ class Adopted(Upstream):
         if self.adopted_inventory is None:
             return self.inventory.unlink(missing_ok=True)
         head, hosts = self.adopted_inventory.split("  hosts:\n")
-        lines = {line.split(":")[0].strip(): line for line in hosts.splitlines()}
+        head = re.sub(r"(?m)^metadata: .*$", self.metadata(), head)
+        lines = {line.split(":")[0].strip(' "'): line for line in hosts.splitlines()}
         text = head + "".join(f"  {line}\n" for line in self.settings) + "  hosts:\n"
         for host in self.all_hosts:
             line = lines.get(host.name, f"    {host.name}: {{address: {host.address}}}")

@@ -1,10 +1,6 @@
 """Sets up a cluster of Covey on the lab's hosts as an operator would: package, rendered files, certificates, systemctl."""
 
-import base64
-import http.client
-import json
 import secrets
-import ssl
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -13,11 +9,14 @@ from pathlib import Path
 from systemdlab.processes import run, until
 
 from .certificates import CA
+from .client import MemberClient
 
 NAME = "main"
 UNIT = f"covey-server@{NAME}.service"
 CONFIG = f"/etc/covey/{NAME}"
 DATA = f"/var/lib/covey/{NAME}"
+QUARANTINE = "/var/lib/covey/quarantine"
+AGENT_STATE = f"/var/lib/covey-agent/{NAME}"
 
 
 class Cluster:
@@ -76,7 +75,7 @@ class Cluster:
     def _put_first_key(self):
         for host in self.hosts:
             try:
-                return self.gateway(host).put(b"first", b"write")
+                return self.client(host).put(b"first", b"write")
             except (OSError, ValueError):
                 continue
         return None
@@ -120,8 +119,8 @@ class Cluster:
     def control(self, *args, timeout=20):
         return self.lab.operator(self.ctl_args(*args), timeout=timeout)
 
-    def gateway(self, host, timeout=2.0):
-        return Gateway(self, host, timeout)
+    def client(self, host, timeout=2.0):
+        return MemberClient(host, (self.client_ca, self.operator_certificate, self.operator_key), timeout)
 
     def statuses(self):
         return self.statuses_of(self.hosts)
@@ -131,16 +130,16 @@ class Cluster:
         found = {}
         for host in hosts:
             try:
-                found[host.name] = self.gateway(host).post("/v3/maintenance/status", {})
-            except (OSError, http.client.HTTPException, ValueError):
+                found[host.name] = self.client(host).status()
+            except (OSError, ValueError):
                 found[host.name] = None
         return found
 
     def hashes(self, revision):
         """Returns each member's hash up to a revision, or None while a member has not reached it."""
         try:
-            return {host.name: self.gateway(host, timeout=10).hash(revision) for host in self.hosts}
-        except ValueError:
+            return {host.name: self.client(host, timeout=10).hash(revision) for host in self.hosts}
+        except (OSError, ValueError):
             return None
 
     def with_agents(self):
@@ -150,7 +149,7 @@ class Cluster:
     def clear_quarantine(self):
         """Deletes quarantined data. The disks are small, and each replacement leaves the old member's data behind."""
         for host in self.with_agents():
-            host.run(["sh", "-c", "rm -rf /var/lib/covey/quarantine/*"])
+            host.run(["sh", "-c", f"rm -rf {QUARANTINE}/*"])
 
     def leader(self, among=None):
         """Waits until a member of `among` reports itself as the leader, and returns its host."""
@@ -158,10 +157,10 @@ class Cluster:
         def found():
             for host in among or self.hosts:
                 try:
-                    status = self.gateway(host).post("/v3/maintenance/status", {})
-                except (OSError, http.client.HTTPException, ValueError):
+                    status = self.client(host).status()
+                except (OSError, ValueError):
                     continue
-                if status.get("leader") not in (None, "0") and status["leader"] == status["header"]["member_id"]:
+                if status["leader"] == status["member_id"]:
                     return host
             return None
 
@@ -177,51 +176,16 @@ class Cluster:
 
         def healthy():
             statuses = self.statuses().values()
-            if None in statuses or len({status.get("leader", "0") for status in statuses}) != 1:
+            if None in statuses or len({status["leader"] for status in statuses}) != 1:
                 return False
-            if "0" in {status.get("leader", "0") for status in statuses}:
+            if 0 in {status["leader"] for status in statuses}:
                 return False
             try:
                 for host in self.hosts:
-                    self.gateway(host).put(b"health", host.name.encode())
-            except (OSError, http.client.HTTPException, ValueError):
+                    self.client(host).put(b"health", host.name.encode())
+            except (OSError, ValueError):
                 return False
             return True
 
         until(healthy, seconds, "the cluster does not become healthy", pause=0.1)
         return time.monotonic() - started_at
-
-
-class Gateway:
-    """A client for one member's JSON API, on a persistent mutual TLS connection. Its thread must have joined the lab's network."""
-
-    def __init__(self, cluster, host, timeout):
-        context = ssl.create_default_context(cafile=str(cluster.client_ca))
-        context.load_cert_chain(str(cluster.operator_certificate), str(cluster.operator_key))
-        self.connection = http.client.HTTPSConnection(host.address, 2379, timeout=timeout, context=context)
-        self.name = host.name
-
-    def post(self, path, body):
-        try:
-            self.connection.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
-            response = self.connection.getresponse()
-            text = response.read()
-        except (OSError, http.client.HTTPException):
-            self.connection.close()
-            raise
-        if response.status != 200:
-            raise ValueError(f"{self.name} {path}: {response.status} {text.decode(errors='replace')[:300]}")
-        return json.loads(text)
-
-    def put(self, key, value):
-        return self.post("/v3/kv/put", {"key": base64.b64encode(key).decode(), "value": base64.b64encode(value).decode()})
-
-    def all_keys(self, prefix, since=None):
-        """Returns {key: (value, mod revision)} for a prefix, starting at the key `since`."""
-        first, end = base64.b64encode(since or prefix).decode(), base64.b64encode(prefix[:-1] + bytes([prefix[-1] + 1])).decode()
-        response = self.post("/v3/kv/range", {"key": first, "range_end": end})
-        return {base64.b64decode(kv["key"]): (base64.b64decode(kv["value"]), int(kv["mod_revision"])) for kv in response.get("kvs", [])}
-
-    def hash(self, revision):
-        response = self.post("/v3/maintenance/hashkv", {"revision": revision})
-        return response["hash"], response.get("compact_revision", "0"), response["header"]["cluster_id"]

@@ -7,6 +7,8 @@ from systemdlab.processes import run, until
 from .cluster import CONFIG, NAME, UNIT
 
 DAY = 86_400
+# With this setting the hosts leave bad certificates alone, so that a drill can observe and repair them.
+MANUAL_RENEWAL = "tls: {renewal: operator}"
 OPENSSL_CONFIG = """[ca]
 default_ca = a
 [a]
@@ -47,7 +49,7 @@ def install_backdated_certificates(fleet, host, begin, end):
     for kind, role, common_name, names in (
         ("server", "client", host.name, host_names + ["DNS:localhost", "IP:127.0.0.1", "IP:::1"]),
         ("peer", "peer", host.name, host_names),
-        ("client", "client", "covey-health", []),
+        ("client", "client", "root", []),
     ):
         settings = OPENSSL_CONFIG.format(
             directory=directory, state=fleet.state, role=role, usages="clientAuth" if kind == "client" else "serverAuth,clientAuth",

@@ -1,7 +1,7 @@
 """A cluster that agents create from one inventory. Operator commands run inside the lab's namespaces. Only `enroll` runs outside,
 because its remote shell enters the hosts from there."""
 
-import http.client
+import contextlib
 import json
 import os
 import re
@@ -13,12 +13,13 @@ import time
 from harness.checks import expect
 from systemdlab.processes import LabError, find_descendant, run, until
 
-from .cluster import DATA, NAME, UNIT, Cluster
+from .cluster import CONFIG, DATA, NAME, QUARANTINE, UNIT, Cluster
 
 AGENT = "covey-agent.service"
 # Sets a point at which the agent kills itself once. systemd reads the file at each start and removes it when the agent exits.
 CRASH_FILE = "/run/covey-drill-crash"
 CRASH_DROP_IN = f"[Service]\nEnvironmentFile=-{CRASH_FILE}\nExecStopPost=+/bin/rm -f {CRASH_FILE}\nRestartSec=1\n"
+MEMBERSHIP_FILE = f"{CONFIG}/ledger.json"
 MEMBERS_CHANGED = "8806770e06a548a8951d44ce5bbe3a3d"
 
 
@@ -29,6 +30,7 @@ class Fleet(Cluster):
     settings = ()
     engine = None
     data = DATA
+    enables_authentication = False
 
     def __init__(self, lab, hosts, package, binary):
         super().__init__(lab, hosts[:3], package, binary)
@@ -38,10 +40,23 @@ class Fleet(Cluster):
         directory = self.state / "client"
         self.client_ca, self.operator_certificate, self.operator_key = (directory / name for name in ("ca.crt", "client.crt", "client.key"))
 
+    def uid(self):
+        """Returns the UID in the inventory file, or None before the first enrollment."""
+        found = self.inventory.exists() and re.search(r"uid: \W?([0-9a-f]{32})", self.inventory.read_text())
+        return found[1] if found else None
+
+    def metadata(self):
+        """Returns the inventory's `metadata` line, with the UID and the generation that commands have written to the file."""
+        fields = [f"name: {NAME}"]
+        if uid := self.uid():
+            fields += [f'uid: "{uid}"', *re.findall(r"generation: \d+", self.inventory.read_text())]
+        return f"metadata: {{{', '.join(fields)}}}"
+
     def write_inventory(self):
         members = {host.name for host in self.hosts}
         # The lab's disk is slower than a server's, and these drills do not test disk latency.
-        lines = [f"metadata: {{name: {NAME}}}", "spec:", "  storage: {maxFsyncP99: 1s, quota: 256MiB}"]
+        lines = [self.metadata(), "spec:", "  storage: {maxFsyncP99: 1s, quota: 256MiB}"]
+        lines += ["  auth: {enabled: true}"] if self.enables_authentication else []
         lines += [f"  server: {{engine: etcd, binary: {self.engine}}}"] if self.engine else []
         # Shorten the 30 s wait after an election, unless a drill sets its own policy.
         lines += [] if any(line.startswith("policy:") for line in self.settings) else ["  policy: {quietTime: 2s}"]
@@ -50,6 +65,18 @@ class Fleet(Cluster):
             role = "" if host.name in members else ", role: spare"
             lines.append(f"    {host.name}: {{address: {host.address}{role}}}")
         self.inventory.write_text("\n".join(lines) + "\n")
+
+    @contextlib.contextmanager
+    def applied(self, *settings):
+        """Puts additional `spec` lines into effect for the duration of a block. After a failure the lab is discarded anyway."""
+        def apply(lines):
+            self.settings = lines
+            self.write_inventory()
+            self.operate("apply")
+
+        apply(settings)
+        yield
+        apply(())
 
     # Set up
 
@@ -69,7 +96,8 @@ class Fleet(Cluster):
         """Creates the cluster. Returns the output of `covey apply`."""
         self.enroll_remaining()
         self.operate("preflight")
-        output = self.operate("apply")
+        # On hosts whose earlier cluster was decommissioned, a new and empty one needs confirmation.
+        output = self.operate("apply", "--yes")
         self.wait_healthy()
         self.wait_status_healthy()
         self.is_bootstrapped = True
@@ -83,7 +111,8 @@ class Fleet(Cluster):
     def operate(self, *args, status=0, timeout=300):
         """Runs an operator command and returns its output. `status` is the expected exit code, or several."""
         try:
-            done = subprocess.run(self.args(*args), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=timeout)
+            done = subprocess.run(
+                self.args(*args), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=timeout)
         except subprocess.TimeoutExpired as expired:
             output = (expired.stdout or b"").decode(errors="replace")
             raise LabError(f"covey {' '.join(map(str, args))} has not exited after {timeout} s:\n{output[-3000:]}") from None
@@ -99,27 +128,27 @@ class Fleet(Cluster):
         """Waits until `covey status` reports HEALTHY. A busy agent may be reported as unreachable for a moment."""
         until(lambda: " HEALTHY " in self.operate("status", status=(0, 11, 12)).splitlines()[0], seconds, "status does not report HEALTHY")
 
-    def enroll(self, *hosts):
+    def enroll(self, *hosts, wrapper=()):
+        """`wrapper` is a command that runs `covey enroll`."""
         names = [host.name for host in hosts]
-        run(["env", "-C", self.directory, self.binary, "enroll", *names, "--remote-shell", self.remote_shell(hosts)])
+        run([*wrapper, "env", "-C", self.directory, self.binary, "enroll", *names, "--remote-shell", self.remote_shell(hosts)])
         for host in hosts:
             self.wait_for_agent(host)
         self.enrolled.update(hosts)
 
     def run_to_completion(self, *args):
         """Runs an operation during which an agent crashes, and resumes or repeats it if needed. Returns the output and what happened."""
-        output = self.operate(*args, status=(0, 1, 4))
-        if "Nothing was changed, and no operation is left open" in output:
-            for host in self.with_agents():
-                self.wait_for_agent(host)
-            return output + self.operate(*args), "restarted"
-        if "STOPPED" not in output:
+        command = self.start_command(*args)
+        output = command.finish((0, 1, 3, 4))
+        if command.process.returncode == 0:
             return output, "continued automatically"
-        expect("covey op resume" in output, f"{args} does not explain how to continue:\n{output}")
         # Wait for systemd to restart the crashed agent.
-        for host in self.with_agents():
-            self.wait_for_agent(host)
-        return output + self.operate("op", "resume"), "resumed"
+        self.wait_for_agents()
+        if command.process.returncode != 4:
+            expect("nothing was changed" in output.lower(), f"{args} has failed:\n{output}")
+            return output + self.operate(*args), "restarted"
+        expect("STOPPED" in output and "covey op resume" in output, f"{args} does not explain how to continue:\n{output}")
+        return output + self.operate("op", "resume", "--yes"), "resumed"
 
     # Hosts
 
@@ -140,6 +169,10 @@ class Fleet(Cluster):
     def wait_for_agent(self, host):
         until(lambda: host.property(AGENT, "ActiveState") == "active", 30, f"the agent of {host.name} does not run")
 
+    def wait_for_agents(self):
+        for host in self.with_agents():
+            self.wait_for_agent(host)
+
     def crash_agent_at(self, host, point):
         """Makes the agent crash once at `point`, such as `render/intent` (journaled, not executed). systemd then restarts it."""
         host.run(["systemctl", "stop", AGENT])
@@ -147,16 +180,39 @@ class Fleet(Cluster):
         host.run(["systemctl", "start", AGENT])
         self.wait_for_agent(host)
 
+    @contextlib.contextmanager
+    def agent_dying_at(self, host, point):
+        """Like `crash_agent_at`, but the agent stays down until the block ends. Otherwise the command would repeat the step and go on."""
+        drop_in = f"/etc/systemd/system/{AGENT}.d/95-drill.conf"
+        host.run(["tee", drop_in], input="[Service]\nRestart=no\n")
+        host.run(["systemctl", "daemon-reload"])
+        self.crash_agent_at(host, point)
+        yield
+        host.run(["rm", drop_in])
+        host.run(["systemctl", "daemon-reload"])
+        host.run(["systemctl", "start", AGENT])
+
     def wait_for_crash(self, host):
         """Waits until the agent has crashed and systemd has removed the crash file."""
         until(lambda: host.run(["test", "-e", CRASH_FILE], check=False).returncode != 0, 60, f"the agent of {host.name} was not killed")
 
-    def ledger(self, host):
-        return json.loads(host.text("cat", f"/var/lib/covey-agent/{NAME}/ledger.json"))
+    def membership(self, host):
+        """Returns the host's readable copy of the membership in the cluster record."""
+        return json.loads(host.text("cat", MEMBERSHIP_FILE))
+
+    def quarantined(self, host):
+        """Returns the paths of the host's quarantine entries, one per line. Each ends with its reason."""
+        return host.text("find", QUARANTINE, "-name", "manifest.json", "-printf", "%h\\n")
 
     def member_changes(self, host, since):
         """Returns the membership changes (additions, promotions, removals) in one member's journal."""
         return [entry.get("COVEY_CHANGE", "?") for entry in self.journal_entries(host, since, MEMBERS_CHANGED)]
+
+    def expect_one_promotion(self, host, since, context):
+        """Checks a replacement that stopped and was resumed. A learner that was added but not yet recorded is removed and added again."""
+        changes = self.member_changes(host, since)
+        promotions = [change for change in changes if change.startswith("promoted")]
+        expect(len(promotions) == 1 and len(changes) in (3, 5), f"{context}: unexpected membership changes: {changes}")
 
     def journal_entries(self, host, since, *messages):
         """Returns the member's journal entries with these message IDs, since a wall-clock time."""
@@ -168,20 +224,33 @@ class Fleet(Cluster):
         """Looks up `host` in the member list of the first reachable host in `among`. Returns None or {"learner": bool}."""
         for one in among:
             try:
-                response = self.gateway(one).post("/v3/cluster/member/list", {})
-            except (OSError, ValueError, http.client.HTTPException):
+                members = self.client(one).members()
+            except (OSError, ValueError):
                 continue
-            for member in response.get("members", []):
-                if f"https://{host.address}:2380" in member.get("peerURLs", []):
-                    return {"learner": member.get("isLearner", False)}
-            return None
+            url = f"https://{host.address}:2380"
+            return {"learner": members[url]} if url in members else None
         return None
 
     def set_members(self, *hosts):
-        """Records the member hosts after a change in the inventory, and applies it."""
+        """Checks that a command has made `hosts` the voters in the inventory file. Then quarantines the data of any former member whose
+        host has returned."""
         self.hosts = sorted(hosts, key=lambda host: host.name)
+        text = self.inventory.read_text()
+        voters = sorted(re.findall(r'(?m)^    "?(h\d)"?: (?!.*role: spare)', text))
+        expect(voters == [host.name for host in self.hosts], f"the inventory file does not match the membership:\n{text}")
         self.write_inventory()
-        self.operate("apply")
+        self.wait_for_agents()
+        # On a busy machine, an agent that is stopping its retired member may respond too late.
+        for _ in range(3):
+            output = self.operate("apply", "--yes")
+            expect("REMOVES" not in output, f"apply changes the membership again:\n{output}")
+            left_out = re.search(r"(?m)^Left out, .*: (.*)$", output)
+            if not left_out or not any(host.name in left_out[1].split(", ") for host in self.with_agents()):
+                break
+
+
+class Authenticated(Fleet):
+    enables_authentication = True
 
 
 def check_exit_code(args, code, wanted, output):

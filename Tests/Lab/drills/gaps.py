@@ -26,7 +26,7 @@ def phase_starts(fleet, command, remaining, since):
     found = [(command.started_at, CHECKS)]
     for received_at, line in zip(command.received_at, command.lines):
         done = re.search(r"\[ok \] \d+/\d+ (prepare|add|remove) ", line)
-        if re.search(r"  op \S+ · epoch", line):
+        if re.search(r"\bop \S+ · epoch", line):
             found.append((received_at, "prepare"))
         elif done:
             found.append((received_at, {"prepare": "add", "add": "remove", "remove": "afterwards"}[done[1]]))

@@ -10,11 +10,10 @@ from harness.checks import expect
 from systemdlab.processes import LabError, until
 
 from . import load
-from .cluster import NAME, UNIT
+from .cluster import AGENT_STATE, NAME, UNIT
 
 AGENT = "covey-agent.service"
 HEALTH = f"covey-health@{NAME}.service"
-RECORDS = f"/var/lib/covey-agent/{NAME}"
 
 
 def check_all(testbed):
@@ -24,7 +23,7 @@ def check_all(testbed):
     if testbed.writer is not None:
         load.compare(cluster, testbed.writer, since=testbed.verified)
         testbed.verified = max(testbed.writer.acknowledged, default=testbed.verified)
-    ids = {status["header"]["cluster_id"] for status in cluster.statuses().values()}
+    ids = {status["cluster_id"] for status in cluster.statuses().values()}
     testbed.cluster_ids |= ids
     expect(len(testbed.cluster_ids) == 1, f"more than one cluster ID was seen: {sorted(testbed.cluster_ids)}")
     for host in cluster.with_agents():
@@ -104,7 +103,7 @@ def expect_journal_documented(host, *args):
 
 def verify_agent_journal(host):
     """Verifies the agent journal's checksum chain, sequence numbers and epochs, independently of the agent's own reader."""
-    path = f"{RECORDS}/journal"
+    path = f"{AGENT_STATE}/journal"
     text = host.run(["cat", path], check=False).stdout
     previous, epoch = "00000000", 0
     for number, line in enumerate(text.splitlines()):

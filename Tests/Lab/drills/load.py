@@ -4,7 +4,6 @@ no event is lost, repeated or out of order.
 
 import base64
 import contextlib
-import http.client
 import json
 import os
 import signal
@@ -42,24 +41,23 @@ class Writer(threading.Thread):
     def _write(self):
         # The membership changes, so include every host that may get a member.
         hosts = self.cluster.all_hosts
-        clients = [self.cluster.gateway(host, timeout=1.0) for host in hosts]
+        clients = [self.cluster.client(host, timeout=1.0) for host in hosts]
         current = 0
         while not self.stopping.wait(self.pause):
             if self.reconnect.is_set():
                 self.reconnect.clear()
                 for client in clients:
-                    client.connection.close()
-                clients = [self.cluster.gateway(host, timeout=1.0) for host in hosts]
+                    client.close()
             key = b"w/%08d" % self.attempted
             self.attempted += 1
             started = time.monotonic()
             try:
-                response = clients[current].put(key, key[::-1])
-            except (OSError, http.client.HTTPException, ValueError) as error:
+                revision = clients[current].put(key, key[::-1])
+            except (OSError, ValueError) as error:
                 self.refused.append((started, time.monotonic(), clients[current].name, f"{type(error).__name__} {error}"[:120]))
                 current = (current + 1) % len(clients)
                 continue  # the outcome is unknown; only acknowledged writes count
-            self.acknowledged[key] = int(response["header"]["revision"])
+            self.acknowledged[key] = revision
             self.acknowledged_at.append(time.monotonic())
 
     def finish(self):
@@ -96,7 +94,7 @@ class Watcher(threading.Thread):
     def __init__(self, cluster):
         super().__init__(daemon=True)
         self.cluster = cluster
-        self.last = int(cluster.gateway(cluster.hosts[0]).post("/v3/maintenance/status", {})["header"]["revision"])
+        self.last = cluster.client(cluster.hosts[0]).status()["revision"]
         self.seen = {}  # key -> revision
         self.violations = []
         self.start_count = 0
@@ -155,11 +153,11 @@ def compare(cluster, writer, since=PREFIX):
     """Checks that every member has all acknowledged writes and that the hashes match. The writer may still be running."""
     acknowledged = {key: revision for key, revision in dict(writer.acknowledged).items() if key >= since}
     for host in cluster.hosts:
-        stored = cluster.gateway(host, timeout=10).all_keys(PREFIX, since)
+        stored = cluster.client(host, timeout=10).all_keys(PREFIX, since)
         lost = [key for key, revision in acknowledged.items() if stored.get(key) != (key[::-1], revision)]
         if lost:
             raise LabError(f"{host.name} lost {len(lost)} acknowledged writes, first {sorted(lost)[0].decode()}")
-    revision = int(cluster.gateway(cluster.hosts[0]).post("/v3/maintenance/status", {})["header"]["revision"])
+    revision = cluster.client(cluster.hosts[0]).status()["revision"]
     hashes = until(lambda: cluster.hashes(revision), 20, f"not all members report their hash at revision {revision}")
     if len(set(hashes.values())) != 1:
         raise LabError(f"members differ at revision {revision}: {hashes}")

@@ -20,12 +20,12 @@ def migrate(testbed, to, run_migration=None):
     """Migrates to the engine `to`. Returns a summary of the duration and the write downtime. `run_migration` replaces the plain command,
     and returns its output and how it ended."""
     fleet, started_at = testbed.cluster, time.monotonic()
-    ids = {name: status["header"]["member_id"] for name, status in fleet.statuses().items()}
+    ids = {name: status["member_id"] for name, status in fleet.statuses().items()}
     leader = fleet.leader().name
     output, outcome = run_migration() if run_migration else (fleet.operate("migrate", "--to", to, "--soak", "1s"), "undisturbed")
     took = time.monotonic() - started_at
     testbed.writer.wait_for_more()
-    now = {name: status["header"]["member_id"] for name, status in fleet.statuses().items()}
+    now = {name: status["member_id"] for name, status in fleet.statuses().items()}
     expect(now == ids, f"the membership changed: {ids}, {now}")
     expect({engine(fleet, host) for host in fleet.hosts} == {to}, f"not every member runs {to}:\n{output}")
     order = re.findall(r"\] \d/\d (h\d) from", output)

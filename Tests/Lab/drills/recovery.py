@@ -7,12 +7,12 @@ from . import invariants
 
 def write(fleet, name, count=200):
     """Writes `count` keys under the prefix `name`. Returns {key: acknowledged revision}."""
-    client = fleet.gateway(fleet.leader())
-    return {b"%s/%03d" % (name, i): int(client.put(b"%s/%03d" % (name, i), b"x")["header"]["revision"]) for i in range(count)}
+    client = fleet.client(fleet.leader())
+    return {b"%s/%03d" % (name, i): client.put(b"%s/%03d" % (name, i), b"x") for i in range(count)}
 
 
 def stored(fleet, name):
-    return fleet.gateway(fleet.hosts[0], timeout=10).all_keys(name + b"/")
+    return fleet.client(fleet.hosts[0], timeout=10).all_keys(name + b"/")
 
 
 def expect_settled(fleet):

@@ -6,7 +6,7 @@ import pytest
 
 from .adoption import Adopted
 from .cluster import Cluster
-from .fleet import Fleet
+from .fleet import Authenticated, Fleet
 from .upstream import Upstream
 
 
@@ -25,12 +25,12 @@ class Suite:
 
 # Members that are set up manually with systemctl.
 MANUAL = Suite("manual", 3, Cluster)
-# Members that agents manage.
-FLEET = Suite("fleet", 5)
-# Agent-managed members that run upstream etcd.
-ETCD34 = Suite("etcd-3.4", 4, Upstream, etcd="etcd34")
-# An aborted migration keeps several copies of the data, which need larger disks.
-ETCD35 = Suite("etcd-3.5", 4, Upstream, etcd="etcd35", is_long=True, lab=dict(data_megabytes=1024))
+# Members that agents manage, with authentication enabled by the inventory.
+FLEET = Suite("fleet", 5, Authenticated)
+# Agent-managed members that run upstream etcd, with authentication enabled by a client. Recoveries and migrations keep several copies of
+# the data, which need larger disks.
+ETCD34 = Suite("etcd-3.4", 4, Upstream, etcd="etcd34", lab=dict(data_megabytes=1024))
+ETCD35 = Suite("etcd-3.5", 4, Upstream, etcd="etcd35", is_long=True, lab=ETCD34.lab)
 UPSTREAM = (ETCD34, ETCD35)
 # Clusters that the commands in a document create. The disks are sparse files, large enough for the default quota.
 README = Suite("readme", 4, lab=dict(data_megabytes=16384))
@@ -38,7 +38,7 @@ TUTORIAL = Suite("tutorial", 4, lab=README.lab)
 # An existing etcd cluster that agents adopt.
 ADOPTED = Suite("adopted", 4, Adopted, etcd="etcd35", is_long=True)
 # Everything but a backup is lost. Each drill creates its own cluster. The hosts need ssh for the SFTP target.
-TOTAL_LOSS = Suite("total-loss", 3, is_long=True, lab=dict(data_megabytes=1024, packages=("openssh-client",)))
+TOTAL_LOSS = Suite("total-loss", 3, Authenticated, is_long=True, lab=dict(data_megabytes=1024, packages=("openssh-client",)))
 # Writes docs/transcripts.
 TRANSCRIPTS = Suite("transcripts", 4)
 
@@ -47,11 +47,12 @@ SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, ADOPTED, TOTAL_LOSS, TRANS
 under_load = pytest.mark.usefixtures("load")
 
 
-def runs_on(*suites, brief=None):
-    """Returns a marker that runs a drill once in each suite. The run in the suite `brief` also belongs to the brief set."""
+def runs_on(*suites, brief=None, long=()):
+    """Returns a marker that runs a drill once in each suite. The run in the suite `brief` also belongs to the brief set, and the
+    runs in the suites `long` belong only to the long set."""
     def parameter(suite):
         marks = [pytest.mark.xdist_group(suite.name)]
-        marks += [pytest.mark.long] if suite.is_long else []
+        marks += [pytest.mark.long] if suite.is_long or suite in long else []
         marks += [pytest.mark.brief] if suite is brief else []
         return pytest.param(suite, id=suite.name, marks=marks)
 

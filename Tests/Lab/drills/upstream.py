@@ -1,9 +1,5 @@
 """Runs the same agents with upstream etcd: Debian's 3.4 and a 3.5 binary, copied to the hosts."""
 
-import json
-
-from systemdlab.processes import LabError
-
 from .fleet import Fleet
 
 
@@ -15,14 +11,10 @@ class Upstream(Fleet):
         for host in hosts:
             host.put(etcd, self.engine, mode=0o755)
 
-    def hashes(self, revision):
-        """Uses gRPC, because the JSON gateway of these etcd versions lacks HashKV."""
-        try:
-            responses = json.loads(self.control("endpoint", "hashkv", f"--rev={revision}", "--write-out=json"))
-        except LabError:
-            return None
-        found = {}
-        for response in responses:
-            result = response["HashKV"]
-            found[response["Endpoint"]] = (result["hash"], result.get("compact_revision", 0), result["header"]["cluster_id"])
-        return found if len(found) == len(self.hosts) else None
+    def bootstrap(self):
+        """Enables authentication afterwards, as an operator would with etcdctl. The inventory does not mention it."""
+        output = super().bootstrap()
+        for command in ("user add root:drill", "role add root", "user grant-role root root", "auth enable"):
+            self.control(*command.split())
+        self.wait_healthy()
+        return output

@@ -17,14 +17,17 @@ class Host(Faults):
         self.lab = lab
         self.name = name
         self.directory = lab.state / "hosts" / name
-
-    @property
-    def address(self):
-        return inside.address(self.lab.network, self.name)
+        self.address = inside.address(lab.network, name)
 
     @property
     def veth(self):
         return f"v{self.name[1:]}"
+
+    def change_address(self, address):
+        """Replaces the host's address. Its name keeps resolving to the original one."""
+        self.run(["ip", "address", "del", f"{self.address}/24", "dev", "eth0"])
+        self.run(["ip", "address", "add", f"{address}/24", "dev", "eth0"])
+        self.address = address
 
     # Lifecycle
 

@@ -1,16 +1,15 @@
 // Parses inventories in tests as covey does.
 
 import Inventory
-import Operations
 
 /// The warnings or errors that a user would see for this inventory.
 package func diagnosticLines(_ yaml: String) -> [String] {
-    do { return try InventoryFile.parse(Array(yaml.utf8), "c.yaml").warnings.map { $0.line(file: "c.yaml") } } catch {
+    do { return try InventoryDocument(parsing: yaml, name: "c.yaml").warnings.map { $0.line(file: "c.yaml") } } catch {
         return error.lines
     }
 }
 
-package func inventory(_ yaml: String) throws -> Inventory { try InventoryFile.parse(Array(yaml.utf8), "c.yaml").inventory }
+package func inventory(_ yaml: String) throws -> Inventory { try InventoryDocument(parsing: yaml, name: "c.yaml").inventory }
 
 package let threeHosts = """
     metadata: {name: main}

@@ -3,13 +3,12 @@
 import CLI
 import InventorySupport
 import JSON
-import Operations
+import Linux
 import Primitives
 import TestSupport
 import Testing
 
 @testable import Inventory
-@testable import Planner
 
 @Suite struct InventoryTests {
     struct Case: Sendable, CustomTestStringConvertible {
@@ -25,8 +24,8 @@ import Testing
 
     static let wrong: [Case] = [
         Case(
-            "", "c.yaml:1:1: error: metadata: is missing; it must be a group with the keys generation, name",
-            "c.yaml:1:1: error: spec: is missing; it must be a group with the keys backup, hooks, hosts, limits, log, maintenance, network, policy, server, storage, supervisor, tls, tuning"
+            "", "c.yaml:1:1: error: metadata: is missing; it must be a group with the keys generation, name, uid",
+            "c.yaml:1:1: error: spec: is missing; it must be a group with the keys auth, backup, hooks, hosts, limits, log, maintenance, network, policy, server, storage, supervisor, tls, tuning"
         ),
         Case("a: [1\nb", "c.yaml:3:1: error: did not find expected ',' or ']'"),
         Case("- a", "c.yaml:1:1: error: a list is not a group with the keys apiVersion, kind, metadata, spec"),
@@ -41,7 +40,7 @@ import Testing
             "c.yaml:7:13: error: spec.network.zzz: there is no such key; allowed: client, listen, metrics, peer, peerCIDRs"),
         Case(
             threeHosts("tls: {clientPassword: x}"),
-            "c.yaml:7:9: error: spec.tls.clientPassword: there is no such key, and an inventory holds no secrets; allowed: clientCA, leaf, minVersion, peerCA"
+            "c.yaml:7:9: error: spec.tls.clientPassword: there is no such key, and an inventory holds no secrets; allowed: clientCA, leaf, minVersion, peerCA, renewal"
         ),
         Case(
             threeHosts("network: {client: 1, client: 2}"),
@@ -76,7 +75,7 @@ import Testing
             "c.yaml:7:21: error: spec.tls.minVersion: \"TLS1.1\" is not a valid choice; allowed: one of: TLS1.2, TLS1.3"),
         Case(
             threeHosts("storage: {dataDir: /a/../b}"),
-            "c.yaml:7:22: error: spec.storage.dataDir: \"/a/../b\" is not a path; allowed: an absolute path below /, without . and .. parts"
+            "c.yaml:7:22: error: spec.storage.dataDir: \"/a/../b\" is not a path; allowed: an absolute path below / of letters, digits and ._-+@:=,~ without . and .. parts"
         ),
         Case(
             threeHosts("server: {version: AGE-SECRET-KEY-1QQ}"),
@@ -123,7 +122,7 @@ import Testing
         // Numbers of voters.
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2}}",
-            "c.yaml:2:15: error: spec.hosts: 2 voters tolerate 0 failures, no more than 1 would; use an odd number, make one a spare, or accept it with spec.policy.evenVoters: true"
+            "c.yaml:2:15: warning: spec.hosts: 2 voters tolerate 0 failures, no more than 1 would; use an odd number, make one a spare, or accept it with spec.policy.evenVoters: true"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: {address: 10.0.0.1, role: spare}}}",
@@ -162,9 +161,16 @@ import Testing
             "c.yaml:7:31: warning: spec.server.artifact.signer: has no effect without file: hosts run their installed package; give spec.server.artifact.file, or leave it out"
         ),
         Case(
-            threeHosts("tls: {peerCA: {mode: none, key: {issuers: [kv1]}}, clientCA: {mode: none}}"),
+            threeHosts("tls: {peerCA: {mode: none}, clientCA: {mode: none}}"),
             "c.yaml:7:8: warning: spec.tls: traffic is not encrypted, and anyone who can reach the ports can connect (spec.tls: mode none); keep the ports on an isolated network: docs/how-to/ports-and-firewall.md",
-            "c.yaml:7:45: error: spec.tls.peerCA.key.issuers: mode none has no CA; leave them out"
+        ),
+        Case(
+            threeHosts("tls: {peerCA: {key: {issuers: [kv1]}}}"),
+            "c.yaml:7:24: error: spec.tls.peerCA.key.issuers: is no longer supported: each member's host renews its own certificates; remove it, and see spec.tls.renewal"
+        ),
+        Case(
+            threeHosts("auth: {enabled: true}\n  tls: {clientCA: {mode: external, directory: /x}}"),
+            "c.yaml:7:19: error: spec.auth.enabled: needs client certificates that Covey issues; set spec.tls.clientCA.mode to managed or files"
         ),
         Case(
             threeHosts("server: {artifact: {file: /x, allowUnsigned: true}}"),
@@ -245,7 +251,8 @@ import Testing
     func `the examples are valid and have no warnings`(
         _ name: String
     ) throws {
-        let file = try InventoryFile.read(ExternalTools.root + "/Inventory/\(name).yaml")
+        let file = try InventoryDocument(
+            parsing: String(decoding: FileSystem.read(ExternalTools.root + "/Inventory/\(name).yaml"), as: UTF8.self))
         #expect(file.warnings == [])
     }
 

@@ -42,10 +42,11 @@ private let pureModules = [
     "GRPC": "Net/GRPC", "Raft": "Store/Raft", "MVCC": "Store/MVCC", "StateMachine": "Store/StateMachine",
     "Compatibility": "Store/Compatibility", "Formats": "Store/Formats", "ReplicaCore": "Server/ReplicaCore", "RaftWire": "Server/RaftWire",
     "Inventory": "Cluster/Inventory", "Planner": "Cluster/Planner", "Recovery": "Cluster/Recovery", "BackupModel": "Cluster/Backup/Model",
+    "AgentProtocol": "Cluster/AgentProtocol", "AgentCore": "Cluster/AgentCore", "Operations": "Cluster/Operations",
 ]
 
 /// Thin wrappers of deterministic C libraries that count as pure, each with the one C module that it may import.
-private let pureWrappers = ["Digest": "COpenSSL", "Zlib": "CZlib"]
+private let pureWrappers = ["Digest": "COpenSSL", "YAML": "CYAML", "Zlib": "CZlib"]
 
 /// The code that operates clusters.
 private let controlPlane = ["Sources/Cluster", "Sources/Tools/CoveyCLI"]
@@ -80,7 +81,9 @@ private func imports(_ line: Substring) -> String? {
 @Suite struct LintTests {
     @Test func `pure modules import only pure modules`() {
         let found = pureModules.values.flatMap {
-            offenders("Sources/" + $0) { line in imports(line).map { pureModules[$0] == nil && pureWrappers[$0] == nil } ?? false }
+            offenders("Sources/" + $0) { line in
+                imports(line).map { pureModules[$0] == nil && pureWrappers[$0] == nil && $0 != "Synchronization" } ?? false
+            }
         }
         #expect(found == [])
     }
@@ -94,14 +97,16 @@ private func imports(_ line: Substring) -> String? {
 
     /// The agent and the operator's commands share the planner and the operations, and do not know each other.
     @Test func `only the control plane imports the control plane`() {
-        let layers = ["Planner", "Certificates", "AgentAPI", "Operations", "Host", "Agent", "CoveyCLI"]
-        let shared = ["Planner", "Certificates", "AgentAPI", "Operations"]
+        let shared = ["Planner", "Operations", "Certificates", "AgentAPI", "ClusterIO", "Console"]
+        let layers = shared + ["AgentCore", "Host", "Agent", "CoveyCLI"]
         let allowed = [
-            "Cluster/Planner": [], "Cluster/Certificates": ["Planner"], "Cluster/AgentAPI": ["Planner", "Certificates"],
-            "Cluster/Operations": ["Planner", "Certificates", "AgentAPI"], "Cluster/Host": shared, "Cluster/Agent": shared + ["Host"],
+            "Cluster/AgentProtocol": [], "Cluster/Planner": [], "Cluster/AgentCore": ["Planner"], "Cluster/Operations": ["Planner"],
+            "Cluster/Certificates": ["Planner", "Operations"], "Cluster/AgentAPI": ["Planner", "Operations", "Certificates"],
+            "Cluster/ClusterIO": ["Planner", "Operations", "Certificates", "AgentAPI"],
+            "Cluster/Host": shared + ["AgentCore"], "Cluster/Agent": shared + ["AgentCore", "Host"],
             "Tools/CoveyCLI": shared, "Base": [], "Net": [], "Store": [], "Server": [], "Client": [],
             "Tools/EtcdToolSupport": [], "Tools/Etcdctl": [], "Tools/Etcdutl": [], "Tools/Proxies": [], "Tools/protogen": [],
-            "Cluster/Inventory": [], "Cluster/Recovery": [], "Cluster/Backup": [], "Cluster/Console": ["Planner", "Operations"],
+            "Cluster/Inventory": [], "Cluster/Recovery": [], "Cluster/Backup": [], "Cluster/Console": shared,
         ]
         for (directory, below) in allowed {
             let found = offenders("Sources/" + directory) { line in
@@ -139,9 +144,11 @@ private func imports(_ line: Substring) -> String? {
     }
 
     /// The thread sanitizer does not see the standard library's lock; Base/Linux has one that it does, where it is needed.
+    /// Pure modules cannot import that one.
     @Test func `locks are those the thread sanitizer can see`() {
         let mixed = (files("Sources") + files("Tests")).filter { file in
-            file.lines.contains("import Synchronization") && file.lines.contains { $0.contains("Mutex") }
+            !pureModules.values.contains { file.path.hasPrefix("Sources/\($0)/") } && file.lines.contains("import Synchronization")
+                && file.lines.contains { $0.contains("Mutex") }
         }
         #expect(mixed.map(\.path) == [])
     }
@@ -282,7 +289,7 @@ private func imports(_ line: Substring) -> String? {
 
     @Test func `tests wait for events and do not sleep`() {
         let calls = ["usleep(", "nanosleep(", "Task.sleep", "Thread.sleep", " sleep("]
-        let found = offenders("Tests", having: calls) { $0.contains("let calls = ") }
+        let found = offenders("Tests", having: calls) { $0.contains("let calls = ") || $0.contains("func sleep(") }
         #expect(found == [])
     }
 

@@ -49,12 +49,6 @@ private let uncheckedPaths = [
     "/__pycache__/", "/.", "NOTE",  // not under version control
 ]
 
-/// The comments in these directories are not checked until the agent and the operations have been rebuilt. Their code is checked.
-private let uncheckedComments = [
-    "Sources/Cluster/Agent/", "Sources/Cluster/AgentAPI/", "Sources/Cluster/Certificates/", "Sources/Cluster/Host/",
-    "Sources/Cluster/Operations/", "Sources/Tools/CoveyCLI/",
-]
-
 private struct RetiredWordScanner {
     /// The advice for each retired word, by the word's `code`.
     private var advice: [UInt64: String] = [:]
@@ -71,16 +65,12 @@ private struct RetiredWordScanner {
     /// Returns "path:line: advice" for each retired word in a file. Line 0 is the path itself.
     func findings(path: String, content: [UInt8]) -> [String] {
         let allowed = allowedTexts.filter { $0.paths.contains(where: path.hasPrefix) }.flatMap(\.texts)
-        let skipsComments = uncheckedComments.contains(where: path.hasPrefix)
         let bytes = Array(path.utf8) + [0x0a] + content
         var found: [String] = []
         var lastLine = -1
         for match in matches(in: bytes) where match.line != lastLine {
             lastLine = match.line
             var line = String(decoding: bytes[match.lineStart...].prefix { $0 != 0x0a }, as: UTF8.self)
-            if skipsComments, let comment = line.range(of: #"(^| )//"#, options: .regularExpression) {
-                line = String(line[..<comment.lowerBound])
-            }
             for text in allowed { line = line.replacingOccurrences(of: text, with: " ") }
             found += matches(in: Array(line.utf8)).map { "\(path):\(match.line): \($0.advice)" }
         }
@@ -152,7 +142,7 @@ private struct RetiredWordScanner {
         ("Tests/a.py", "MAX_PATIENCE = 3", ["1: replace \"patience\" with timeout"]),
         ("README.md", "We recommend an indoor certificate authority.", []),
         ("README.md", "The certificate authority's folder", ["1: replace \"folder\" with directory"]),
-        ("Sources/Cluster/Host/A.swift", "// a folder\nmend()  // a folder", ["2: replace \"mend\" with repair"]),
+        ("Sources/A.swift", "repair()  // a folder", ["1: replace \"folder\" with directory"]),
     ])
     func `retired words are found in identifiers, text and file names`(path: String, content: String, expected: [String]) {
         #expect(RetiredWordScanner().findings(path: path, content: Array(content.utf8)) == expected.map { "\(path):\($0)" })

@@ -3,7 +3,6 @@ import Crypto
 import Glibc
 import JSON
 import Linux
-import Operations
 import Planner
 import Primitives
 import TestSupport
@@ -11,10 +10,10 @@ import Testing
 
 /// The CA files on the operator's machine during a rotation, and the clients that still need the old CA.
 @Suite struct CAStoreTests {
-    private let directory = temporaryDirectory("shelf")
+    private let directory = temporaryDirectory("ca-store")
     private let now = Int64(time(nil))
 
-    private func begin(_ role: IntermediateCAKind) throws -> CAStore {
+    private func begin(_ role: CAKind) throws -> CAStore {
         let first = try CertificateAuthority.create(name: "main \(role) CA", organizations: ["main"], now: now, validitySeconds: 86_400)
         try FileSystem.write(first.key.pem, to: "\(directory)/\(role)-ca.key", mode: 0o600)
         try FileSystem.write(first.certificate.pem, to: "\(directory)/\(role)-ca.crt", mode: 0o644)
@@ -22,7 +21,7 @@ import Testing
     }
 
     /// The CA that currently issues, with its key.
-    private func ca(_ role: IntermediateCAKind) throws -> CertificateAuthority {
+    private func ca(_ role: CAKind) throws -> CertificateAuthority {
         try CertificateAuthority(
             certificate: Certificate.load("\(directory)/\(role)-ca.crt")[0],
             key: PrivateKey.load("\(directory)/\(role)-ca.key", mustBePrivate: true))
@@ -54,6 +53,18 @@ import Testing
         #expect(store.current.commonName == "main client CA G3" && store.crossCertificate.isEmpty)
     }
 
+    @Test func `a CA without its key can be rotated away, without a cross-certificate`() throws {
+        _ = try begin(.client)
+        try FileSystem.remove(directory + "/client-ca.key")
+        var store = try CAStore(directory, .client)
+        #expect(try store.issuer() == nil)
+        try store.createNext(now: now, seconds: 86_400)
+        try store.promoteNext(isBridged: true, operators: [], now: now)
+        #expect(try store.issuer()?.certificate.commonName == "main client CA G2" && store.crossCertificate.isEmpty)
+        try store.retirePrevious()
+        #expect(try store.retired().map(\.commonName) == ["main client CA"])
+    }
+
     @Test func `a crash between two renames leaves one CA with its matching key`() throws {
         var store = try begin(.peer)
         try store.createNext(now: now, seconds: 86_400)
@@ -62,7 +73,7 @@ import Testing
             try FileSystem.write(FileSystem.read("\(directory)/peer-ca.\(name)"), to: "\(directory)/peer-ca.former.\(name)", mode: 0o600)
         }
         for hasMovedKey in [false, true] {
-            let copy = temporaryDirectory("shelf-copy")
+            let copy = temporaryDirectory("ca-store-copy")
             for name in try FileSystem.namesIfExists(in: directory) {
                 try FileSystem.write(FileSystem.read("\(directory)/\(name)"), to: "\(copy)/\(name)", mode: 0o600)
             }
@@ -90,7 +101,7 @@ import Testing
                         .array([
                             client("CN=app", "CA", open: 0, last: 4_900), client("CN=idle", "CA", open: 2, last: 1_000),
                             client("CN=gone", "CA", open: 0, last: 2_000), client("CN=new", "CA G2", open: 1, last: 4_900),
-                            client("CN=covey-health,OU=covey host,O=main", "CA", open: 1, last: 4_900),
+                            client("CN=root,OU=host:kv1,OU=cluster:00,O=main", "CA", open: 1, last: 4_900),
                             client("CN=root,O=main", "CA", open: 0, last: 4_999, "10.0.0.5"),
                             client("CN=root,O=main", "CA", open: 0, last: 4_999, "10.0.0.6"),
                         ])),
@@ -101,7 +112,7 @@ import Testing
         #expect(needing(600) == ["app", "idle", "root"])
         #expect(needing(3_600) == ["app", "idle", "gone", "root"])
         #expect(needing(600, ["app", "10.0.0.6"]) == ["idle"])
-        #expect(needing(0) == ["idle"], "who is there is there")
+        #expect(needing(0) == ["idle"], "a connected client always counts")
         #expect(needing(86_400, ["app", "idle", "gone", "root"]) == ["(kv1 has recorded clients for only 4000 s)"])
         #expect(ClientCertificateUsage(.object([])) == nil)
     }

@@ -1,4 +1,5 @@
 import CLI
+import ClusterIO
 import Crypto
 import Glibc
 import JSON
@@ -21,7 +22,8 @@ import Testing
     private static let tree = SubcommandTree(OperatorCommands.all + AgentSubcommands.all(refusal: { _ in nil }))
 
     @Test(arguments: [
-        Case(words: ["decommission", "--cluster", "--confirm", "main", "--dry-run"], complaint: "--dry-run has no effect with --cluster"),
+        Case(words: ["restore", "--dry-run", "--yes"], complaint: "--yes has no effect with --dry-run"),
+        Case(words: ["decommission", "kv1"], complaint: "this command takes no arguments: kv1"),
         Case(words: ["apply", "--reason", "x"], complaint: "--reason has no effect without --override"),
         Case(words: ["pause", "--reason", "x"]), Case(words: ["apply", "a.yaml"]),
         Case(words: ["apply", "a.yaml", "b.yaml"], complaint: "this command takes only [INVENTORY]: b.yaml"),

@@ -1,12 +1,7 @@
 // When a handshake fails, the message says to which address the name resolves on that host.
 
+import ClusterIO
 import Testing
-
-@testable import Agent
-@testable import CoveyCLI
-@testable import Host
-@testable import Operations
-@testable import Planner
 
 @Suite struct ConnectivityCheckTests {
     @Test func `an IP address gets no resolution note`() {

@@ -1,18 +1,13 @@
 // Externally managed CAs: their files are read and checked, but never written.
 
+import Certificates
 import Crypto
 import Inventory
 import InventorySupport
 import Linux
+import Planner
 import TestSupport
 import Testing
-
-@testable import Agent
-@testable import Certificates
-@testable import CoveyCLI
-@testable import Host
-@testable import Operations
-@testable import Planner
 
 @Suite struct ExternalCATests {
     private static let year: Int64 = 365 * 86_400
@@ -31,7 +26,7 @@ import Testing
     private func given() throws -> ClusterCAs {
         let files = "{mode: files, certificate: \(base)/corp.crt, key: {file: \(base)/corp.key}}"
         return try ClusterCAs.creatingIfMissing(
-            StateDirectory(base, cluster: "main"), try inventory(threeHosts("tls: {clientCA: \(files)}")))
+            StateDirectory(base, cluster: "main", uid: nil), try inventory(threeHosts("tls: {clientCA: \(files)}")))
     }
 
     @Test func `an external CA issues the same certificates as a managed one, and the other CA stays managed`() throws {
@@ -86,7 +81,5 @@ import Testing
         #expect(complaint("{mode: files, key: {file: /a.key}}").contains("mode files needs certificate"))
         #expect(complaint("{certificate: /a.crt}").contains("applies only to mode files"))
         #expect(complaint("{mode: files, certificate: /a.crt, key: {file: /a.key}}").isEmpty)
-        #expect(complaint("{key: {issuers: [kv1, kv9]}}").contains("there is no host kv9"))
-        #expect(complaint("{key: {issuers: [kv1, kv1]}}").contains("names kv1 twice"))
     }
 }

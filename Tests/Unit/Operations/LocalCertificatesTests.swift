@@ -1,5 +1,6 @@
 // The certificates of a local cluster are made once, kept while they are valid, and replaced when they are not.
 
+import ClusterIO
 import Crypto
 import Inventory
 import InventorySupport
@@ -28,7 +29,7 @@ import Testing
     private func withDirectory(_ body: (StateDirectory) throws -> Void) throws {
         let base = temporaryDirectory("certificates")
         defer { _ = Subprocess.run("/bin/rm", ["-rf", base]) }
-        try body(StateDirectory(base, cluster: "t"))
+        try body(StateDirectory(base, cluster: "t", uid: nil))
     }
 
     @Test func `a local cluster has two CAs, two key pairs per member and one for the operator, with private keys`() throws {

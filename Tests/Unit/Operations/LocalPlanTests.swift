@@ -1,5 +1,6 @@
 // What `covey up` plans to do, given the inventory, the ledger and the data on disk.
 
+import ClusterIO
 import Inventory
 import InventorySupport
 import JSON
@@ -86,7 +87,7 @@ import Testing
         ),
         (String(threeMembers.split(separator: "\n").dropLast().joined(separator: "\n")) + "\n  policy: {evenVoters: true}\n", "m3 is gone"),
         (threeMembers.replacing("peer: 3002", with: "peer: 3009"), "m3 moved from https://127.0.0.1:3002 to https://127.0.0.1:3009"),
-        (threeMembers.replacing("name: t", with: "name: u"), "the ledger belongs to cluster t, but the inventory describes u"),
+        (threeMembers.replacing("name: t", with: "name: u"), "ledger.json belongs to cluster t, but the inventory describes u"),
     ])
     func `a change of membership is refused`(_ yaml: String, _ reason: String) throws {
         let what = try refusal(ledger(.active), found("m1", "m2", "m3"), of: yaml)

@@ -1,5 +1,6 @@
 // The status page: who may see it, what a browser receives, and that the browser is notified of each change.
 
+import ClusterIO
 import Crypto
 import Digest
 import HTTP1

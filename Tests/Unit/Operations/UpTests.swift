@@ -183,7 +183,7 @@ import Testing
         let inventory = ExternalTools.root + "/Inventory/three-node.yaml"
         let result = Subprocess.run(
             ExternalTools.covey, ["kubeadm", "-f", inventory, "--state-dir", directory + "/state", "--output-dir", directory + "/out"])
-        #expect(result.status == 1 && result.output.contains("there is no cluster"), "\(result.output)")
+        #expect(result.status == 1 && result.output.contains("the CA keys of main are not in"), "\(result.output)")
         #expect(try !FileSystem.exists(directory + "/state") && !FileSystem.exists(directory + "/out"))
     }
 

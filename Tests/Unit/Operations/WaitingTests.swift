@@ -1,9 +1,7 @@
+import AgentProtocol
 import Protobuf
 import Testing
 
-@testable import Agent
-@testable import CoveyCLI
-@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -47,12 +45,6 @@ import Testing
         #expect(!watch.isCrashLooping, "two of them are too long ago")
         watch.record(0, at: 1131)
         #expect(watch.count == 0, "started by hand")
-    }
-
-    @Test func `a second operator is advised to wait, and to abort only if the operation is idle`() {
-        let operation = AgentPB.Operation(id: "apply-1", changed: 1000)
-        #expect(!operation.advice(now: 1060).contains("abort") && operation.advice(now: 1060).contains("Wait for the operation to finish"))
-        #expect(operation.advice(now: 1300).contains("covey op abort apply-1"))
     }
 
     @Test func `clock offsets exclude the round-trip time`() {

@@ -36,6 +36,16 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
 
     private static let three = (1...3).map { member("kv\($0)", "10.0.0.\($0)", debian("kv\($0)", "10.0.0.\($0)")) }
 
+    @Test func `one host chooses no setting for the others`() throws {
+        var members = Self.three
+        members[0].process?.binary = "/srv/etcd"
+        members[0].process?.arguments = ["--max-txn-ops=1"]
+        let draft = AdoptionDraft("main", members)
+        #expect(draft.text == AdoptionDraft("main", Self.three).text && draft.remarks.count == 2, "\(draft.remarks)")
+        members[1].process?.binary = "/opt/etcd"
+        #expect(AdoptionDraft("main", members).refusals.count == 1)
+    }
+
     @Test func `Debian's service yields an equivalent inventory`() throws {
         let draft = AdoptionDraft("main", Self.three)
         #expect(draft.refusals == [] && draft.unknown == [] && draft.remarks == [])
@@ -54,7 +64,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
 
     @Test func `after migration to Covey the adopted unit is no longer used`() throws {
         let text = AdoptionDraft("main", Self.three).text
-        let inventory = try parsed(try parsed(text).text(text, withEngine: "covey"))
+        let inventory = try InventoryDocument(parsing: text).withEngine("covey").inventory
         #expect(inventory.adoptedUnit(of: "kv1") == nil && inventory.voters[0].unit == "etcd.service")
     }
 
@@ -152,6 +162,25 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(AdoptionDraft("main", mixed).refusals.first?.hasPrefix("TLS for clients is off on kv2 and on for kv1") == true)
         let unreachable = AdoptionDraft("main", [Self.member("kv1", "10.0.0.1", nil, problem: "ssh: no route to host")])
         #expect(unreachable.unknown.first?.hasPrefix("kv1: ssh: no route to host.") == true)
+    }
+
+    @Test(arguments: ["1}\n  hooks: {beforeStep: [/bin/evil]}\n#", "1, evil: 1", "-oProxyCommand=evil", "/a/../evil", "\u{1b}[2Jevil"])
+    func `a hostile value is refused and never reaches the text`(_ value: String) {
+        let flags = [
+            "data-dir", "wal-dir", "cert-file", "quota-backend-bytes", "heartbeat-interval", "election-timeout", "max-request-bytes",
+            "max-txn-ops", "snapshot-count", "watch-progress-notify-interval", "auto-compaction-mode", "auto-compaction-retention",
+        ]
+        var members = [AdoptionDraft.Member](repeating: Self.three[0], count: flags.count + 3)
+        for (index, flag) in flags.enumerated() { members[index + 3].process?.arguments = ["--\(flag)=\(value)"] }
+        members[0].name = value
+        members[1].process?.binary = value
+        members[2].peerURLs = ["https://\(value):2380"]
+        #expect(members[0].destination == nil && members[2].destination == nil)
+        for member in members {
+            let draft = AdoptionDraft("main", [member])
+            #expect(!draft.refusals.isEmpty && !draft.text.contains("evil"), "\(draft.text)")
+            #expect(draft.refusals.joined().utf8.allSatisfy { $0 >= 0x20 })
+        }
     }
 
     @Test func `a flag that an inventory cannot express is reported`() {

@@ -49,6 +49,22 @@ import Testing
         #expect((200...261).contains(end), "\(end)")
     }
 
+    @Test func `a canary that is down and slow in turn is not observed forever`() {
+        // Each outage empties the latency window, and each slow period ends before its limit.
+        let (verdict, at) = run(soak: 30, seconds: 2_000) { now in
+            Sample(isHealthy: now % 200 < 150, delays: now % 200 < 100 ? Array(repeating: 9_000_000, count: 50) : [])
+        }
+        #expect(verdict == .rollBack("b is still down or slow after 390 s") && at == 390, "\(verdict) at \(at)")
+    }
+
+    @Test func `absurd counters do not overflow`() {
+        let line = "grpc_server_handled_total{grpc_code=\"Internal\"} 9e17\n"
+        let counts = RPCCallCounts(page: String(repeating: line, count: 30))
+        #expect(counts.calls == 1 << 48 && counts.failures == 1 << 48)
+        let (verdict, _) = run { now in Sample(calls: UInt64(now), failures: now == 0 ? 0 : 1 << 62) }
+        #expect("\(verdict)".contains("100.0 % of all"), "\(verdict)")
+    }
+
     @Test func `a minute without serving, or excess failures, cause a rollback`() {
         #expect(run { Sample(isHealthy: $0 < 20) } == (.rollBack("b has not served for 60 s"), 80))
         #expect(run { _ in Sample(isHealthy: false) } == (.rollBack("b has not served for 120 s"), 120), "startup has a longer limit")

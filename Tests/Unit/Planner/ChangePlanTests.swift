@@ -1,411 +1,160 @@
+import AgentProtocol
 import Inventory
-import InventorySupport
-import Primitives
-import Protobuf
 import Testing
 
 @testable import Planner
 
 /// Plans from an observed state to a desired one, without I/O.
 @Suite struct ChangePlanTests {
-    private static func inventory(_ hosts: [String: String]) throws -> Inventory {
-        var text = "metadata: {name: main}\nspec:\n  hosts:\n"
-        for (name, rest) in hosts.sorted(by: { $0.key < $1.key }) { text += "    \(name): {\(rest)}\n" }
-        return try InventorySupport.inventory(text)
-    }
+    typealias Change = (inout ClusterView) throws -> Void
 
-    private let inventory: Inventory
-
-    init() throws {
-        inventory = try Self.inventory([
-            "kv1": "address: 10.0.0.1", "kv2": "address: 10.0.0.2", "kv3": "address: 10.0.0.3",
-            "kv4": "address: 10.0.0.4, role: spare",
-        ])
-    }
-
-    private func ledger(_ names: [String], _ state: Ledger.State = .active, token: String = "main-1") -> Ledger {
-        var ledger = Ledger.pending(inventory, token: token)
-        ledger.state = state
-        ledger.members = inventory.hosts.filter { names.contains($0.name) }.map {
-            Ledger.Member(name: $0.name, peerURL: $0.peerURL, wasStarted: true, id: "1")
-        }
-        return ledger
-    }
-
-    /// A healthy cluster of these members, with all agents reachable.
-    private func seen(_ members: [String], leader: String = "kv1") -> [String: ChangePlan.ObservedState] {
-        let ledger = ledger(members)
-        var all: [String: ChangePlan.ObservedState] = [:]
-        for host in inventory.hosts {
-            let isMember = members.contains(host.name)
-            all[host.name] = ChangePlan.ObservedState(
-                ledger: ledger, hasData: isMember, isHealthy: isMember, isLeader: host.name == leader,
-                inventoryDigest: inventory.digest.hex)
-        }
-        return all
-    }
-
-    private func decide(
-        _ voters: [String]?, _ seen: [String: ChangePlan.ObservedState], dead: Set<String> = [], anyCount: Bool = false
+    private func plan(
+        _ voters: [Int], from view: ClusterView, generation: Int = 2, _ adjust: (inout DesiredState) -> Void = { _ in }
     ) throws -> ChangePlan {
-        try ChangePlan.decide(
-            .init(inventory: inventory, voters: voters, attestedDead: dead, acceptsAnyCount: anyCount), seen)
+        var desired = DesiredState(inventory: try Fixture.document(voters, generation: generation).inventory)
+        adjust(&desired)
+        return try ChangePlanner.plan(desired, view)
     }
 
-    private func decide(_ seen: [String: ChangePlan.ObservedState]) throws -> ChangePlan { try decide(nil, seen) }
-
-    private func refusal(_ body: () throws -> ChangePlan) -> String? {
-        do {
-            _ = try body()
-            return nil
-        } catch { return (error as? ChangePlan.Refusal)?.check }
+    /// The check that refuses; nil if there is a plan.
+    private func refusal(_ body: () throws -> ChangePlan) throws -> String? {
+        do { _ = try body() } catch let refusal as Refusal { return refusal.check }
+        return nil
     }
 
-    private func bare() -> [String: ChangePlan.ObservedState] {
-        Dictionary(uniqueKeysWithValues: inventory.hosts.map { ($0.name, ChangePlan.ObservedState()) })
+    @Test func `a membership change lists its steps, fault tolerance and losses`() throws {
+        let (dead, live) = (ChangePlan.Action.remove("kv2", id: 102, isDead: true), ChangePlan.Action.remove("kv2", id: 102, isDead: false))
+        let (removal, quarantine) = (Loss.removeMember(name: "kv2", id: 102), Loss.quarantine(host: "kv2"))
+        func expect(_ voters: [Int], _ actions: [ChangePlan.Action], _ tolerance: [Int], _ losses: [Loss], _ change: Change) throws {
+            var view = try Fixture.view()
+            try change(&view)
+            let plan = try plan(voters, from: view)
+            #expect(plan.kind == .change && plan.steps.map(\.action) == actions + [.publish])
+            #expect(plan.steps.dropLast().map(\.tolerance) == tolerance && plan.impact.losses == losses, "\(actions)")
+        }
+        // A live member is replaced by adding first, and a dead one by removing first.
+        try expect([1, 3, 4], [.prepare("kv4"), .add("kv4"), live], [1, 1, 1], [removal, quarantine]) { _ in }
+        try expect([1, 3, 4], [.prepare("kv4"), dead, .add("kv4")], [0, 0, 0], [removal]) { $0.disconnect("kv2") }
+        try expect([1, 2, 3], [.prepare("kv2"), dead, .add("kv2")], [0, 0, 0], [removal]) { $0.erase("kv2") }
+        // What interrupted operations leave behind.
+        try expect([1, 3, 4], [.prepare("kv4"), .add("kv4"), live], [1, 1, 1], [removal, quarantine]) { view in
+            view = try Fixture.view(of: Fixture.record { $0.membership?.members.append(Fixture.member(4, wasStarted: false)) })
+        }
+        try expect([1, 2, 3], [.prepare("kv2"), live, .add("kv2")], [1, 0, 0], [removal, quarantine]) { view in
+            try view.edit { $0.membership?.update("kv2") { $0.isLeaving = true } }
+        }
+        try expect([1, 2, 3], [.clear("kv4")], [1], [.quarantine(host: "kv4")]) { try $0.leaveFormerMember(on: "kv4") }
+        let fork = AgentPB.Timeline(token: "t9", clusterId: 9)
+        try expect([1, 2, 3], [.endTimeline(fork)], [1], [.endTimeline(token: "t9")]) { $0.forks = [fork] }
     }
 
-    @Test func `data of a cluster that was aborted while its host was offline is ignored`() throws {
-        var seen = bare()
-        seen["kv3"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], .pending, token: "main-0"), isVoid: true, hasData: true)
-        #expect(try decide(seen).kind == .bootstrap(resuming: nil))
-        seen = self.seen(["kv1", "kv2", "kv3"])
-        seen["kv4"]?.ledger = ledger(["kv4"], token: "main-0")
-        #expect(refusal { try decide(seen) } == "LEDGER")
-        seen["kv4"]?.isDiscarded = true
-        #expect(try decide(seen).kind == .nothing)
+    @Test func `an unsafe change is refused`() throws {
+        let table: [(check: String, voters: [Int], change: Change)] = [
+            ("QUORUM", [1, 3, 4], { $0.stop("kv3") }),
+            ("QUORUM", [1], { for host in ["kv2", "kv3"] { $0.disconnect(host) } }),
+            ("COUNT", [1, 2], { _ in }),
+            ("AGENTS", [1, 3, 4], { $0.disconnect("kv4") }),
+            ("AGENTS", [1, 2, 3], { for number in 1...4 { $0.disconnect("kv\(number)") } }),
+            ("DATA", [1, 3, 4], { $0.agents["kv4"]?.data = .init(state: .unknown) }),
+            ("HOSTS", [1, 3, 4], { $0.agents["kv4"]?.address = "10.0.0.9" }),
+            ("HOSTS", [1, 2, 3], { try $0.edit { $0.evicted = ["kv4"] } }),
+            ("ENGINE", [1, 2, 3], { $0.agents["kv2"]?.engine = "etcd" }),
+            ("RECORD", [1, 2, 3], { ($0.record, $0.invalidRecords) = (nil, ["kv1": "not signed"]) }),
+        ]
+        for (index, row) in table.enumerated() {
+            var view = try Fixture.view()
+            try row.change(&view)
+            #expect(try refusal { try plan(row.voters, from: view) } == row.check, "row \(index)")
+        }
+        #expect(try plan([1, 2], from: Fixture.view()) { $0.acceptsEvenCount = true }.kind == .change)
+        #expect(try refusal { try plan([1], from: Fixture.view([1])) { $0.rebuilds = [101] } } == "MARGIN")
     }
 
-    @Test func `new members rank first for leadership, and leaving members last`() throws {
-        let plan = try decide(["kv3", "kv4"], seen(["kv1", "kv2", "kv3"]), anyCount: true)
-        #expect(["kv4", "kv3", "kv2", "kv1"].map(plan.permanence) == [2, 1, 0, 0])
+    @Test func `one host's word removes no other member`() throws {
+        var view = try Fixture.view()
+        view.members["kv3"]?.members?.removeFirst()
+        #expect(try plan([1, 2, 3], from: view, generation: 1).isUpToDate)
     }
 
-    @Test func `bare hosts become a cluster in one irreversible step`() throws {
-        let plan = try decide(bare())
-        #expect(plan.kind == .bootstrap(resuming: nil))
-        #expect(plan.steps.map(\.action) == [.makeCluster(["kv1", "kv2", "kv3"])])
-        #expect(plan.steps[0].isIrreversible && plan.steps[0].toleranceAfter == 1)
+    @Test func `the leader leaves last, and different plans have different hashes`() throws {
+        let (one, other) = (try plan([3], from: Fixture.view()), try plan([2], from: Fixture.view()))
+        #expect(one.leaving == ["kv2", "kv1"] && one.steps.map(\.votersAfter) == [2, 1, 1] && one.hash != other.hash)
+    }
+
+    @Test func `a bootstrap needs empty hosts, or lists what it loses`() throws {
+        var view = try Fixture.view(of: nil)
+        let fresh = try plan([1, 2, 3], from: view)
+        #expect(fresh.steps.map(\.action) == [.bootstrap(["kv1", "kv2", "kv3"])] && fresh.impact == Impact(tolerance: 1))
+        view.agents["kv1"]?.data = Fixture.data(101)
+        #expect(try refusal { try plan([1, 2, 3], from: view) } == "DATA")
+        view.record = try Fixture.record { $0.end(.init(token: "t1", clusterId: 7)) }.verified
+        #expect(try plan([1, 2, 3], from: view).impact.losses == [.quarantine(host: "kv1"), .emptyCluster])
+        view.record = try Fixture.record { $0.membership?.state = .pending }.verified
+        #expect(try plan([1, 2, 3], from: view).impact.losses == [], "an interrupted bootstrap keeps its data")
+        view.disconnect("kv2")
+        #expect(try refusal { try plan([1, 2, 3], from: view) } == "AGENTS")
+    }
+
+    @Test func `a member moves once its host is enrolled at the new address`() throws {
+        let moved = try InventoryDocument(parsing: Fixture.document(generation: 2).text.replacing("10.0.0.1", with: "10.0.0.9"))
+        var view = try Fixture.view()
+        #expect(try refusal { try ChangePlanner.plan(.init(inventory: moved.inventory), view) } == "HOSTS")
+        view.agents["kv1"]?.address = "10.0.0.9"
+        let plan = try ChangePlanner.plan(.init(inventory: moved.inventory), view)
+        #expect(plan.steps.map(\.action) == [.move("kv1"), .publish] && plan.impact == Impact(tolerance: 0))
+    }
+
+    @Test func `stopped members are started before the membership changes`() throws {
+        var view = try Fixture.view()
+        view.stop("kv3")
+        view.agents["kv3"]?.differences = [.init(kind: .unit, what: "its server is masked")]
+        let plan = try plan([1, 3, 4], from: view)
+        #expect(plan.kind == .repair && plan.steps.map(\.action) == [.repair("kv3", .init(unit: true))])
     }
 
     @Test func `an upgrade restarts the leader last, and is refused during a membership change`() throws {
-        let release = ChangePlan.Release(name: "1.1.0-new", sha256: "new", isUnsigned: false)
-        func plan(_ hosts: [String: ChangePlan.ObservedState], _ voters: [String]? = nil) throws -> ChangePlan {
-            try ChangePlan.decide(.init(inventory: inventory, release: release, voters: voters), hosts)
+        var view = try Fixture.view()
+        func upgrade(_ voters: [Int] = [1, 2, 3]) throws -> ChangePlan {
+            try plan(voters, from: view) { $0.release = .init(name: "new", sha256: "ab", isUnsigned: false) }
         }
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        for name in hosts.keys {
-            hosts[name]?.runs = "old"
-            hosts[name]?.startsWith = "old"
+        func checksVersions() throws -> Bool? {
+            try upgrade().safetyCheckContext(Fixture.document().inventory, isResuming: false)?.checks.contains(.version)
         }
-        let all = try plan(hosts)
-        #expect(all.kind == .roll)
-        #expect(all.steps.map(\.action) == ["kv2", "kv3", "kv1"].map { .roll($0, release: "1.1.0-new") })
-        #expect(all.safetyCheckContext(inventory, isResuming: false)?.checks.contains(.version) == true)
-        #expect(refusal { try plan(hosts, ["kv1", "kv3", "kv4"]) } == "ARTIFACT")
+        #expect(try upgrade().rolling == ["kv2", "kv3", "kv1"] && checksVersions() == true)
+        #expect(try refusal { try upgrade([1, 3, 4]) } == "ARTIFACT")
         // kv2 was switched but not restarted; kv3 is done.
-        hosts["kv2"]?.startsWith = "new"
-        hosts["kv3"]?.startsWith = "new"
-        hosts["kv3"]?.runs = "new"
-        let rest = try plan(hosts)
-        #expect(rest.steps.map(\.action) == ["kv2", "kv1"].map { .roll($0, release: "1.1.0-new") })
-        #expect(rest.safetyCheckContext(inventory, isResuming: false)?.checks.contains(.version) == false, "versions differ meanwhile")
-        hosts["kv1"]?.hasAgent = false
-        #expect(refusal { try plan(hosts) } == "AGENTS")
-        for name in hosts.keys {
-            hosts[name]?.hasAgent = true
-            hosts[name]?.runs = "new"
-            hosts[name]?.startsWith = "new"
+        for host in ["kv2", "kv3"] {
+            view.agents[host]?.releases = [.init(name: "new", sha256: "ab")]
+            view.agents[host]?.activeRelease = "new"
         }
-        #expect(try plan(hosts).kind == .nothing)
-        #expect(try decide(seen(["kv1", "kv2", "kv3"])).kind == .nothing, "no release was specified")
+        view.agents["kv3"]?.runningRelease = "new"
+        #expect(try upgrade().rolling == ["kv2", "kv1"] && checksVersions() == false)
+        view.disconnect("kv1")
+        #expect(try refusal { try upgrade() } == "AGENTS")
     }
 
-    @Test func `an old data directory stops a bootstrap, and so does an unreachable agent`() {
-        var hosts = bare()
-        hosts["kv1"]?.hasData = true
-        #expect(refusal { try decide(hosts) } == "DATA")
-        hosts = bare()
-        hosts["kv2"]?.hasAgent = false
-        #expect(refusal { try decide(hosts) } == "AGENTS")
-    }
-
-    @Test func `a bootstrap needs confirmation wherever a host has member data or may have`() throws {
-        let ended = ledger(["kv1", "kv2", "kv3"], token: "main-0")
-        let cases: [(host: String, seen: ChangePlan.ObservedState, warning: String)] = [
-            ("kv1", .init(ledger: ended, isVoid: true, hasData: true), "its data quarantined"),
-            ("kv1", .init(ledger: ended, isVoid: true, hasData: true, isRunning: true, isHealthy: true), "its data quarantined"),
-            ("kv1", .init(ledger: ended, isVoid: true), "its data was not found"),
-            ("kv1", .init(isRunning: true), "runs a server"),
-            ("kv4", .init(hasData: true), "has member data of an unknown cluster"),
-            ("kv4", .init(hasAgent: false), "it is unknown whether it has member data"),
+    @Test func `a cluster with an unhealthy member is not up to date`() throws {
+        let table: [(what: String, change: Change)] = [
+            ("agent is unreachable", { $0.disconnect("kv2") }), ("member is not serving", { $0.stop("kv2") }),
+            ("0 MiB are free", { $0.agents["kv2"]?.problems = [.init(name: "disk.full", evidence: "0 MiB are free")] }),
         ]
-        var desired = ChangePlan.DesiredState(inventory: inventory)
-        let harmless = try decide(bare())
-        #expect(harmless.missingConfirmation(desired) == nil)
-        for (host, seen, warning) in cases {
-            var hosts = bare()
-            hosts[host] = seen
-            let plan = try decide(hosts)
-            #expect(plan.text(inventory).contains(warning) && plan.text(inventory).contains("--confirm-plan \(plan.hash)"))
-            for other in [nil, "", harmless.hash] {
-                desired.confirmedPlan = other
-                #expect(plan.missingConfirmation(desired)?.check == "DATA", "\(warning)")
-            }
-            desired.confirmedPlan = plan.hash
-            #expect(plan.missingConfirmation(desired) == nil)
+        for (what, change) in table {
+            var view = try Fixture.view()
+            try change(&view)
+            let plan = try plan([1, 2, 3], from: view, generation: 1)
+            let text = plan.text(try Fixture.document().inventory)
+            #expect(plan.kind == .nothing && text.contains("! kv2: \(what)") && !text.contains("Nothing to do"), "\(text)")
         }
-        var hosts = bare()
-        hosts["kv1"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], .pending), hasData: true, isRunning: true)
-        #expect(try decide(hosts).dataWarnings.isEmpty, "the data of the bootstrap that is continued")
-        hosts["kv2"] = .init(ledger: ended, isVoid: true, hasData: true)
-        #expect(try decide(hosts).dataWarnings.count == 1, "a pending ledger on one host confirms nothing")
     }
 
-    @Test func `a change needs confirmation where one host's record would evict another host`() throws {
-        let desired = ChangePlan.DesiredState(inventory: inventory)
-        var hosts = seen(["kv3"], leader: "kv3")
-        hosts["kv1"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], token: "main-0"), isVoid: true, hasData: true)
-        var plan = try decide(hosts)
-        #expect(plan.kind == .change && plan.missingConfirmation(desired)?.what.contains("kv1 has member data") == true)
-        hosts["kv1"]?.isSignedAsReplaced = true
-        #expect(try decide(hosts).missingConfirmation(desired) == nil)
-
-        // The same cluster, and a newer ledger without the other members.
-        hosts = seen(["kv1", "kv2", "kv3"])
-        var alone = ledger(["kv3"])
-        alone.generation += 1
-        hosts["kv3"]?.ledger = alone
-        plan = try decide(hosts)
-        #expect(plan.dataWarnings.map { $0.prefix(3) } == ["kv1", "kv2"] && plan.missingConfirmation(desired)?.check == "DATA")
-        hosts["kv4"]?.ledger = alone
-        #expect(try decide(hosts).missingConfirmation(desired) == nil)
-    }
-
-    @Test func `an interrupted bootstrap resumes with its own token`() throws {
-        var hosts = bare()
-        hosts["kv1"]?.ledger = ledger(["kv1", "kv2", "kv3"], .pending, token: "main-7")
-        #expect(try decide(hosts).kind == .bootstrap(resuming: "main-7"))
-        hosts["kv2"]?.ledger = ledger(["kv1", "kv2", "kv3"], .pending, token: "main-8")
-        #expect(refusal { try decide(hosts) } == "LEDGER")
-    }
-
-    @Test func `one active ledger is enough to know that the cluster was made`() throws {
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        hosts["kv2"]?.ledger = ledger(["kv1", "kv2", "kv3"], .pending)
-        #expect(try decide(hosts).kind == .refresh)
-    }
-
-    @Test func `a cluster that matches its inventory needs no steps`() throws {
-        let plan = try decide(seen(["kv1", "kv2", "kv3"]))
-        #expect(plan.kind == .nothing && plan.steps.isEmpty)
-    }
-
-    @Test func `unreachable, unhealthy and at-risk members are reported`() throws {
-        let changes: [(what: String, change: (inout ChangePlan.ObservedState) -> Void)] = [
-            ("agent is unreachable", { $0.hasAgent = false }), ("member is not serving", { $0.isHealthy = false }),
-            ("0 MiB are free", { $0.findings = ["0 MiB are free"] }),
-        ]
-        for (what, change) in changes {
-            var hosts = seen(["kv1", "kv2", "kv3"])
-            change(&hosts["kv2"]!)
-            let plan = try decide(hosts)
-            #expect(plan.kind == .nothing && !plan.isUpToDate)
-            let text = plan.text(inventory)
-            #expect(text.contains("! kv2: \(what)") && !text.contains("Nothing to do"), "\(text)")
-        }
-        // The plan still runs, and its failure tolerance accounts for the unhealthy member.
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        hosts["kv2"]?.hasAgent = false
-        hosts["kv2"]?.isHealthy = false
-        hosts["kv1"]?.inventoryDigest = "of yesterday"
-        let plan = try decide(hosts)
-        #expect(plan.kind == .refresh && plan.steps.map(\.toleranceAfter) == [0])
-    }
-
-    @Test func `an outdated inventory does not revert newer changes`() throws {
-        func changed(_ generation: Int, quota: String = "2GiB") throws -> Inventory {
-            try InventorySupport.inventory(
-                "metadata: {name: main\(generation > 0 ? ", generation: \(generation)" : "")}\nspec:\n  storage: {quota: \(quota)}\n"
-                    + "  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3, kv4: {address: 10.0.0.4, role: spare}}\n")
-        }
-        var seen = seen(["kv1", "kv2", "kv3"])
-        func hold(_ inventory: Inventory, _ hosts: [String]) {
-            for name in seen.keys {
-                seen[name]?.ledger?.digest = inventory.digest
-                guard hosts.contains(name) else { continue }
-                seen[name]?.inventoryDigest = inventory.digest.hex
-                seen[name]?.inventoryGeneration = inventory.generation
-            }
-        }
-        func check(_ inventory: Inventory) -> String? { refusal { try ChangePlan.decide(.init(inventory: inventory), seen) } }
-        let current = try changed(4)
-        // One host was offline when the inventory took effect.
-        hold(current, ["kv1", "kv2", "kv4"])
-        for (generation, quota, expected) in [
-            (3, "1GiB", "GENERATION"), (0, "1GiB", "GENERATION"), (3, "2GiB", nil), (4, "1GiB", "GENERATION"), (4, "2GiB", nil),
-            (5, "1GiB", nil),
-        ] as [(Int, String, String?)] {
-            #expect(check(try changed(generation, quota: quota)) == expected, "generation \(generation), \(quota)")
-        }
-        hold(try changed(0), ["kv1", "kv2", "kv3", "kv4"])
-        for name in seen.keys { seen[name]?.inventoryGeneration = 0 }
-        #expect(check(try changed(0, quota: "1GiB")) == nil, "undetectable without generations")
-    }
-
-    @Test func `a host that was enrolled under another name is refused before the cluster is locked`() throws {
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        for name in hosts.keys { hosts[name]?.enrolledAs = name }
-        #expect(try decide(hosts).isUpToDate)
-        hosts["kv2"]?.enrolledAs = "old2"
-        #expect(refusal { try decide(hosts) } == "HOSTS")
-    }
-
-    @Test func `unreachable agents do not lead to a bootstrap of a running cluster`() {
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        for name in hosts.keys { hosts[name] = ChangePlan.ObservedState(hasAgent: false, isRunning: true) }
-        do {
-            _ = try decide(hosts)
-            Issue.record("it has a plan")
-        } catch { #expect("\(error)".contains("the cluster already exists"), "\(error)") }
-    }
-
-    @Test func `a host that was replaced while offline gets the ledger, and an unused spare does not`() throws {
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        hosts["kv4"]?.ledger?.generation -= 1
-        let plan = try decide(hosts)
-        #expect(plan.kind == .refresh && plan.steps.map(\.action) == [.render])
-        hosts["kv4"]?.hasAgent = false
-        #expect(try decide(hosts).kind == .nothing, "its agent is unreachable")
-        hosts["kv4"] = ChangePlan.ObservedState()
-        #expect(try decide(hosts).kind == .nothing)
-        hosts["kv4"]?.ledger = ledger(["kv1"], token: "main-2")
-        #expect(refusal { try decide(hosts) } == "LEDGER", "of another cluster")
-    }
-
-    @Test func `another name for the same address is no change of members`() throws {
-        let renamed = try Self.inventory([
-            "a": "address: 10.0.0.3", "b": "address: 10.0.0.1", "c": "address: 10.0.0.2",
-        ])
-        let hosts = seen(["kv1", "kv2", "kv3"])
-        // Observations are keyed by the hosts' current names.
-        let plan = try ChangePlan.decide(.init(inventory: renamed), ["a": hosts["kv3"]!, "b": hosts["kv1"]!, "c": hosts["kv2"]!])
-        #expect(plan.kind == .refresh && plan.unhealthyMembers.isEmpty)
-    }
-
-    @Test func `a living member is replaced by adding first`() throws {
-        let plan = try decide(["kv1", "kv3", "kv4"], seen(["kv1", "kv2", "kv3"]))
-        #expect(plan.steps.map(\.action) == [.prepare("kv4"), .add("kv4"), .remove("kv2", isDead: false)])
-        #expect(plan.steps.map(\.votersAfter) == [3, 4, 3])
-        #expect(plan.steps.map(\.toleranceAfter) == [1, 1, 1])
-    }
-
-    @Test func `a reinstalled host is refused until its member is explicitly rebuilt`() throws {
-        var seen = seen(["kv1", "kv2", "kv3"])
-        seen["kv2"]?.hasData = false
-        #expect(refusal { try decide(seen) } == "DATA", "it serves, but only until it is started again")
-        seen["kv2"]?.isHealthy = false
-        seen["kv2"]?.ledger = nil
-        #expect(refusal { try decide(seen) } == "DATA")
-        var desired = ChangePlan.DesiredState(inventory: inventory)
-        desired.rebuilds = ["kv2": "1"]
-        let plan = try ChangePlan.decide(desired, seen)
-        #expect(plan.steps.map(\.action) == [.prepare("kv2"), .remove("kv2", isDead: true), .add("kv2")])
-        #expect(plan.steps.map(\.toleranceAfter) == [0, 0, 1])
-        // Resumed after the new member was added, which has another id.
-        desired.rebuilds = ["kv2": "0"]
-        #expect(throws: ChangePlan.Refusal.self) { try ChangePlan.decide(desired, seen) }
-        #expect(ChangePlan.DesiredState.rebuilds(recorded: desired.rebuildArguments) == desired.rebuilds)
-    }
-
-    @Test func `a living member is rebuilt in its place only while the others have a quorum`() throws {
-        var desired = ChangePlan.DesiredState(inventory: inventory)
-        desired.rebuilds = ["kv1": "1"]
-        let plan = try ChangePlan.decide(desired, seen(["kv1", "kv2", "kv3"]))
-        #expect(plan.steps.map(\.action) == [.prepare("kv1"), .remove("kv1", isDead: false), .add("kv1")])
-        #expect(plan.steps.map(\.votersAfter) == [3, 2, 3])
-        desired.voters = ["kv1"]
-        desired.acceptsAnyCount = true
-        #expect(throws: ChangePlan.Refusal.self) { try ChangePlan.decide(desired, seen(["kv1"])) }
-    }
-
-    @Test func `a dead member is removed first, after the spare is prepared, and only when it is fenced or attested`()
-        throws
-    {
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        hosts["kv2"]?.isHealthy = false
-        hosts["kv2"]?.hasAgent = false
-        #expect(refusal { try decide(["kv1", "kv3", "kv4"], hosts) } == "FENCE")
-        let plan = try decide(["kv1", "kv3", "kv4"], hosts, dead: ["kv2"])
-        #expect(plan.steps.map(\.action) == [.prepare("kv4"), .remove("kv2", isDead: true), .add("kv4")])
-        #expect(plan.steps.map(\.toleranceAfter) == [0, 0, 1])
-        #expect(plan.steps[1].isIrreversible)
-    }
-
-    @Test func `nothing is changed while another member is unhealthy or quorum is gone`() {
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        hosts["kv3"]?.isHealthy = false
-        #expect(refusal { try decide(["kv1", "kv3", "kv4"], hosts) } == "QUORUM")
-        hosts["kv2"]?.isHealthy = false
-        #expect(refusal { try decide(["kv1", "kv4"], hosts, dead: ["kv2", "kv3"], anyCount: true) } == "QUORUM")
-    }
-
-    @Test func `a member that lags stops a change, at the bound and not before`() throws {
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        hosts["kv3"]?.lag = MemberView.lagMax
-        #expect(try decide(["kv1", "kv3", "kv4"], hosts).kind == .change)
-        hosts["kv3"]?.lag = MemberView.lagMax + 1
-        #expect(refusal { try decide(["kv1", "kv3", "kv4"], hosts) } == "CAUGHTUP")
-    }
-
-    @Test func `a learner left by an interrupted addition is added again`() throws {
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        var ledger = ledger(["kv1", "kv2", "kv3", "kv4"])
-        ledger.generation += 1
-        ledger.members[3].wasStarted = false
-        hosts["kv4"]?.ledger = ledger
-        let plan = try decide(["kv1", "kv3", "kv4"], hosts)
-        #expect(plan.steps.map(\.action) == [.prepare("kv4"), .add("kv4"), .remove("kv2", isDead: false)])
-        #expect(plan.steps.map(\.votersAfter) == [3, 4, 3])
-    }
-
-    @Test func `a cluster keeps its engine`() throws {
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        hosts["kv2"]?.engine = "covey"
-        #expect(try decide(hosts).kind == .nothing)
-        hosts["kv2"]?.engine = "etcd"
-        #expect(refusal { try decide(hosts) } == "ENGINE")
-    }
-
-    @Test func `an overridden safety check does not block the plan`() throws {
-        var hosts = seen(["kv1", "kv2", "kv3"])
-        hosts["kv3"]?.lag = MemberView.lagMax + 1
-        var desired = ChangePlan.DesiredState(inventory: inventory, voters: ["kv1", "kv3", "kv4"])
-        desired.overrides = try SafetyCheckOverrides(["CAUGHTUP"], reason: "test")
-        #expect(try ChangePlan.decide(desired, hosts).kind == .change)
-    }
-
-    @Test func `an even number of voters must be accepted explicitly`() throws {
-        #expect(refusal { try decide(["kv1", "kv2"], seen(["kv1", "kv2", "kv3"])) } == "COUNT")
-        #expect(try decide(["kv1", "kv2"], seen(["kv1", "kv2", "kv3"]), anyCount: true).kind == .change)
-    }
-
-    @Test func `the leader leaves last`() throws {
-        let plan = try decide(["kv3"], seen(["kv1", "kv2", "kv3"], leader: "kv1"))
-        #expect(plan.steps.map(\.action) == [.remove("kv2", isDead: false), .remove("kv1", isDead: false)])
-    }
-
-    @Test func `a member does not move to another address under its name`() throws {
-        let moved = try Self.inventory([
-            "kv1": "address: 10.0.0.9", "kv2": "address: 10.0.0.2", "kv3": "address: 10.0.0.3",
-        ])
-        #expect(refusal { try ChangePlan.decide(.init(inventory: moved), seen(["kv1", "kv2", "kv3"])) } == "MEMBERS")
-    }
-
-    @Test func `different plans have different hashes`() throws {
-        let one = try decide(["kv1", "kv3", "kv4"], seen(["kv1", "kv2", "kv3"]))
-        let other = try decide(["kv1", "kv2", "kv4"], seen(["kv1", "kv2", "kv3"]))
-        #expect(one.hash != other.hash)
-        #expect(one.hash == (try decide(["kv1", "kv3", "kv4"], seen(["kv1", "kv2", "kv3"])).hash))
+    @Test(arguments: [
+        (3, true, false, true), (3, false, false, false), (4, true, false, true), (4, true, true, false), (5, true, false, false),
+    ])
+    func `an outdated inventory does not revert newer changes`(generation: Int, differs: Bool, isAutomatic: Bool, isRefused: Bool) throws {
+        var record = try Fixture.record { $0.isGenerationAutomatic = isAutomatic }
+        record.inventory = try Fixture.document(generation: 4)
+        let file = try Fixture.document(generation: generation, spec: differs ? "storage: {quota: 1GiB}" : "").inventory
+        #expect(
+            try refusal { try ChangePlanner.plan(.init(inventory: file), Fixture.view(of: record)) } == (isRefused ? "GENERATION" : nil))
     }
 }

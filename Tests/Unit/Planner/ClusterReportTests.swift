@@ -1,5 +1,6 @@
 // A cluster's health level, text and exit code, derived from its members' reports.
 
+import AgentProtocol
 import Inventory
 import InventorySupport
 import JSON
@@ -14,17 +15,15 @@ import Testing
     private static let certificates = ["m1": month, "m2": month, "m3": month]
 
     private static func facts(_ id: UInt64, leader: UInt64 = 1, applied: UInt64 = 1000, store: Int64 = 66_000) -> MemberView.Facts {
-        let text = """
-            {"header":{"cluster_id":"10","member_id":"\(id)","revision":"77","raft_term":"3"},"version":"3.5.21","dbSize":"\(store)",
-            "leader":"\(leader)","raftIndex":"1000","raftTerm":"3","raftAppliedIndex":"\(applied)","dbSizeInUse":"33000"}
-            """
-        return MemberView.Facts(try! JSONValue(parsing: text))!
+        MemberView.Facts(
+            memberID: id, clusterID: 10, leaderID: leader, version: "3.5.21", term: 3, raftIndex: 1000, appliedIndex: applied, revision: 77,
+            storeBytes: store, storeBytesInUse: 33_000, isLearner: false, errors: [])
     }
 
     private static let good = MemberView(health: .healthy, facts: facts(2))
     private static let leading = MemberView(health: .healthy, facts: facts(1))
-    private static let down = MemberView(health: .unreachable("Connection refused"), facts: nil, isRefused: true)
-    private static let silent = MemberView(health: .unreachable("TLS: certificate verify failed"), facts: nil)
+    private static let down = MemberView(health: .down("Connection refused"))
+    private static let silent = MemberView(health: .unknown("TLS: certificate verify failed"))
     private static let leaderless = MemberView(health: .unhealthy("RAFT NO LEADER"), facts: facts(3, leader: 0))
 
     struct Case: Sendable, CustomTestStringConvertible {
@@ -44,16 +43,20 @@ import Testing
             testDescription: "one down", views: [leading, down, good], name: "AT-RISK", exitCode: 12,
             reason: "1 of 3 voters are missing; 0 more may fail"),
         Case(
+            testDescription: "one is down before it has joined", views: [leading, down, good],
+            ledgerChange: { $0.members[1].wasStarted = false }, name: "DEGRADED", exitCode: 11, reason: "m2 has not finished joining"),
+        Case(
             testDescription: "two down", views: [leaderless, down, down], name: "NO-QUORUM", exitCode: 13,
             reason: "0 of 3 voters are healthy, 2 are needed"),
         Case(testDescription: "all down", views: [down, down, down], name: "NO-QUORUM", exitCode: 13),
         Case(testDescription: "no certificate can be verified", views: [silent, silent, silent], name: "UNKNOWN", exitCode: 14),
         Case(testDescription: "one is down, two may serve", views: [silent, down, silent], name: "UNKNOWN", exitCode: 14),
         Case(testDescription: "two are down, one may serve", views: [down, silent, down], name: "NO-QUORUM", exitCode: 13),
-        Case(testDescription: "one responds without a leader", views: [leaderless, silent, silent], name: "NO-QUORUM", exitCode: 13),
+        Case(testDescription: "one responds without a leader", views: [leaderless, silent, silent], name: "UNKNOWN", exitCode: 14),
+        Case(testDescription: "only one is known to serve", views: [good, down, silent], name: "UNKNOWN", exitCode: 14),
         Case(
-            testDescription: "no leader", views: [good, good, good], name: "NO-QUORUM", exitCode: 13,
-            reason: "no healthy voter is the leader"),
+            testDescription: "no leader", views: [good, good, good], name: "DEGRADED", exitCode: 11,
+            reason: "a leader election is in progress"),
         Case(
             testDescription: "behind", views: [leading, MemberView(health: .healthy, facts: facts(2, applied: 749)), good],
             name: "DEGRADED", exitCode: 11, reason: "m2 is 251 entries behind"),
@@ -66,13 +69,13 @@ import Testing
         Case(
             testDescription: "certificate about to expire", views: [leading, good, good],
             certificates: ["m1": month, "m2": 6 * 86_400, "m3": month], name: "AT-RISK", exitCode: 12,
-            reason: "m2: its certificate expires in 6 d"),
+            reason: "m2: its certificate expires in 6 d: covey certs renew m2"),
         Case(
             testDescription: "certificate gone", views: [leading, good, good], certificates: ["m1": month, "m2": -1], name: "AT-RISK",
-            exitCode: 12, reason: "m3: its certificate cannot be read"),
+            exitCode: 12, reason: "m3: its certificate cannot be read: covey certs repair m3"),
         Case(
             testDescription: "another cluster responds", views: [leading, good, good], ledgerChange: { $0.clusterID = "0b" },
-            name: "UNKNOWN", exitCode: 14, reason: "cluster ID mismatch: members report a, the ledger has 0b"),
+            name: "UNKNOWN", exitCode: 14, reason: "cluster ID mismatch: members report a, the cluster record has 0b"),
         Case(
             testDescription: "interrupted bootstrap", views: [leading, good, good], ledgerChange: { $0.state = .pending },
             name: "UNKNOWN", exitCode: 14),
@@ -88,6 +91,7 @@ import Testing
         var ledger = Ledger.pending(inventory, token: "t-1")
         ledger.state = .active
         ledger.clusterID = "000000000000000a"
+        for index in ledger.members.indices { ledger.members[index].wasStarted = true }
         change(&ledger)
         let named = Dictionary(uniqueKeysWithValues: zip(["m1", "m2", "m3"], views))
         return ClusterReport(inventory, ledger, named, certificates: certificates)
@@ -106,7 +110,7 @@ import Testing
             try report([Self.leading, Self.good, Self.down], Self.certificates).text == """
                 t  AT-RISK  voters 3 quorum 2 can lose 0   leader m1 (term 3)   rev 77
                   ! 1 of 3 voters are missing; 0 more may fail
-                  ! m3 is unreachable: Connection refused
+                  ! m3 is down: Connection refused
                 HOST  ROLE    STATE  VER     TERM  LAG  DB/IN-USE    LEAF  ENDPOINT
                 m1    leader  ok     3.5.21  3     -    66 kB/33 kB  30 d  https://127.0.0.1:1001
                 m2    voter   ok     3.5.21  3     0    66 kB/33 kB  30 d  https://127.0.0.1:2001
@@ -140,7 +144,7 @@ import Testing
         var evidence = ClusterReport.Observations()
         evidence.ledger = Ledger(
             cluster: "t", state: .active, token: "t-1", clusterID: "0a", generation: 4, digest: inventory.digest,
-            members: ["m1", "m3", "m4"].map { .init(name: $0, peerURL: "https://10.0.0.\($0.dropFirst()):2380") })
+            members: ["m1", "m3", "m4"].map { .init(name: $0, peerURL: "https://10.0.0.\($0.dropFirst()):2380", wasStarted: true) })
         return ClusterReport(inventory, evidence, views)
     }
 
@@ -156,7 +160,7 @@ import Testing
         var evidence = ClusterReport.Observations()
         evidence.ledger = Ledger(
             cluster: "t", state: .active, token: "t-1", generation: 1, digest: inventory.digest,
-            members: ["m1", "m3", "m4"].map { .init(name: $0, peerURL: "https://10.0.0.\($0.dropFirst()):2380") })
+            members: ["m1", "m3", "m4"].map { .init(name: $0, peerURL: "https://10.0.0.\($0.dropFirst()):2380", wasStarted: true) })
         let report = ClusterReport(inventory, evidence, ["m1": Self.leading, "m3": Self.good, "m4": Self.down])
         #expect(report.level == .atRisk && report.voters == 3 && report.votersHealthy == 2)
         #expect(report.rows.last?.host.address == "10.0.0.4" && report.rows.last?.host.peerPort == 2380)
@@ -165,8 +169,7 @@ import Testing
 
     @Test func `the state is unknown if nothing is reachable`() throws {
         let inventory = try inventory(Self.spare)
-        var evidence = ClusterReport.Observations()
-        evidence.allAgentsUnreachable = true
+        let evidence = ClusterReport.Observations(unreachableAgents: ["m1", "m2", "m3"])
         let report = ClusterReport(inventory, evidence, ["m1": Self.silent, "m2": Self.silent, "m3": Self.silent])
         #expect(report.level == .unknown && report.exitCode == 14)
     }
@@ -174,7 +177,7 @@ import Testing
     @Test func `a member with an unreachable agent makes the cluster degraded`() throws {
         let inventory = try inventory(Self.spare)
         func report(_ silent: Set<String>) -> ClusterReport {
-            let evidence = ClusterReport.Observations(unreachableAgents: silent, allAgentsUnreachable: silent.count == 4)
+            let evidence = ClusterReport.Observations(unreachableAgents: silent)
             return ClusterReport(inventory, evidence, ["m1": Self.leading, "m2": Self.good, "m3": Self.good])
         }
         #expect(report(["m4"]).level == .healthy && report(["m4"]).notes == ["the agent on m4 is unreachable"], "it has no member")
@@ -189,7 +192,7 @@ import Testing
         var evidence = ClusterReport.Observations()
         evidence.ledger = Ledger(
             cluster: "t", state: .active, token: "t-1", generation: 9, digest: InventoryDigest(hex: "00"),
-            members: ["m1", "m2", "m3"].map { .init(name: $0, peerURL: "https://10.0.0.\($0.dropFirst()):2380") })
+            members: ["m1", "m2", "m3"].map { .init(name: $0, peerURL: "https://10.0.0.\($0.dropFirst()):2380", wasStarted: true) })
         func drift() -> String {
             ClusterReport(inventory, evidence, ["m1": Self.leading, "m2": Self.good, "m3": Self.good]).drift.joined(separator: "\n")
         }
@@ -229,7 +232,7 @@ import Testing
             """, of: "t")
         #expect(page.findings == [.disk] && page.differences == 2 && page.syncTime == nil)
         let ill = report { $0.add(["m2": page]) }
-        #expect(ill.level == .atRisk && ill.reasons == ["m2: the disk with its data is full"] && ill.drift.count == 2, "\(ill.text)")
+        #expect(ill.level == .atRisk && ill.reasons == ["m2: one of its disks is full"] && ill.drift.count == 2, "\(ill.text)")
         page.findings = []
         let differs = report { $0.add(["m2": page]) }
         #expect(differs.level == .healthy && differs.exitCode == 0 && differs.detailedExitCode == 10, "\(differs.text)")
@@ -252,11 +255,40 @@ import Testing
 
     @Test func `quorum loss names the members that can restore it`() throws {
         let report = try report([Self.leaderless, Self.down, Self.down], Self.certificates)
-        #expect(report.reasons.contains("to restore quorum, bring back 1 of: m2, m3"), "m1 is there and waits")
+        #expect(
+            report.reasons.contains("to restore quorum, bring back 1 of: m2, m3. If that is impossible: covey recover plan"),
+            "m1 is there and waits")
         let split = try self.report([Self.leaderless, Self.leaderless, Self.leaderless], Self.certificates)
         #expect(
-            split.reasons.contains { $0.hasPrefix("3 of 3 are reachable but cannot elect a leader") }, "no member is down: \(split.reasons)"
+            split.reasons.contains { $0.hasPrefix("3 of 3 are reachable but do not serve") }, "no member is down: \(split.reasons)"
         )
+    }
+
+    typealias ViewChange = @Sendable (inout ClusterView) throws -> Void
+    private static let hosted: [(reason: String, remedy: Remedy, change: ViewChange)] = [
+        ("operation op of operator is open", .resume(operation: "op"), { try $0.edit { $0.open() } }),
+        ("closed to clients", .apply, { try $0.edit { $0.membership?.isClosed = true } }),
+        ("which a second recovery started", .apply, { $0.forks = [.init(token: "other", clusterId: 8)] }),
+        ("the clock of kv2 is 25 d ahead", .synchronizeClock(host: "kv2"), { $0.agents["kv2"]?.wallClock += 25 * 86_400_000_000_000 }),
+        ("kv2: disk full", .checkDisk(host: "kv2"), { $0.agents["kv2"]?.recordProblem = "disk full" }),
+        ("kv2: its data is gone", .rebuild(host: "kv2"), { $0.erase("kv2") }),
+        ("kv2 may be down", .replace(host: "kv2", with: "kv4"), { $0.disconnect("kv2") }),
+        ("kv3 is not connected to all other voters", .verifyConnections, { $0.members["kv3"]?.peers = [] }),
+        ("kv4 is no longer a member, but its server is running", .apply, { try $0.leaveFormerMember(on: "kv4") }),
+    ]
+
+    @Test func `each problem of a hosted cluster comes with its remedy`() throws {
+        func report(_ view: ClusterView) throws -> ClusterReport {
+            ClusterReport(try Fixture.document().inventory, view, file: Remedy.defaultFile, now: UInt64(Fixture.now) * 1_000_000_000)
+        }
+        #expect(try report(Fixture.view()).level == .healthy)
+        for (reason, remedy, change) in Self.hosted {
+            var view = try Fixture.view()
+            try change(&view)
+            let report = try report(view)
+            #expect(report.level > .healthy && report.level < .noQuorum && report.remedies.contains(remedy), "\(report.text)")
+            #expect(report.reasons.contains { $0.contains(reason) }, "\(report.text)")
+        }
     }
 
     @Test func `watch output has one line per change`() throws {

@@ -1,5 +1,6 @@
 // Which elections delay a change, and for how long, as agents see them.
 
+import AgentProtocol
 import Protobuf
 import TestSupport
 import Testing
@@ -44,27 +45,25 @@ import Testing
         #expect(report([(7, longAgo), (8, longAgo)])?.hadElection == true)
     }
 
-    private func agent(
-        _ term: UInt64, looked: Int64, elected: Int64? = nil, ended: Int64 = 0, state: String = "done"
-    ) -> AgentPB.ObserveResponse {
-        var seen = AgentPB.ObserveResponse()
-        seen.elections = AgentPB.ElectionHistory(
-            term: term, secondsSinceProbe: looked, hadElection: elected != nil, secondsSinceElection: elected ?? 0)
-        seen.operation = AgentPB.Operation(id: "a", state: state, changed: ended)
-        return seen
+    private func agent(_ term: UInt64, probed: Int64, elected: Int64? = nil) -> AgentPB.ObserveResponse {
+        AgentPB.ObserveResponse(
+            elections: .init(term: term, secondsSinceProbe: probed, hadElection: elected != nil, secondsSinceElection: elected ?? 0))
     }
 
-    @Test func `the latest election that any agent saw counts`() throws {
-        let agents = [agent(8, looked: 3, elected: 40), agent(8, looked: 12, elected: 33), agent(8, looked: 1)]
-        #expect(ElectionMonitor.secondsSince(term: 8, agents, now: 5_000) == 33)
-        #expect(ElectionMonitor.secondsSince(term: 8, [agent(8, looked: 1), AgentPB.ObserveResponse()], now: 5_000) == nil)
-        #expect(ElectionMonitor.secondsSince(term: 8, [], now: 5_000) == nil, "no agent has polled")
+    private func since(term: UInt64, _ agents: [AgentPB.ObserveResponse], ended: Int64 = 0, state: String = "done") -> Int64? {
+        ElectionMonitor.secondsSince(term: term, agents, operation: AgentPB.Operation(id: "a", state: state, changed: ended), now: 5_000)
     }
 
-    @Test func `a term that no agent has seen is a new election, unless an operation held the lock`() throws {
-        #expect(ElectionMonitor.secondsSince(term: 9, [agent(8, looked: 9), agent(7, looked: 2)], now: 5_000) == 0)
-        #expect(ElectionMonitor.secondsSince(term: 9, [agent(8, looked: 9, ended: 4_990), agent(8, looked: 9)], now: 5_000) == nil)
-        #expect(ElectionMonitor.secondsSince(term: 9, [agent(8, looked: 9, ended: 4_989)], now: 5_000) == 0)
-        #expect(ElectionMonitor.secondsSince(term: 9, [agent(8, looked: 9, elected: 50, state: "open")], now: 5_000) == 50)
+    @Test func `the latest election that any agent saw counts`() {
+        #expect(since(term: 8, [agent(8, probed: 3, elected: 40), agent(8, probed: 12, elected: 33), agent(8, probed: 1)]) == 33)
+        #expect(since(term: 8, [agent(8, probed: 1), AgentPB.ObserveResponse()]) == nil)
+        #expect(since(term: 8, []) == nil, "no agent has polled")
+    }
+
+    @Test func `a term that no agent has seen is a new election, unless an operation held the lock`() {
+        #expect(since(term: 9, [agent(8, probed: 9), agent(7, probed: 2)]) == 0)
+        #expect(since(term: 9, [agent(8, probed: 9)], ended: 4_990) == nil)
+        #expect(since(term: 9, [agent(8, probed: 9)], ended: 4_989) == 0)
+        #expect(since(term: 9, [agent(8, probed: 9, elected: 50)], state: "open") == 50)
     }
 }

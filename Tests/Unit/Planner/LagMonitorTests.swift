@@ -1,5 +1,6 @@
 // Members that lagged recently delay a change; the most recent relevant one determines for how long.
 
+import AgentProtocol
 import Protobuf
 import TestSupport
 import Testing

@@ -43,16 +43,6 @@ import Testing
         #expect(rules.mayBegin(.ending, isBusy: true) && rules.mayBegin(.expired, isBusy: true))
     }
 
-    @Test func `hosts renew one at a time, a minute apart`() {
-        var throttle = RenewalThrottle()
-        #expect(throttle.begin("kv1", now: 1000) == nil)
-        #expect(throttle.begin("kv2", now: 1059) == "kv1")
-        #expect(throttle.begin("kv1", now: 1030) == nil, "a repeated request extends the reservation")
-        #expect(throttle.begin("kv2", now: 1089) == "kv1")
-        #expect(throttle.begin("kv2", now: 1090) == nil)
-        #expect(throttle.begin("kv3", now: 500) == nil, "a clock that was set back does not block renewal")
-    }
-
     @Test func `generations are kept for a day after the next one was made`() {
         let names = ["server.yaml", "tls", "tls-100-aa", "tls-200-bb", "tls-200000-cc", "tls-next", "tls-250000-dd"]
         #expect(TLSGenerations.old(names, current: "tls-200000-cc", now: 200_100) == ["tls-100-aa"])

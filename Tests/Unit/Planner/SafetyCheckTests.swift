@@ -1,3 +1,4 @@
+import AgentProtocol
 import BackupModel
 import Inventory
 import InventorySupport
@@ -9,9 +10,8 @@ import Testing
 @Suite struct SafetyCheckTests {
     private static let month: Int64 = 30 * 86_400
 
-    private static func listed(_ number: Int, learner: Bool = false, name: String? = nil) -> SafetyFacts.ListedMember {
-        SafetyFacts.ListedMember(
-            id: UInt64(number), name: name ?? "kv\(number)", peerURL: "https://10.0.0.\(number):2380", isLearner: learner)
+    private static func listed(_ number: Int, learner: Bool = false) -> AgentPB.ListedMember {
+        AgentPB.ListedMember(id: UInt64(number), name: "kv\(number)", peerUrl: "https://10.0.0.\(number):2380", isLearner: learner)
     }
 
     private static func voter() -> SafetyFacts.Voter {
@@ -33,6 +33,7 @@ import Testing
         )
         var ledger = Ledger.pending(inventory, token: "t")
         ledger.state = .active
+        for number in 1...3 { ledger.update("kv\(number)") { ($0.id, $0.wasStarted) = ("\(number)", true) } }
         return SafetyCheckContext(inventory: inventory, ledger: ledger, joining: ["kv4"], leaving: ["kv2"], isResuming: resuming)
     }
 
@@ -177,19 +178,13 @@ import Testing
         },
         Case(.quorum, "do not agree on a leader") { $0.voters["kv3"]?.leaderID = 3 },
         Case(.quorum, "do not agree on a leader") { for name in $0.voters.keys { $0.voters[name]?.leaderID = 0 } },
-        Case(.members, "kv1 and kv3 have different lists") { $0.voters["kv3"]?.members = [listed(1), listed(3)] },
+        Case(.members, "kv2 is in the cluster record but not a member") { $0.voters["kv3"]?.members = [listed(1), listed(3)] },
         Case(.members, "kv2 does not report its members") { $0.voters["kv2"]?.members = nil },
-        Case(.members, "member 9 at https://10.0.0.9:2380 is not in the ledger") {
+        Case(.members, "member 9 is not in the cluster record") {
             for name in $0.voters.keys { $0.voters[name]?.members?.append(listed(9)) }
         },
-        Case(.members, "member 2 at https://10.0.0.2:2380 was never started") {
-            for name in $0.voters.keys { $0.voters[name]?.members = [listed(1), listed(2, name: ""), listed(3)] }
-        },
-        Case(.members, "member 3 at https://10.0.0.3:2380 is a learner") {
+        Case(.members, "member 3 is a learner") {
             for name in $0.voters.keys { $0.voters[name]?.members = [listed(1), listed(2), listed(3, learner: true)] }
-        },
-        Case(.members, "kv2 is in the ledger but not a member") {
-            for name in $0.voters.keys { $0.voters[name]?.members = [listed(1), listed(3)] }
         },
         Case(.hash, "the data of kv1 and kv3 differs at revision 9 (5d, 5e)") { $0.voters["kv3"]?.hash?.value = "5e" },
         Case(.hash, "kv3 does not report its hash") { $0.voters["kv3"]?.hash = nil },
@@ -239,17 +234,11 @@ import Testing
         #expect(try self.report(facts, overrides).refusals.isEmpty)
     }
 
-    @Test func `a partial membership change is accepted only when resuming`() throws {
-        var facts = Self.facts()
-        let midway = [Self.listed(1), Self.listed(2), Self.listed(3), Self.listed(4, learner: true, name: "")]
-        for name in facts.voters.keys { facts.voters[name]?.members = midway }
-        let fresh = try context().verdicts(facts).first { $0.check == .members }
-        #expect(fresh?.passes == false)
-        let resumed = try context(resuming: true).verdicts(facts).first { $0.check == .members }
-        #expect(resumed?.passes == true, "\(resumed?.evidence ?? "")")
-        for name in facts.voters.keys { facts.voters[name]?.members = [Self.listed(1), Self.listed(3), Self.listed(4)] }
-        let removed = try context(resuming: true).verdicts(facts).first { $0.check == .members }
-        #expect(removed?.passes == true, "\(removed?.evidence ?? "")")
+    @Test func `an incomplete removal fails the MEMBERS check`() throws {
+        var context = try context()
+        context.ledger.update("kv2") { $0.isLeaving = true }
+        let verdict = context.verdicts(Self.facts()).first { $0.check == .members }
+        #expect(verdict?.passes == false && verdict?.evidence == "the removal of kv2 is not complete")
     }
 
     @Test func `an override needs an overridable check and a reason`() throws {

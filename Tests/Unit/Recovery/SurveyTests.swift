@@ -47,6 +47,16 @@ private func bare(_ name: String) -> VoterRecoveryState { VoterRecoveryState(nam
         #expect(assessment.ranked.map(\.name) == ["h2", "h1"])
     }
 
+    @Test func `the quorum is that of the member list in the data`() {
+        let ids = Dictionary(uniqueKeysWithValues: (1...3).map { (names[$0 - 1], MemberID(UInt64($0))) })
+        func verdict(listing count: Int) -> RecoveryAssessment.Verdict {
+            let reports = (1...2).map { running(names[$0 - 1], offlineState($0, 3, 9, of: count)) } + [away("h3")]
+            return RecoveryAssessment(reports).usingRaftConfiguration(ids: ids).verdict
+        }
+        #expect(verdict(listing: 3) == .hasQuorum(start: []))
+        #expect(verdict(listing: 4) == .lacks(1, of: ["h3", "member 4"]))
+    }
+
     struct Case: CustomTestStringConvertible, Sendable {
         var testDescription: String
         var reports: [VoterRecoveryState]

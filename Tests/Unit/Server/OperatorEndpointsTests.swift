@@ -47,16 +47,17 @@ import Transport
         -> PlainHTTPResponse
     {
         var peer = PeerIdentity(address: "10.0.0.1:4711", commonName: name, isTLS: true)
-        peer.isHost = isHost
+        peer.hostName = isHost ? "kv1" : nil
         return pages.serve(HTTPRequest(method: method, target: path, body: Array(body.utf8)), peer)
     }
 
     @Test func `only root may list client certificates`() throws {
         let pages = OperatorEndpoints(now: { 500 })
         _ = pages.began(certificate("CN=app", "CN=old"), from: "[fd00::9]:41234")
-        for (name, isHost) in [(nil, false), ("app", false), ("root", true)] as [(String?, Bool)] {
+        for (name, isHost) in [(nil, false), ("app", false), ("kv1", true)] as [(String?, Bool)] {
             #expect(ask(pages, name, isHost: isHost, "/covey/clients").status == 403)
         }
+        #expect(ask(pages, "root", isHost: true, "/covey/clients").status == 200)
         let document = try JSONValue(parsing: ask(pages, "root", "/covey/clients").body)
         #expect(document["completeSince"]?.int64 == 500 && document["clients"]?.array?.count == 1)
         #expect(document["requester"]?.string == "10.0.0.1")

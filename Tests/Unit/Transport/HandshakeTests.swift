@@ -104,7 +104,7 @@ private final class SlowSecurity: TLSEngine {
     let isEstablished = false
     let isRevoked = false
     let isDistrusted = false
-    let peerIsHost = false
+    let peerHostName: String? = nil
     let failure: String? = nil
     let negotiatedProtocol: String? = nil
     let peerCommonName: String? = nil

@@ -61,7 +61,7 @@ struct PKITests {
     @Test func `revocation lists are found by serial in both forms`() throws {
         let ca = try CertificateAuthority.create(name: "ca", now: 1_700_000_000, validitySeconds: 1000)
         let list = try ca.revoke([[1, 2, 3], [0x7f]], number: 9, now: 1_700_000_000, validitySeconds: 60)
-        for form in [list.pem, list.encoded] {
+        for form in [list.pem, list.der] {
             let read = try RevocationList(form)
             #expect(read.count == 2 && read.contains([1, 2, 3]) && read.contains([0x7f]) && !read.contains([1, 2]))
         }

@@ -202,7 +202,7 @@ struct TLSTests {
         try directory.issue(ca, "client", hosts: ["client.example.org", "10.0.0.9"])
         try directory.write("crl.pem", try ca.revoke([revoked.serial], number: 1, now: directory.now, validitySeconds: 60).pem)
         try directory.write(
-            "crl.der", try ca.revoke([serverCertificate.serial], number: 2, now: directory.now, validitySeconds: 60).encoded)
+            "crl.der", try ca.revoke([serverCertificate.serial], number: 2, now: directory.now, validitySeconds: 60).der)
         var server = directory.server(ca: "ca")
         server.revocationFile = directory.file("crl.pem")
         #expect(try handshake(directory.client("client"), server).outcome == good)

@@ -72,9 +72,13 @@ import Primitives
     /// Whether this CA may only issue certificates for certain names.
     package var hasNameConstraints: Bool { unsafe X509_get_ext_by_NID(pointer, NID_name_constraints, -1) >= 0 }
 
-    /// The organizational unit (OU) that marks a certificate as a host's (member or agent), so that it never authenticates a user.
-    /// Intermediate CAs on hosts can only issue certificates with this OU.
-    package static let hostUnit = "covey host"
+    /// The prefix of the organizational unit (OU) that names the cluster host to which a certificate belongs.
+    package static let hostUnitPrefix = "host:"
+
+    /// The NAME in the subject's `OU=host:NAME`; nil if the certificate does not belong to a cluster host.
+    package var hostName: String? {
+        units.first { $0.hasPrefix(Self.hostUnitPrefix) }.map { String($0.dropFirst(Self.hostUnitPrefix.count)) }
+    }
 
     private func subjectEntries(_ kind: Int32) -> [String] {
         let name = unsafe X509_get_subject_name(pointer)

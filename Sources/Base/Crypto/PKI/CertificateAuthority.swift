@@ -21,14 +21,12 @@ package struct CertificateTemplate: Sendable, Equatable {
     package var isCA = false
     /// The maximum number of intermediate CAs between this one and a leaf; nil for no limit.
     package var pathLength: Int?
-    /// Name constraints for a CA: the subject of every certificate it issues must begin with these organizations and units. OpenSSL
-    /// enforces this. Go does not, but it still accepts the certificate because the extension is not critical.
-    package var permittedSubject: (organizations: [String], units: [String])? {
-        get { constraint.map { ($0.organizations, $0.units) } }
-        set { constraint = newValue.map { NameConstraint(organizations: $0.organizations, units: $0.units) } }
-    }
-    private struct NameConstraint: Sendable, Equatable { var organizations, units: [String] }
-    private var constraint: NameConstraint?
+    /// Name constraints for a CA: the DNS names and IP addresses that it may certify; empty for no constraints. If only one of the two
+    /// kinds is listed, the other is excluded entirely. A DNS name also permits its subdomains, and `*.example.org` permits all subdomains
+    /// of `example.org`. If a leaf has no DNS name and its common name contains a dot, OpenSSL checks the common name as a DNS name.
+    package var permittedHosts: [String] = []
+    /// The serial number, unsigned and big-endian; nil for a random one.
+    package var serial: [UInt8]?
     /// Seconds since 1970.
     package var notBefore: Int64
     package var notAfter: Int64
@@ -105,9 +103,9 @@ enum CertificateBuilder {
         unsafe X509_set_version(pointer, 2)
         // A random serial number is unique without a counter. Its top bits are then fixed so that it is positive in DER and has no leading
         // zero.
-        var serial = SecureRandom.bytes(16)
-        serial[0] = serial[0] & 0x7f | 0x40
-        unsafe setSerial(X509_get_serialNumber(pointer), serial)
+        var random = SecureRandom.bytes(16)
+        random[0] = random[0] & 0x7f | 0x40
+        unsafe setSerial(X509_get_serialNumber(pointer), profile.serial ?? random)
         unsafe ASN1_TIME_set(X509_getm_notBefore(pointer), Int(profile.notBefore))
         unsafe ASN1_TIME_set(X509_getm_notAfter(pointer), Int(profile.notAfter))
         guard unsafe X509_set_pubkey(pointer, subjectKey.pointer) == 1 else { throw failure("public key") }
@@ -165,25 +163,39 @@ enum CertificateBuilder {
             all.append((NID_ext_key_usage, profile.usages.map(\.rawValue).joined(separator: ",")))
         }
         if !profile.hosts.isEmpty { all.append((NID_subject_alt_name, try alternativeNames(profile.hosts))) }
-        if let only = profile.permittedSubject { all.append((NID_name_constraints, nameConstraints(only.organizations, only.units))) }
+        if !profile.permittedHosts.isEmpty { all.append((NID_name_constraints, try nameConstraints(profile.permittedHosts))) }
         return all
     }
 
-    /// Encodes `NameConstraints` with one permitted directory name (RFC 5280, 4.2.1.10) as DER, because OpenSSL's text syntax for this
-    /// needs a configuration file.
-    private static func nameConstraints(_ organizations: [String], _ units: [String]) -> String {
-        let name = unsafe X509_NAME_new()
-        defer { unsafe X509_NAME_free(name) }
-        unsafe fillName(name, "", organizations, units)
-        func wrapped(_ tag: UInt8, _ content: [UInt8]) -> [UInt8] {
-            let count = content.count
-            let length =
-                count < 0x80 ? [UInt8(count)] : count < 0x100 ? [0x81, UInt8(count)] : [0x82, UInt8(count >> 8), UInt8(count & 0xff)]
-            return [tag] + length + content
+    /// Encodes `NameConstraints` (RFC 5280, 4.2.1.10) as DER, because OpenSSL's text syntax cannot express the empty DNS name.
+    private static func nameConstraints(_ hosts: [String]) throws(PKIError) -> String {
+        func element(_ tag: UInt8, _ content: [UInt8]) -> [UInt8] {
+            if content.count < 0x80 { return [tag, UInt8(content.count)] + content }
+            let length = Array((0..<8).reversed().map { UInt8(truncatingIfNeeded: content.count >> (8 * $0)) }.drop { $0 == 0 })
+            return [tag, 0x80 | UInt8(length.count)] + length + content
         }
-        // The ASN.1 nesting: permittedSubtrees ([0], implicit) contains one GeneralSubtree, which contains a directoryName ([4], explicit).
-        let subtree = wrapped(0x30, wrapped(0xa4, unsafe MemoryBIO.der { unsafe i2d_X509_NAME(name, $0) }))
-        return "DER:" + Hexadecimal.encode(wrapped(0x30, wrapped(0xa0, subtree)))
+        // A GeneralSubtree contains a dNSName ([2]), or an iPAddress ([7]) that consists of an address and its mask.
+        func dnsSubtree(_ name: String) -> [UInt8] { element(0x30, element(0x82, Array(name.utf8))) }
+        func ipSubtree(_ address: [UInt8], mask: UInt8) -> [UInt8] { element(0x30, element(0x87, address + address.map { _ in mask })) }
+        var names: [UInt8] = []
+        var addresses: [UInt8] = []
+        for host in hosts {
+            if let address = IPAddressText.parse(host) {
+                addresses += ipSubtree(address, mask: 0xff)
+                continue
+            }
+            // A constraint with a leading dot matches only subdomains.
+            let isWildcard = host.hasPrefix("*.")
+            let domain = isWildcard ? String(host.dropFirst(2)) : host
+            let labels = domain.split(separator: ".", omittingEmptySubsequences: false)
+            guard hasOnlyDNSCharacters(domain), labels.allSatisfy({ !$0.isEmpty && !$0.contains("*") }) else { throw invalidHost(host) }
+            names += dnsSubtree(isWildcard ? "." + domain : domain)
+        }
+        // A kind of name without any subtree would be unconstrained. The empty DNS name and the zero mask match everything.
+        var excluded = names.isEmpty ? dnsSubtree("") : []
+        if addresses.isEmpty { excluded += [4, 16].flatMap { ipSubtree([UInt8](repeating: 0, count: $0), mask: 0) } }
+        let subtrees = element(0xa0, names + addresses) + (excluded.isEmpty ? [] : element(0xa1, excluded))
+        return "critical,DER:" + Hexadecimal.encode(element(0x30, subtrees))
     }
 
     private static func basicConstraints(_ profile: CertificateTemplate) -> String {
@@ -205,18 +217,23 @@ enum CertificateBuilder {
             if let address = IPAddressText.parse(host) {
                 parts.append("IP:\(IPAddressText.format(address))")
             } else {
-                let allowed =
-                    !host.isEmpty
-                    && host.utf8.allSatisfy { byte in
-                        switch byte {
-                        case 0x30...0x39, 0x41...0x5a, 0x61...0x7a, 0x2d, 0x2e, 0x5f, 0x2a: true
-                        default: false
-                        }
-                    }
-                guard allowed else { throw .library(what: "host \"\(host)\"", reason: "is neither a DNS name nor an IP address") }
+                guard !host.isEmpty, hasOnlyDNSCharacters(host) else { throw invalidHost(host) }
                 parts.append("DNS:\(host)")
             }
         }
         return parts.joined(separator: ",")
+    }
+
+    private static func hasOnlyDNSCharacters(_ host: String) -> Bool {
+        host.utf8.allSatisfy { byte in
+            switch byte {
+            case 0x30...0x39, 0x41...0x5a, 0x61...0x7a, 0x2d, 0x2e, 0x5f, 0x2a: true
+            default: false
+            }
+        }
+    }
+
+    private static func invalidHost(_ host: String) -> PKIError {
+        .library(what: "host \"\(host)\"", reason: "is neither a DNS name nor an IP address")
     }
 }

@@ -4,9 +4,10 @@ import COpenSSL
 import Primitives
 
 package enum CertificateChainVerifier {
-    /// `chain` is the leaf followed by its intermediates. Returns the first verification error; nil if the chain is valid.
+    /// `chain` is the leaf followed by its intermediates. Returns the first verification error; nil if the chain is valid. If
+    /// `time` is nil, validity dates are ignored.
     package static func verificationError(
-        _ chain: [Certificate], trusted: [Certificate], usages: [CertificateTemplate.ExtendedKeyUsage], at time: Int64
+        _ chain: [Certificate], trusted: [Certificate], usages: [CertificateTemplate.ExtendedKeyUsage], at time: Int64?
     ) -> String? {
         guard let leaf = chain.first else { return "there is no certificate" }
         for usage in usages {
@@ -19,7 +20,7 @@ package enum CertificateChainVerifier {
     }
 
     private static func verificationError(
-        _ leaf: Certificate, _ chain: [Certificate], _ trusted: [Certificate], _ purpose: Int32, _ time: Int64
+        _ leaf: Certificate, _ chain: [Certificate], _ trusted: [Certificate], _ purpose: Int32, _ time: Int64?
     ) -> String? {
         ERR_clear_error()
         defer { ERR_clear_error() }
@@ -38,7 +39,11 @@ package enum CertificateChainVerifier {
         for certificate in chain.dropFirst() { _ = unsafe covey_certificates_push(between, certificate.pointer) }
         guard unsafe X509_STORE_CTX_init(context, store, leaf.pointer, between) == 1 else { return OpenSSLErrorQueue.take() }
         let rules = unsafe X509_STORE_CTX_get0_param(context)
-        unsafe X509_VERIFY_PARAM_set_time(rules, Int(time))
+        if let time {
+            unsafe X509_VERIFY_PARAM_set_time(rules, Int(time))
+        } else {
+            unsafe X509_VERIFY_PARAM_set_flags(rules, UInt(X509_V_FLAG_NO_CHECK_TIME))
+        }
         unsafe X509_VERIFY_PARAM_set_purpose(rules, purpose)
         // Trust every certificate in the bundle, even one that is not a root, as the TLS handshake does.
         unsafe X509_VERIFY_PARAM_set_flags(rules, UInt(X509_V_FLAG_PARTIAL_CHAIN))

@@ -1,33 +1,34 @@
-// Ed25519 signatures that are stored beside the signed file: 64 bytes, over the file's content. The openssl command can check them,
-// too: openssl pkeyutl -verify -pubin -inkey KEY.pub -rawin -in FILE -sigfile FILE.sig.raw
+// Signatures that are stored apart from the signed bytes, made with an Ed25519 or ECDSA key. The openssl command can check an Ed25519
+// signature, too: openssl pkeyutl -verify -pubin -inkey KEY.pub -rawin -in FILE -sigfile FILE.sig.raw
 
 import COpenSSL
 import Primitives
 
 package enum DetachedSignature {
+    /// The size of an Ed25519 signature. ECDSA signatures are DER and vary in size.
     package static let size = 64
 
     package static func make(_ key: PrivateKey, _ bytes: [UInt8]) throws(PKIError) -> [UInt8] {
-        guard key.isEd25519 else { throw .unsupportedKey(algorithm: "Ed25519") }
+        guard key.isEd25519 || key.isEC else { throw .unsupportedKey(algorithm: "Ed25519 or ECDSA") }
         ERR_clear_error()
         guard let context = unsafe EVP_MD_CTX_new() else { throw .library(what: "cannot sign", reason: OpenSSLErrorQueue.take()) }
         defer { unsafe EVP_MD_CTX_free(context) }
-        var signature = [UInt8](repeating: 0, count: size)
-        var count = size
-        guard unsafe EVP_DigestSignInit(context, nil, nil, nil, key.pointer) == 1,
-            unsafe EVP_DigestSign(context, &signature, &count, bytes, bytes.count) == 1, count == size
+        var count = unsafe Int(EVP_PKEY_get_size(key.pointer))
+        var signature = [UInt8](repeating: 0, count: count)
+        guard unsafe EVP_DigestSignInit(context, nil, CertificateBuilder.digest(for: key), nil, key.pointer) == 1,
+            unsafe EVP_DigestSign(context, &signature, &count, bytes, bytes.count) == 1
         else { throw .library(what: "cannot sign", reason: OpenSSLErrorQueue.take()) }
-        return signature
+        return Array(signature.prefix(count))
     }
 
     package static func isValid(_ key: PrivateKey, _ bytes: [UInt8], _ signature: [UInt8]) -> Bool {
-        guard key.isEd25519, signature.count == size, let context = unsafe EVP_MD_CTX_new() else { return false }
+        guard key.isEd25519 || key.isEC, !signature.isEmpty, let context = unsafe EVP_MD_CTX_new() else { return false }
         ERR_clear_error()
         defer {
             unsafe EVP_MD_CTX_free(context)
             ERR_clear_error()
         }
-        return unsafe EVP_DigestVerifyInit(context, nil, nil, nil, key.pointer) == 1
+        return unsafe EVP_DigestVerifyInit(context, nil, CertificateBuilder.digest(for: key), nil, key.pointer) == 1
             && EVP_DigestVerify(context, signature, signature.count, bytes, bytes.count) == 1
     }
 }

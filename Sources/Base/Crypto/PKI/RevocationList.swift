@@ -6,8 +6,8 @@ import Primitives
 
 package struct RevocationList: Sendable, Equatable {
     private var serials: Set<[UInt8]>
-    /// The list in DER.
-    package var encoded: [UInt8]
+    /// The list in DER, the only form that every etcd version reads.
+    package var der: [UInt8]
 
     /// Reads a list in PEM or DER.
     package init(_ bytes: [UInt8], source: String = "revocation list") throws(PKIError) {
@@ -31,7 +31,7 @@ package struct RevocationList: Sendable, Equatable {
         for i in unsafe 0..<max(covey_revoked_count(list), 0) {
             unsafe serials.insert(Certificate.integerBytes(covey_revoked_serial(list, i)))
         }
-        encoded = unsafe MemoryBIO.der { unsafe i2d_X509_CRL(list, $0) }
+        der = unsafe MemoryBIO.der { unsafe i2d_X509_CRL(list, $0) }
     }
 
     package static func load(_ path: String) throws(PKIError) -> RevocationList {
@@ -44,7 +44,7 @@ package struct RevocationList: Sendable, Equatable {
 
     package var pem: [UInt8] {
         var text = "-----BEGIN X509 CRL-----\n"
-        var line = Base64.encode(encoded)[...]
+        var line = Base64.encode(der)[...]
         while !line.isEmpty {
             text += line.prefix(64) + "\n"
             line = line.dropFirst(64)

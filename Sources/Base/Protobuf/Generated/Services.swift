@@ -2,84 +2,6 @@
 
 /// The methods of the client port, by service: `RPC.KV.put.path` is "/etcdserverpb.KV/Put".
 package enum RPC {
-    package enum Agent {
-        package static let describe = MethodDescriptor(
-            "/coveyagentpb.Agent/Describe",
-            AgentPB.DescribeRequest.descriptor, AgentPB.DescribeResponse.descriptor)
-        package static let observe = MethodDescriptor(
-            "/coveyagentpb.Agent/Observe",
-            AgentPB.ObserveRequest.descriptor, AgentPB.ObserveResponse.descriptor)
-        package static let acquireLock = MethodDescriptor(
-            "/coveyagentpb.Agent/AcquireLock",
-            AgentPB.AcquireLockRequest.descriptor, AgentPB.AcquireLockResponse.descriptor)
-        package static let releaseLock = MethodDescriptor(
-            "/coveyagentpb.Agent/ReleaseLock",
-            AgentPB.ReleaseLockRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let writeLedger = MethodDescriptor(
-            "/coveyagentpb.Agent/WriteLedger",
-            AgentPB.WriteLedgerRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let requestCertificates = MethodDescriptor(
-            "/coveyagentpb.Agent/RequestCertificates",
-            AgentPB.RequestCertificatesRequest.descriptor, AgentPB.RequestCertificatesResponse.descriptor)
-        package static let installCertificates = MethodDescriptor(
-            "/coveyagentpb.Agent/InstallCertificates",
-            AgentPB.InstallCertificatesRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let obtainCertificates = MethodDescriptor(
-            "/coveyagentpb.Agent/ObtainCertificates",
-            AgentPB.ObtainCertificatesRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let render = MethodDescriptor(
-            "/coveyagentpb.Agent/Render",
-            AgentPB.RenderRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let control = MethodDescriptor(
-            "/coveyagentpb.Agent/Control",
-            AgentPB.ControlRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let quarantine = MethodDescriptor(
-            "/coveyagentpb.Agent/Quarantine",
-            AgentPB.QuarantineRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let readJournal = MethodDescriptor(
-            "/coveyagentpb.Agent/ReadJournal",
-            AgentPB.ReadJournalRequest.descriptor, AgentPB.ReadJournalResponse.descriptor)
-        package static let issueCertificates = MethodDescriptor(
-            "/coveyagentpb.Agent/IssueCertificates",
-            AgentPB.IssueCertificatesRequest.descriptor, AgentPB.IssueCertificatesResponse.descriptor)
-        package static let generateCAKey = MethodDescriptor(
-            "/coveyagentpb.Agent/GenerateCAKey",
-            AgentPB.GenerateCAKeyRequest.descriptor, AgentPB.SigningRequestFile.descriptor)
-        package static let installCA = MethodDescriptor(
-            "/coveyagentpb.Agent/InstallCA",
-            AgentPB.InstallCARequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let revoke = MethodDescriptor(
-            "/coveyagentpb.Agent/Revoke",
-            AgentPB.RevokeRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let probeTLS = MethodDescriptor(
-            "/coveyagentpb.Agent/ProbeTLS",
-            AgentPB.ProbeTLSRequest.descriptor, AgentPB.ProbeTLSResponse.descriptor)
-        package static let readAudit = MethodDescriptor(
-            "/coveyagentpb.Agent/ReadAudit",
-            AgentPB.ReadAuditRequest.descriptor, AgentPB.ReadAuditResponse.descriptor)
-        package static let prepareUpload = MethodDescriptor(
-            "/coveyagentpb.Agent/PrepareUpload",
-            AgentPB.PrepareUploadRequest.descriptor, AgentPB.PrepareUploadResponse.descriptor)
-        package static let uploadRelease = MethodDescriptor(
-            "/coveyagentpb.Agent/UploadRelease",
-            AgentPB.UploadReleaseRequest.descriptor, AgentPB.UploadReleaseResponse.descriptor)
-        package static let installRelease = MethodDescriptor(
-            "/coveyagentpb.Agent/InstallRelease",
-            AgentPB.InstallReleaseRequest.descriptor, AgentPB.InstallReleaseResponse.descriptor)
-        package static let activateRelease = MethodDescriptor(
-            "/coveyagentpb.Agent/ActivateRelease",
-            AgentPB.ActivateReleaseRequest.descriptor, AgentPB.StepResponse.descriptor)
-    }
-
-    package enum Enrollment {
-        package static let getCA = MethodDescriptor(
-            "/coveyagentpb.Enrollment/GetCA",
-            AgentPB.GetCARequest.descriptor, AgentPB.GetCAResponse.descriptor)
-        package static let join = MethodDescriptor(
-            "/coveyagentpb.Enrollment/Join",
-            AgentPB.JoinRequest.descriptor, AgentPB.JoinResponse.descriptor)
-    }
-
     package enum Changes {
         package static let read = MethodDescriptor(
             "/coveypb.Changes/Read",
@@ -273,30 +195,6 @@ package enum RPC {
     }
 
     package static let all: [MethodDescriptor] = [
-        Agent.describe,
-        Agent.observe,
-        Agent.acquireLock,
-        Agent.releaseLock,
-        Agent.writeLedger,
-        Agent.requestCertificates,
-        Agent.installCertificates,
-        Agent.obtainCertificates,
-        Agent.render,
-        Agent.control,
-        Agent.quarantine,
-        Agent.readJournal,
-        Agent.issueCertificates,
-        Agent.generateCAKey,
-        Agent.installCA,
-        Agent.revoke,
-        Agent.probeTLS,
-        Agent.readAudit,
-        Agent.prepareUpload,
-        Agent.uploadRelease,
-        Agent.installRelease,
-        Agent.activateRelease,
-        Enrollment.getCA,
-        Enrollment.join,
         Changes.read,
         Quotas.list,
         Auth.authEnable,

@@ -54,12 +54,14 @@ package struct AccessLogFormatter {
         }
     }
 
-    /// Formats the certificate name and address, which all lines of one caller share.
-    package static func caller(certificate: String?, address: String) -> Bytes {
+    /// Formats the fields that all lines of one caller share. `host` is the cluster host that the certificate names.
+    package static func caller(certificate: String?, host: String? = nil, address: String) -> Bytes {
         let names = (certificate.map { Bytes($0.utf8) } ?? [], Bytes(address.utf8))
+        let hostName = host.map { Bytes($0.utf8) } ?? []
         var text: Bytes = []
-        text.append(addingCapacity: 5 * (names.0.count + names.1.count) + overheadBytes) { output in
+        text.append(addingCapacity: 5 * (names.0.count + names.1.count + hostName.count) + overheadBytes) { output in
             if certificate != nil { append(",\"certificate\":\"", names.0.rawSpan, to: &output) }
+            if host != nil { append(",\"host\":\"", hostName.rawSpan, to: &output) }
             append(",\"from\":\"", names.1.rawSpan, to: &output)
         }
         return text

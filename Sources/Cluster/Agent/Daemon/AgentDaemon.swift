@@ -1,23 +1,19 @@
-// `covey agent`, the daemon on each host. It serves the operator's commands on port 2378, reports to systemd, and checks the health
-// of the members it runs.
+// `covey agent`, the daemon on each host. It serves requests on port 2378, runs the periodic tasks, and reports to systemd.
 
-import Crypto
+import AgentAPI
+import AgentCore
+import ClusterIO
 import Glibc
-import HTTP1
 import Host
 import Inventory
-import JSON
 import Linux
-import Operations
 import Planner
-import Protobuf
 import Systemd
 import TLS
-import Telemetry
 import Transport
 
 final class AgentDaemon {
-    struct Settings {
+    struct Settings: Sendable {
         var root: String
         /// Empty: systemd, if it runs this machine.
         var supervisor: String
@@ -31,31 +27,32 @@ final class AgentDaemon {
         var soak = Duration.seconds(30)
         /// Why the server would refuse a configuration file.
         var refusal: @Sendable ([UInt8]) -> String? = { _ in nil }
+
+        var inventoryPath: String? {
+            inventory == "off" ? nil : inventory.isEmpty ? AgentPaths(root: root).root + InventoryWatcher.defaultPath : inventory
+        }
     }
 
+    private let settings: Settings
+    private let paths: ClusterPaths
+    private let host: HostRecord
     private let loop: EventLoop
-    private let hostState: HostState
+    private let agent: HostActor
     private let service: AgentService
     private let tls: TLSContext
-    private let manager = SystemdNotifier()
-    private let httpClient: HTTP1Client
+    private let signatures: CertificateSignatures
+    private let notifier = SystemdNotifier()
     private let metrics: AgentMetrics
-    private let monitor: ClusterMonitor
-    /// Nil when the status page is switched off.
-    private let page: AgentStatusPage?
-    private let pageAddress: String
-    private let periodicTasks: PeriodicTaskScheduler
-    private let reconciler: Reconciler?
-    private let metricsAddress: String
     private let metricsServer: HTTPServer
+    /// Nil if the status page is off.
+    private let page: AgentStatusPage?
+    private let supervisor: String
+    private let signals: SignalHandler
     private var metricsListener: Listener?
     private var listener: Listener?
-    private var signals: SignalHandler?
-    private var status = ""
-    /// What to report about the agent's own certificate; empty while it is valid.
-    private var identity = ""
 
     static func run(_ settings: Settings) -> Int32 {
+        FileSystem.distrustOtherUsers()
         do {
             let agent = try AgentDaemon(settings)
             return try agent.serve()
@@ -65,62 +62,54 @@ final class AgentDaemon {
         }
     }
 
-    struct StartupError: Error, CustomStringConvertible { var description: String }
-
     private init(_ settings: Settings) throws {
         let directories = AgentPaths(root: settings.root)
-        guard let bytes = try FileSystem.readIfExists(directories.hostFile) else {
-            throw StartupError(
-                description:
-                    "this host is not enrolled (\(directories.hostFile) does not exist); on the operator's machine, run: covey enroll HOST"
-            )
-        }
-        guard let json = try? JSONValue(parsing: bytes), let host = HostRecord(json)
-        else {
-            throw StartupError(description: "\(directories.hostFile) cannot be read; enroll this host again")
+        guard let host = try HostRecord(in: directories) else {
+            throw AgentError(
+                .failed,
+                "this host is not enrolled (\(directories.hostFile) does not exist); on the operator's machine, run: covey enroll HOST")
         }
         guard let binary = MemberProcess.ownBinary() else {
-            throw StartupError(description: "cannot find the covey binary through /proc/self/exe")
+            throw AgentError(.failed, "cannot find the covey binary through /proc/self/exe")
         }
         let usesSystemd = settings.supervisor.isEmpty ? SystemdDBusClient.isPresent : settings.supervisor == "systemd"
-        let backend: any ServiceBackend =
-            try usesSystemd ? SystemdBackend(AdoptedUnitRegistry(directories: directories)) : ProcessBackend(directories, binary: binary)
-        loop = try EventLoop()
-        // Must come before any thread is created, because threads inherit the blocked signals.
-        var stop: (() -> Void)?
-        signals = try SignalHandler(loop) { _ in stop?() }
+        (self.settings, paths, self.host, supervisor) = (settings, directories[host.cluster], host, usesSystemd ? "systemd" : "processes")
+        let loop = try EventLoop()
+        self.loop = loop
+        // This must come before any thread is created, because threads inherit the blocked signals.
+        signals = try SignalHandler(loop) { _ in loop.stop() }
         directories.recoverInterruptedRenewal()
-        var configuration = TLSConfiguration.server(
-            certificate: directories.certificate, key: directories.key, trustedCA: directories.ca)
+        let signatures = try CertificateSignatures(directories.credentials)
+        self.signatures = signatures
+        agent = try HostActor {
+            let backend: any ServiceBackend =
+                try usesSystemd
+                ? SystemdBackend(AdoptedUnitRegistry(directories: directories)) : ProcessBackend(directories, binary: binary)
+            let machine = Machine(directories, host, backend)
+            machine.validateConfiguration = settings.refusal
+            machine.inventoryFile = settings.inventoryPath.map { InventoryWatcher(path: $0, of: host) }
+            let managed = ManagedHost(machine, signatures: signatures)
+            // Before the port is opened or a server is started.
+            managed.enforceRecord()
+            try RevocationLists(machine).createAgentListIfMissing()
+            return managed
+        }
+        var configuration = TLSConfiguration.server(certificate: directories.certificate, key: directories.key, trustedCA: directories.ca)
         configuration.minimumVersion = .tls13
         configuration.applicationProtocols = ["h2"]
         configuration.revocationFile = directories.revokedIdentities
-        hostState = HostState(directories, host, backend)
-        hostState.validateConfiguration = settings.refusal
-        try hostState.identity.writeRevoked()
         tls = try TLSContext(configuration)
-        service = AgentService(loop, hostState)
-        service.routeStepsAndQueries()
-        httpClient = HTTP1Client(loop: loop, tls: nil, resolver: DNSResolver(loop))
+        service = AgentService(loop, agent, caFile: directories.ca)
         metrics = AgentMetrics(host: host.name)
-        page = settings.page == "off" ? nil : AgentStatusPage(loop, directories, host)
-        pageAddress = settings.page
-        monitor = ClusterMonitor(loop, service, metrics, page)
-        periodicTasks = PeriodicTaskScheduler(loop, service, directories, host: host.name)
-        let file = settings.inventory.isEmpty ? directories.root + InventoryWatcher.defaultPath : settings.inventory
-        reconciler =
-            settings.inventory == "off"
-            ? nil : Reconciler(loop, service, directories, host.name, path: file, soak: settings.soak)
-        metricsAddress = settings.metrics
         metricsServer = HTTPServer(loop: loop, router: GRPCRouter())
-        stop = { [loop] in loop.stop() }
+        page = settings.page == "off" ? nil : AgentStatusPage(loop, directories, host)
     }
 
     private func serve() throws -> Int32 {
-        let host = hostState.host
+
         let addresses = try SocketAddress.resolve(host: host.address, port: String(host.port), passive: true)
         guard let address = addresses.first else {
-            throw StartupError(description: "\(host.address) is not an address of this host")
+            throw AgentError(.failed, "\(host.address) is not an address of this host")
         }
         do throws(SystemError) {
             listener = try Listener(
@@ -131,26 +120,20 @@ final class AgentDaemon {
             }
         } catch {
             guard error.code == EADDRNOTAVAIL else { throw error }
-            throw StartupError(
-                description: "this host was enrolled as \(host.name) at \(host.address), which is not one of its addresses. Was "
-                    + "\(hostState.directories.identity) copied from that host? To give this host its own identity, run on the operator's "
+            throw AgentError(
+                .failed,
+                "this host was enrolled as \(host.name) at \(host.address), which is not one of its addresses. Was "
+                    + "\(paths.identity) copied from that host? To give this host its own identity, run on the operator's "
                     + "machine: covey enroll HOST")
         }
         try serveMetrics(host)
-        if let notice = try page?.listen(pageAddress) { TerminalOutput.error("covey agent: \(notice)\n") }
-        service.begin()
-        service.onHost { hostState in for name in hostState.clusters { hostState.cluster(name).recover() } }
-        monitor.begin()
-        reconciler?.begin()
-        poll()
-        periodicTasks.poll()
-        heartbeat()
-        tick()
-        HostEvent.ready(address: "\(address)", supervisor: hostState.backend.name).emit(on: host.name, of: "")
-        try manager.ready(status: "\(host.name) ready")
+        if let notice = try page?.listen(settings.page) { TerminalOutput.error("covey agent: \(notice)\n") }
+        try startTasks()
+        HostEvent.ready(address: "\(address)", supervisor: supervisor).emit(on: host.name, of: "")
+        try notifier.ready(status: "\(host.name) ready")
         loop.run()
-        // If systemd no longer listens, there is nobody to tell.
-        try? manager.stopping()
+        // The agent exits whether or not systemd receives this.
+        try? notifier.stopping()
         listener?.stop()
         metricsListener?.stop()
         page?.stop()
@@ -159,13 +142,13 @@ final class AgentDaemon {
 
     /// Served without TLS, as exporters do. The page contains no secrets, and requests can only read.
     private func serveMetrics(_ host: HostRecord) throws {
-        guard metricsAddress != "off" else { return }
+        guard settings.metrics != "off" else { return }
         let usual = "\(AddressText.inURL(host.address)):\(HostMetrics.port)"
-        let wanted = metricsAddress.isEmpty ? usual : metricsAddress
+        let wanted = settings.metrics.isEmpty ? usual : settings.metrics
         guard let address = try SocketAddress.listening(at: wanted) else {
-            throw StartupError(description: "--metrics \(wanted): expected HOST:PORT or off")
+            throw AgentError(.failed, "--metrics \(wanted): expected HOST:PORT or off")
         }
-        metricsServer.router.http = { [metrics, unowned metricsServer] request, call, _ in
+        metricsServer.router.http = { [metrics, metricsServer] request, call, _ in
             let isKnown = request.path == "/metrics" && request.method == "GET"
             metricsServer.respond(
                 call, status: isKnown ? 200 : 404,
@@ -180,149 +163,45 @@ final class AgentDaemon {
         }
     }
 
-    // MARK: From time to time
+    // MARK: Periodic tasks
 
-    private func tick() {
-        guard hostState.backend.name == "processes" else { return }
-        service.onHost { $0.backend.tick() }
-        loop.schedule(after: 200_000_000) { [weak self] in self?.tick() }
+    /// The tasks run until the process exits.
+    private func startTasks() throws {
+        let (agent, notifier, transport) = (agent, notifier, GRPCAgentTransport(paths.credentials))
+        let monitor = ClusterMonitor(loop, agent, paths, metrics, page)
+        let reporter = StatusReporter(agent: agent, metrics: metrics, http: MemberHTTPClient(lazilyOn: loop, .none), notifier: notifier)
+        Task { await monitor.run() }
+        Task { await reporter.run() }
+        Task { await RecordGossip(agent: agent, transport: transport).run() }
+        Task { await MemberCertificateRenewal(agent: agent, transport: transport).run() }
+        if let path = settings.inventoryPath {
+            let reconciler = Reconciler(agent, host, transport, signatures, path: path, soak: settings.soak)
+            Task { await reconciler.run() }
+        }
+        every(.seconds(5)) { Self.maintain($0) }
+        if supervisor == "processes" { every(.milliseconds(200)) { $0.machine.backend.tick() } }
+        // The heartbeat comes from the host's actor, so that an agent that hangs there is restarted. A lost one is followed by another.
+        if let interval = notifier.watchdogInterval { every(.nanoseconds(interval / 2)) { _ in try? notifier.watchdog() } }
     }
 
-    /// Goes through the host's thread, so that an agent that hangs there is restarted as well.
-    private func heartbeat() {
-        guard let interval = manager.watchdogInterval else { return }
-        let mailbox = loop.mailbox
-        let manager = manager
-        service.onHost { _ in
-            mailbox.post {
-                // A lost datagram is followed by another one.
-                try? manager.watchdog()
+    private func every(_ interval: Duration, _ body: @escaping @Sendable (ManagedHost) -> Void) {
+        Task { [agent] in
+            await repeatForever {
+                await agent.run(body)
+                return interval
             }
         }
-        loop.schedule(after: interval / 2) { [weak self] in self?.heartbeat() }
     }
 
-    private func poll() {
-        let service = service
-        let box = WeakReference(self)
-        let mailbox = loop.mailbox
-        service.onHost { hostState in
-            let members = hostState.clusters.map { name in
-                let hosted = hostState.cluster(name)
-                hosted.server.reloadUnitsIfNeeded()
-                // The steps report a ledger that cannot be read.
-                hosted.admission.open(try? hosted.records.ledger())
-                return MemberObservation(
-                    cluster: name,
-                    port: hosted.inventory?.hosts.first { $0.name == hostState.host.name }?.metricsPort,
-                    unit: (try? hostState.backend.state(name)) ?? AgentPB.UnitState(active: "unknown"),
-                    operation: hostState.lastOperation(name), certificates: hosted.certificates.expiryStatus())
-            }
-            let expiry = hostState.identity.expiryStatus()
-            mailbox.post {
-                box.value?.identity = expiry.level > .good ? expiry.text : ""
-                box.value?.updateStatus(members)
-            }
+    private static func maintain(_ host: ManagedHost) {
+        let machine = host.machine
+        // An agent that outlived a new enrollment would restore the old cluster's files.
+        if let enrolled = machine.fileErrors.reporting(else: nil, { try HostRecord(in: machine.paths.agent) }), enrolled != machine.host {
+            TerminalOutput.error("covey agent: this host was enrolled again with another address or cluster; start the agent again\n")
+            exit(1)
         }
-        loop.schedule(after: 5_000_000_000) { [weak self] in self?.poll() }
-    }
-
-    private struct MemberObservation: Sendable {
-        var cluster: String
-        var port: Int?
-        var unit: AgentPB.UnitState
-        var operation: AgentPB.Operation?
-        var certificates: CertificateExpiryWarning?
-    }
-
-    private func updateStatus(_ members: [MemberObservation]) {
-        var parts: [String] = []
-        for member in members {
-            let health = service.health[member.cluster] ?? "health not known yet"
-            var text = "\(member.cluster) \(member.unit.active)"
-            if member.unit.active == "active" {
-                text += ", \(health)"
-                if let cluster = metrics.observation(member.cluster)?.text, !cluster.isEmpty { text += ", \(cluster)" }
-                probeMember(member)
-            } else {
-                service.health[member.cluster] = nil
-                service.syncs[member.cluster] = nil
-                service.replacedLibraries[member.cluster] = nil
-            }
-            if let warning = metrics.observation(member.cluster)?.warning, !warning.isEmpty { text += ", \(warning)" }
-            if let operation = member.operation, operation.state == "open" {
-                text += ", operation \(operation.kind) in progress"
-            }
-            if let expiry = member.certificates, expiry.level > .good { text += ", \(expiry.text)" }
-            parts.append(text)
-        }
-        if parts.isEmpty { parts.append("\(hostState.host.name) ready, no member") }
-        if let reconcileStatus = reconciler?.currentStatus, !reconcileStatus.message.isEmpty, !reconcileStatus.isSettled {
-            parts.append("inventory file: \(reconcileStatus.message.split(separator: "\n").joined(separator: " ").prefix(300))")
-        }
-        if !identity.isEmpty { parts.append(identity) }
-        let text = parts.joined(separator: " · ")
-        guard text != status else { return }
-        status = text
-        // A failure is ignored here as well.
-        try? manager.status(text)
-    }
-
-    private func probeMember(_ member: MemberObservation) {
-        guard let port = member.port else { return }
-        get("/health", port) { [weak self] page in self?.recordHealth(member.cluster, Self.health(page)) }
-        get("/metrics", port) { [weak self] page in
-            // The health page reports a member that does not answer.
-            guard let self, case .success(let body) = page else { return }
-            let page = String(decoding: body, as: UTF8.self)
-            service.syncs[member.cluster, default: FsyncLatencyMonitor()].record(page, at: loop.now)
-            // Upstream's server does not report this.
-            let replaced = page.split(separator: "\n").first { $0.hasPrefix(ProcessMetrics.replacedLibraries + " ") }
-            service.replacedLibraries[member.cluster] = replaced?.split(separator: " ").last.flatMap { Double($0) }.map { Int($0) }
-        }
-    }
-
-    private func get(_ path: String, _ port: Int, _ done: @escaping (Result<[UInt8], HTTPClientError>) -> Void) {
-        var request = HTTP1ClientRequest("GET", path)
-        request.timeout = 3_000_000_000
-        _ = httpClient.send(request, to: HTTPOrigin(isTLS: false, host: "127.0.0.1", port: String(port)), ResponseCollector(done))
-    }
-
-    private static func health(_ page: Result<[UInt8], HTTPClientError>) -> String {
-        switch page {
-        case .failure(let error): return "unreachable: \(error)"
-        case .success(let body):
-            // An answer that is not JSON does not report any health.
-            let json = try? JSONValue(parsing: body)
-            if json?["health"]?.string == "true" { return "healthy" }
-            return "unhealthy: \(json?["reason"]?.string ?? String(decoding: body.prefix(80), as: UTF8.self))"
-        }
-    }
-
-    private func recordHealth(_ cluster: String, _ text: String) {
-        let before = service.health[cluster]
-        service.health[cluster] = text
-        guard let before, before != text else { return }
-        HostEvent.health(before: before, now: text).emit(on: hostState.host.name, of: cluster)
-    }
-
-    private final class ResponseCollector: HTTP1ResponseHandler {
-        /// No member's page is this long, so the rest is not read.
-        private static let bytesMax = 4 << 20
-        private var body: [UInt8] = []
-        private let done: (Result<[UInt8], HTTPClientError>) -> Void
-
-        init(_ done: @escaping (Result<[UInt8], HTTPClientError>) -> Void) { self.done = done }
-
-        func head(_ head: HTTPResponseHead) {}
-        func body(_ bytes: RawSpan) { if body.count < Self.bytesMax { body.append(bytes) } }
-        func failed(_ error: HTTPClientError) { done(.failure(error)) }
-        func ended() { done(.success(body)) }
-    }
-
-    /// Created and used only on the loop.
-    private final class WeakReference: @unchecked Sendable {
-        weak var value: AgentDaemon?
-        init(_ value: AgentDaemon) { self.value = value }
+        host.enforceRecord()
+        if machine.knownRecord?.membership != nil { host.server.reloadUnitsIfNeeded() }
+        BackupWorkerSupervisor(machine: machine).update()
     }
 }

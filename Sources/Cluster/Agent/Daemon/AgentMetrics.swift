@@ -1,15 +1,10 @@
-// The agent's metrics for Prometheus. For each cluster with a member on this host they show its health in five levels, the age of
-// that information, how long certificates remain valid, and the result of the last operation. `Templates/covey-alerts.yaml` has the
-// alert rules.
+// The agent's metrics for Prometheus. `Templates/covey-alerts.yaml` has the alert rules.
 
-import CLI
+import AgentProtocol
 import Compatibility
 import Host
-import Inventory
 import Linux
 import Planner
-import Primitives
-import Protobuf
 import Telemetry
 
 /// One cluster at one moment, as this host's agent sees it.
@@ -47,8 +42,14 @@ struct ClusterObservation: Sendable {
 
 final class AgentMetrics: Sendable {
     private let registry = MetricsRegistry()
-    private let observations = Mutex<[String: ClusterObservation]>([:])
-    private let agentCertificateLeft = Mutex<Int64>(0)
+    /// Separate from this object, so that the registry's closures do not refer back to their owner.
+    private final class Values: Sendable {
+        let observation = Mutex<ClusterObservation?>(nil)
+        let agentCertificateLeft = Mutex<Int64>(0)
+        var observations: [ClusterObservation] { observation.withLock { $0.map { [$0] } ?? [] } }
+    }
+
+    private let values = Values()
     private let clock: @Sendable () -> (monotonic: UInt64, wall: Int64)
 
     static let contentType = MetricsRegistry.contentType
@@ -64,7 +65,7 @@ final class AgentMetrics: Sendable {
             host, ReleaseVersion.covey
         ).set(1.0)
         registry.read("covey_agent_certificate_seconds_left", "Remaining validity of the agent's own certificate.") {
-            [unowned self] in [.init(Double(agentCertificateLeft.withLock { $0 }))]
+            [values] in [.init(Double(values.agentCertificateLeft.withLock { $0 }))]
         }
         declareCluster()
         declareMember()
@@ -72,11 +73,10 @@ final class AgentMetrics: Sendable {
         declareOperation()
     }
 
-    func record(_ observed: ClusterObservation) { observations.withLock { $0[observed.cluster] = observed } }
-    func recordAgentCertificate(secondsLeft: Int64) { agentCertificateLeft.withLock { $0 = secondsLeft } }
-    /// Removes clusters without a member on this host.
-    func retainClusters(_ clusters: [String]) { observations.withLock { all in all = all.filter { clusters.contains($0.key) } } }
-    func observation(_ cluster: String) -> ClusterObservation? { observations.withLock { $0[cluster] } }
+    /// Nil if the host has no member.
+    func record(_ observed: ClusterObservation?) { values.observation.withLock { $0 = observed } }
+    func recordAgentCertificate(secondsLeft: Int64) { values.agentCertificateLeft.withLock { $0 = secondsLeft } }
+    var observation: ClusterObservation? { values.observations.first }
 
     var text: String { String(decoding: registry.exposition(), as: UTF8.self) }
 
@@ -85,8 +85,8 @@ final class AgentMetrics: Sendable {
     private func each(
         _ name: String, _ help: String, type: String = "gauge", _ value: @escaping @Sendable (ClusterObservation) -> Double?
     ) {
-        registry.read(name, help, type: type) { [unowned self] in
-            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.compactMap { observed in
+        registry.read(name, help, type: type) { [values] in
+            values.observations.compactMap { observed in
                 value(observed).map { .init($0, [("cluster", observed.cluster)]) }
             }
         }
@@ -96,7 +96,7 @@ final class AgentMetrics: Sendable {
         each(
             "covey_cluster_health", "Cluster health: 0 healthy, 1 degraded, 2 at risk, 3 no quorum, 4 unknown."
         ) { Double($0.report?.level.rawValue ?? ClusterReport.HealthLevel.unknown.rawValue) }
-        each("covey_cluster_voters", "Number of voters in the membership ledger.") { $0.report.map { Double($0.voters) } }
+        each("covey_cluster_voters", "Number of voters in the cluster record.") { $0.report.map { Double($0.voters) } }
         each("covey_cluster_voters_healthy", "Number of voters that are reachable and healthy.") {
             $0.report.map { Double($0.votersHealthy) }
         }
@@ -108,7 +108,7 @@ final class AgentMetrics: Sendable {
         each("covey_cluster_differences", "Number of differences between the cluster and its inventory.") {
             $0.report.map { Double($0.drift.count) }
         }
-        each("covey_cluster_generation", "Inventory generation recorded in the membership ledger.") {
+        each("covey_cluster_generation", "Inventory generation recorded in the cluster record.") {
             $0.report.map { Double($0.generation) }
         }
         let clock = clock
@@ -128,8 +128,8 @@ final class AgentMetrics: Sendable {
             HostMetrics.syncFamily, "Member's WAL fsync latency, p99 over the last minute. Absent if there were too few samples."
         ) { $0.syncTime.map { Double($0) / 1e9 } }
         each(HostMetrics.differenceFamily, "Number of differences between this host and the inventory.") { Double($0.differences) }
-        registry.read(HostMetrics.problemFamily, "1 while the labeled problem affects this host's member.") { [unowned self] in
-            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { observed in
+        registry.read(HostMetrics.problemFamily, "1 while the labeled problem affects this host's member.") { [values] in
+            values.observations.flatMap { observed in
                 HealthProblem.allCases.map {
                     .init(observed.findings.contains($0) ? 1 : 0, [("cluster", observed.cluster), ("problem", $0.rawValue)])
                 }
@@ -143,16 +143,16 @@ final class AgentMetrics: Sendable {
         }
         registry.read(
             HostMetrics.certificateFamily, "Remaining validity of the certificates of this host's member."
-        ) { [unowned self] in
-            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { observed in
+        ) { [values] in
+            values.observations.flatMap { observed in
                 observed.certificates.sorted { $0.key < $1.key }.map {
                     .init(Double($0.value), [("cluster", observed.cluster), ("certificate", $0.key)])
                 }
             }
         }
         registry.read("covey_member_lag_entries", "Number of Raft entries by which each member lags behind the most advanced one.") {
-            [unowned self] in
-            observations.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { observed in
+            [values] in
+            values.observations.flatMap { observed in
                 (observed.report?.rows ?? []).compactMap { row in
                     row.isMember
                         ? row.lag.map { .init(Double($0), [("cluster", observed.cluster), ("member", row.host.name)]) }

@@ -1,27 +1,22 @@
-// The agent's status page. It shows its clusters as the agent's own checks find them (`ClusterMonitor`), the plots of the last hours,
-// the current operation and the end of this host's audit log. By default only this machine can open it; elsewhere operators need
-// their certificates.
+// The agent's status page: the cluster as `ClusterMonitor` finds it, the plots of the last hours, the current operation and the end of
+// the audit log. Other machines need an operator certificate.
 
+import AgentCore
 import Console
-import Crypto
 import Host
 import Inventory
 import JSON
 import Linux
-import Operations
 import Planner
-import Primitives
-import Protobuf
 import TLS
 import Transport
 
-// Used on the loop's thread only.
-final class AgentStatusPage: @unchecked Sendable {
+/// Used only on the event loop's thread.
+final class AgentStatusPage {
     private let server: StatusPageServer
     private let directories: AgentPaths
     private let host: HostRecord
-    private var samplers: [String: MetricsSampler] = [:]
-    private var documents: [String: StatusPageModel] = [:]
+    private var sampler: MetricsSampler?
 
     init(_ loop: EventLoop, _ directories: AgentPaths, _ host: HostRecord) {
         server = StatusPageServer(loop)
@@ -29,13 +24,13 @@ final class AgentStatusPage: @unchecked Sendable {
         self.host = host
     }
 
-    /// `wanted`: HOST:PORT; empty for the usual place, which another program may already use without harm to the agent. Returns
-    /// what to tell people then.
+    /// `wanted` is HOST:PORT, or empty for the default address. If the default is in use, the page is disabled, and the reason is
+    /// returned.
     func listen(_ wanted: String) throws -> String? {
         let usual = AddressText.isLoopback(host.address) ? host.address : "127.0.0.1"
         let place = wanted.isEmpty ? "\(AddressText.inURL(usual)):\(HostMetrics.browserPort)" : wanted
         guard let address = try SocketAddress.listening(at: place) else {
-            throw AgentDaemon.StartupError(description: "--status-page \(wanted): expected HOST:PORT or off")
+            throw AgentError(.failed, "--status-page \(wanted): expected HOST:PORT or off")
         }
         do {
             if AddressText.isLoopback(address.host) {
@@ -63,14 +58,12 @@ final class AgentStatusPage: @unchecked Sendable {
 
     var isWatched: Bool { server.isWatched }
 
-    /// A page of metrics costs a member some work, so it is requested only while somebody looks, or when a point of the plots is
-    /// due.
-    func needsMetrics(of cluster: String, at now: UInt64) -> Bool { isWatched || samplers[cluster]?.isDue(at: now) ?? true }
+    /// Scraping metrics costs the members some work, so it is done only while the page is open, or when the plots need a point.
+    func needsMetrics(at now: UInt64) -> Bool { isWatched || sampler?.isDue(at: now) ?? true }
 
-    /// Removes clusters without a member on this host.
-    func retainClusters(_ clusters: [String]) {
-        samplers = samplers.filter { clusters.contains($0.key) }
-        documents = documents.filter { clusters.contains($0.key) }
+    func clear() {
+        sampler = nil
+        server.show([])
     }
 
     func update(
@@ -79,13 +72,13 @@ final class AgentStatusPage: @unchecked Sendable {
     ) {
         guard let report = observation.report else { return }
         let (cluster, time) = (observation.cluster, Int64(Clock.wall() / 1_000_000_000))
-        if samplers[cluster] == nil {
-            let file = PlotHistoryFile(directories.records(cluster) + "/pace")
-            samplers[cluster] = MetricsSampler(file)
+        if sampler == nil {
+            let file = PlotHistoryFile(directories[cluster].plots)
+            sampler = MetricsSampler(file)
             server.show(plots: file.read(now: time), of: cluster)
         }
         var document = StatusPageModel(report, source: "the agent of \(host.name)")
-        if let (members, point) = samplers[cluster]?.record(counts, at: now, time: time) {
+        if let (members, point) = sampler?.record(counts, at: now, time: time) {
             document.rates = members
             if let point { server.add(point, to: cluster) }
         }
@@ -94,7 +87,7 @@ final class AgentStatusPage: @unchecked Sendable {
         document.audit = audit
         document.hostFindings = words
         document.backupAge = observation.backup?.seconds
-        documents[cluster] = document
-        server.show(documents.sorted { $0.key < $1.key }.map(\.value))
+
+        server.show([document])
     }
 }

@@ -1,9 +1,9 @@
 // `covey agent` and its sub-commands.
 
 import CLI
+import ClusterIO
 import Host
 import Linux
-import Operations
 import Planner
 
 package enum AgentSubcommands {
@@ -66,14 +66,15 @@ package enum AgentSubcommands {
                 Option("host", .text, "The name of this host in the inventory.", required: true),
                 Option("token", .text, "The one-time token; - reads it from standard input.", required: true),
                 Option("ca-pin", .text, "Fingerprint of the agent CA: sha256:...", required: true),
-                Option("release", .text, "For a host enrolled with another CA: the token that `covey agent release` printed."),
+                Option("release", .text, "For a host enrolled with another CA or cluster: the token that `covey agent release` printed."),
                 root,
             ])
     ) { typed in
         let values = typed.values
+        FileSystem.distrustOtherUsers()
         var token = values.text("token")
         if token == "-" {
-            // Without input there is no token, and the operator's machine will say so.
+            // Without input the token is empty, which the operator's machine rejects.
             token = String(decoding: (try? TerminalInput.read()) ?? [], as: UTF8.self)
             token = String(token.prefix { !$0.isWhitespace })
         }
@@ -91,15 +92,20 @@ package enum AgentSubcommands {
                 Use this command if that CA has been lost.
                 """,
             options: [root])
-    ) { typed in TrustAnchorPin(AgentPaths(root: typed.values.text("root"))).release() }
+    ) { typed in
+        FileSystem.distrustOtherUsers()
+        return TrustAnchorPin(AgentPaths(root: typed.values.text("root"))).release()
+    }
 
-    /// What `covey enroll` and `covey adopt` run on a host over ssh: no command for people. Nil for other words.
+    /// The internal commands that `covey enroll` and `covey adopt` run over ssh. Nil for any other command line.
     package static func runInternalCommand(_ words: [String]) -> Int32? {
         let root = ChildProcess.environment.first { $0.hasPrefix("COVEY_AGENT_ROOT=") }?.dropFirst(17) ?? ""
         if words.starts(with: ["agent", "adopt"]) {
+            FileSystem.distrustOtherUsers()
             return HostAdoptionSubcommand(directories: AgentPaths(root: String(root))).run(words.last ?? "")
         }
         guard words.starts(with: ["agent", "join", "request"]) || words.starts(with: ["agent", "join", "install"]) else { return nil }
+        FileSystem.distrustOtherUsers()
         return JoinCommand(directories: AgentPaths(root: String(root))).run(words[2])
     }
 }

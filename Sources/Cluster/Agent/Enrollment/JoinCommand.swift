@@ -1,16 +1,14 @@
-// `covey agent join` gives a host's agent its identity. `covey enroll`, on the operator's machine, runs it twice over ssh: first to
-// create a key and return a request, then to deliver the certificate. The key never leaves the host. Input comes through standard
-// input, never on a command line that others can see. With a token it is typed on the host itself, see TokenJoinCommand.
+// `covey agent join` gives an agent its identity. `covey enroll` runs it twice over ssh: `request` generates a key, which never leaves the
+// host, and `install` delivers the certificate. The input is JSON on standard input, because other users can see a command line.
 
 import Certificates
+import ClusterIO
 import Crypto
 import Glibc
 import Host
 import JSON
 import Linux
-import Operations
 import Planner
-import Primitives
 import Systemd
 
 struct JoinCommand {
@@ -37,29 +35,65 @@ struct JoinCommand {
     private var pendingHost: String { directories.identity + "/host.json.pending" }
 
     private func request(_ input: JSONValue) throws -> JSONValue {
+        // `covey enroll --reclaim` asks this first if its inventory has no UID.
+        if input["identify"]?.bool == true { return try EnrolledHost(directories)?.machine.host.json ?? .null }
         guard let host = HostRecord(input) else { throw Refusal(description: "the request has no valid host record") }
-        // A refusal is reported before anything is made, here or on the operator's machine. The check that counts is repeated when
-        // the identity arrives.
-        try TrustAnchorPin(directories).check(pin: input["pin"]?.string ?? "", release: input["release"]?.string ?? "")
+        // `install` repeats this check. Here it refuses before anything is created on either machine.
+        let isReclaimed = try check(host, release: input["release"]?.string ?? "", reclaim: input["reclaim"]?.bool == true)
+        if !isReclaimed { try TrustAnchorPin(directories).check(pin: input["pin"]?.string ?? "", release: input["release"]?.string ?? "") }
         let pem = try prepare(host.name)
         try savePendingHost(host)
-        return .object([.init("request", .string(pem))])
+        var response = [JSONValue.Member("request", .string(pem))]
+        if let old = try EnrolledHost(directories), old.machine.host.uid == host.uid {
+            // A record that cannot be read confirms nothing.
+            if let voters = (try? old.storedRecord())?.activeMembership?.voters {
+                response.append(.init("voters", .string(voters.map(\.name).sorted().joined(separator: ", "))))
+            }
+            for role in CARole.allCases {
+                if let bundle = try old.trustedCAs(role) { response.append(.init("\(role.rawValue)CA", .string(bundle))) }
+            }
+        }
+        return .object(response)
+    }
+
+    /// Checks that the host may get this identity. Returns whether it is reclaimed: root may give a cluster a new agent CA without a token.
+    private func check(_ host: HostRecord, release: String, reclaim: Bool) throws -> Bool {
+        guard let enrolled = try EnrolledHost(directories) else { return false }
+        let old = enrolled.machine.host
+        guard old.uid == host.uid else {
+            guard !release.isEmpty else {
+                throw Refusal(
+                    description:
+                        "this host belongs to cluster \(old.cluster) (\(old.uid)), not to \(host.cluster) (\(host.uid)). "
+                        + "Nothing was changed. Check its address in the inventory. If it is no longer used there, run as root on "
+                        + "this host: covey agent release"
+                )
+            }
+            try TrustAnchorPin(directories).check(release: release)
+            try enrolled.checkHasNoMember()
+            return false
+        }
+        guard old.cluster == host.cluster else {
+            throw Refusal(description: "cluster \(old.uid) is named \(old.cluster), not \(host.cluster). Clusters cannot be renamed")
+        }
+        guard old.name == host.name || isForeignAddress(old.address) else {
+            throw Refusal(
+                description:
+                    "this host is already enrolled as \(old.name), not \(host.name). Hosts cannot be renamed: "
+                    + "use \(old.name) in the inventory"
+            )
+        }
+        return reclaim
     }
 
     func savePendingHost(_ host: HostRecord) throws(PKIError) {
         try PKIFileSystem.write(Array(host.json.text().utf8), to: pendingHost, mode: 0o644)
     }
 
-    /// Makes a key, and returns the request to certify it, in PEM form.
+    /// Generates a key, and returns its signing request in PEM form.
     func prepare(_ name: String) throws -> String {
         guard isPlainName(name) else { throw Refusal(description: "\"\(name)\" is not a valid name for a host") }
-        if let bytes = try FileSystem.readIfExists(directories.hostFile), let json = try? JSONValue(parsing: bytes),
-            let old = HostRecord(json), old.name != name, !isForeignAddress(old.address)
-        {
-            throw Refusal(
-                description: "this host is already enrolled as \(old.name), not \(name). Hosts cannot be renamed: use \(old.name) in the "
-                    + "inventory")
-        }
+
         try FileSystem.makeDirectories(directories.identity, mode: 0o755)
         try FileSystem.setMode(directories.identity, 0o700)
         let key = try PrivateKey.generate()
@@ -68,7 +102,7 @@ struct JoinCommand {
         return String(decoding: csr.pem, as: UTF8.self)
     }
 
-    /// An identity with another host's address was copied from there, and is replaced. Of a name nobody can tell.
+    /// An identity with another host's IP address was copied from that host, and may be replaced. A DNS name is assumed to be this host's.
     private func isForeignAddress(_ address: String) -> Bool {
         SocketAddress.literal(host: address, port: "0") != nil && !Socket.isLocalAddress(address)
     }
@@ -78,12 +112,14 @@ struct JoinCommand {
             let pin = input["pin"]?.string
         else { throw Refusal(description: "the request contains no certificate") }
         let isStarted = try installCertificate(
-            certificate: Array(certificate.utf8), ca: Array(ca.utf8), pin: pin, release: input["release"]?.string ?? "")
+            certificate: Array(certificate.utf8), ca: Array(ca.utf8), pin: pin, release: input["release"]?.string ?? "",
+            reclaim: input["reclaim"]?.bool == true)
         return .object([.init("started", .string(isStarted ? "systemd" : "no"))])
     }
 
     /// Returns true when the agent was started with it.
-    func installCertificate(certificate: [UInt8], ca issuingCA: [UInt8], pin: String, release: String) throws -> Bool {
+    func installCertificate(certificate: [UInt8], ca issuingCA: [UInt8], pin: String, release: String, reclaim: Bool = false) throws -> Bool
+    {
         let ca = try Certificate.chain(pem: issuingCA, source: "CA certificate")
         guard CAFingerprint.matches(pin, ca[0]) else {
             throw Refusal(description: "the CA does not match the expected fingerprint (\(pin.prefix(16)))")
@@ -92,7 +128,19 @@ struct JoinCommand {
         guard leaf.belongs(to: try PrivateKey.load(pendingKey)) else {
             throw Refusal(description: "the certificate does not match the key generated on this host")
         }
-        try TrustAnchorPin(directories).repin(to: ca[0], release: release)
+        guard let host = HostRecord(try JSONValue(parsing: FileSystem.read(pendingHost))) else {
+            throw Refusal(description: "\(pendingHost) is damaged; run covey enroll again")
+        }
+        let (old, isReclaimed) = (try EnrolledHost(directories), try check(host, release: release, reclaim: reclaim))
+        if let old, old.machine.host.uid != host.uid {
+            try TrustAnchorPin(directories).redeem(release)
+            try old.moveStateAside()
+        } else if isReclaimed {
+            // The promise was signed under the lost CA, so no coordinator could verify it and choose a higher ballot.
+            try FileSystem.remove(directories[host.cluster].promise)
+        } else {
+            try TrustAnchorPin(directories).repin(to: ca[0], release: release)
+        }
         try FileSystem.write(issuingCA, to: directories.ca, mode: 0o644)
         try FileSystem.write(certificate, to: directories.certificate, mode: 0o644)
         for (from, to) in [(pendingKey, directories.key), (pendingHost, directories.hostFile)] {

@@ -1,16 +1,14 @@
-// `covey agent join --server ... --token ... --ca-pin ...`, typed on the host. It checks the authority before it sends the token.
+// `covey agent join --server ... --token ... --ca-pin ...`, run on the host. It verifies the CA before it sends the token.
 
+import AgentProtocol
 import Certificates
+import ClusterIO
 import CoveyClient
 import Crypto
-import GRPC
-import Glibc
 import Host
 import JSON
 import Linux
-import Operations
 import Planner
-import Primitives
 import Protobuf
 
 struct TokenJoinCommand: Sendable {
@@ -20,36 +18,19 @@ struct TokenJoinCommand: Sendable {
     let host: String
     let token: String
     let pin: String
-    /// The token printed by `covey agent release`, when the host belongs to another authority; otherwise empty.
+    /// The token printed by `covey agent release`, when the host belongs to another CA; otherwise empty.
     let release: String
 
     func run() -> Int32 {
         do {
-            let loop = try EventLoop()
-            let result = Outcome(loop)
-            let mailbox = loop.mailbox
-            let join = self
-            Task {
-                let failure = await join.perform()
-                mailbox.post {
-                    result.failure = failure
-                    result.loop.stop()
-                }
-            }
-            loop.run()
-            if let failure = result.failure { throw JoinCommand.Refusal(description: failure) }
+            let outcome = BlockingQueue<String?>()
+            Task { outcome.push(await perform()) }
+            if let failure = outcome.takeAll()?.first ?? nil { throw JoinCommand.Refusal(description: failure) }
             return 0
         } catch {
             TerminalOutput.problem("\(error)", of: "agent join")
             return 3
         }
-    }
-
-    // Written and read on the loop's thread.
-    private final class Outcome: @unchecked Sendable {
-        let loop: EventLoop
-        var failure: String?
-        init(_ loop: EventLoop) { self.loop = loop }
     }
 
     private func perform() async -> String? {

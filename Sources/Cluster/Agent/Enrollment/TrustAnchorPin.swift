@@ -1,18 +1,14 @@
-// Remembers which authority a host belongs to. Once enrolled, a host refuses every other authority. Otherwise a fresh checkout of
-// the inventory could create new authorities and take over a living cluster, host by host, while every command reports success.
+// Pins the agent CA that a host belongs to. Otherwise a fresh checkout of the inventory could create new CAs and take over a running
+// cluster host by host.
 //
-// To change the authority, root runs `covey agent release` on the host itself. It prints a token that admits one other authority,
-// once, within a quarter of an hour.
+// `covey agent release`, run by root on the host, prints a token that admits one other CA or cluster, once, within 15 minutes.
 
 import Certificates
+import ClusterIO
 import Crypto
-import Glibc
 import Host
-import JSON
 import Linux
-import Operations
 import Planner
-import Primitives
 
 struct TrustAnchorPin {
     let directories: AgentPaths
@@ -26,28 +22,36 @@ struct TrustAnchorPin {
     private var tokens: EnrollmentTokens { EnrollmentTokens(directory: directories.identity + "/releases") }
     private var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
 
-    /// The authorities to which the host belongs: none if it was never enrolled, two while one replaces the other.
+    /// The CAs to which the host belongs: none if it was never enrolled, two while one replaces the other.
     private func all() throws(PKIError) -> [Certificate] {
         try PKIFileSystem.exists(directories.ca) ? Certificate.load(directories.ca) : []
     }
 
     private func current() throws(PKIError) -> Certificate? { try all().first }
 
-    /// Checks whether an authority with this pin may have the host. An empty pin stands for an authority that does not exist yet.
+    /// Throws unless a CA with this pin may enroll the host. An empty pin stands for a CA that does not exist yet.
     func check(pin: String, release: String) throws {
         let all = try all()
         guard let current = all.first, pin.isEmpty || !all.contains(where: { CAFingerprint.matches(pin, $0) }) else { return }
         guard !release.isEmpty else { throw alreadyEnrolledError(to: current) }
+        try check(release: release)
+    }
+
+    func check(release: String) throws {
         do throws(EnrollmentTokens.Refusal) { try tokens.check(release, for: Self.tokenSubject, now: now) } catch {
             throw tokenError(error)
         }
     }
 
-    /// The moment it changes hands.
+    /// Throws unless the host may trust `ca`. Replacing the pinned CA consumes a release token.
     func repin(to ca: Certificate, release: String) throws {
         let all = try all()
         guard let current = all.first, !all.contains(where: { $0.fingerprint == ca.fingerprint }) else { return }
         guard !release.isEmpty else { throw alreadyEnrolledError(to: current) }
+        try redeem(release)
+    }
+
+    func redeem(_ release: String) throws {
         do throws(EnrollmentTokens.Refusal) { try tokens.redeem(release, for: Self.tokenSubject, now: now) } catch {
             throw tokenError(error)
         }
@@ -60,7 +64,7 @@ struct TrustAnchorPin {
                 was changed.
                 To manage its cluster from another machine, run there: covey operator request
                 To enroll it again, run on the machine that has this CA: covey enroll
-                If that CA is lost, run on this host to allow another one: covey agent release
+                If that CA is lost: covey kit import FILE, or covey enroll --reclaim, or on this host: covey agent release
                 """)
     }
 
@@ -89,7 +93,8 @@ struct TrustAnchorPin {
                 This host is enrolled with the CA "\(current.commonName)". For \
                 \(CertificateExpiryWarning.span(Self.releaseSeconds)), this token allows one enrollment with another CA:
                 covey enroll HOST --release TOKEN, or covey agent join ... --release TOKEN.
-                After that, the machine with the current CA can no longer manage this host. Its members keep running.
+                After that, the machine with the current CA can no longer manage this host. Its member keeps running.
+                A host with member data or a running server can be enrolled only for the same cluster UID.
 
                 """)
             if TerminalOutput.isJSONMode.isSet { TerminalOutput.json(["token": .string(token)]) } else { TerminalOutput.data(token + "\n") }

@@ -1,9 +1,9 @@
-// Renews the certificates of this host's member without an operator, one at a time. The keys are made here, a holder's agent issues
-// the certificates, and after the switch the member's ports must show them. Every part that touches the host runs on the host's
-// thread.
+// Renews the member's certificates without an operator. After the switch the member's ports must present them, or the old ones return.
 
+import AgentCore
+import AgentProtocol
 import Certificates
-import GRPC
+import ClusterIO
 import Host
 import Inventory
 import Linux
@@ -12,144 +12,86 @@ import Planner
 import Primitives
 import Protobuf
 
-struct MemberCertificateRenewal: PeriodicTask {
-    let service: AgentService
-    let directories: AgentPaths
-    let host: String
+struct MemberCertificateRenewal: Sendable {
+    let agent: HostActor
+    let transport: any AgentTransport
 
-    var issuers: CertificateIssuerClient { CertificateIssuerClient(directories: directories, host: host) }
-
-    /// How long the ports may take to show the new certificates.
+    /// In nanoseconds.
     private static let verificationTimeout: UInt64 = 30_000_000_000
+    /// In seconds. Certificates are backdated by as much.
+    private static let clockOffsetMax: Int64 = 300
 
-    enum Job: Sendable {
-        /// A switch that has not been proven comes first, because a crash may have left it.
-        case verify(PendingRenewal, Inventory)
-        case renew(RenewalRequest)
-    }
-
-    func due(_ hostState: HostState) -> [(key: String, job: Job)] {
-        hostState.clusters.compactMap { cluster in
-            if let proof = hostState.cluster(cluster).certificates.pendingRenewal() {
-                return hostState.storedInventory(cluster).map { (cluster, .verify(proof, $0)) }
-            }
-            return hostState.cluster(cluster).certificates.dueRenewal().map { (cluster, .renew($0)) }
+    func run() async {
+        await repeatForever {
+            do throws(AgentError) { try await renewIfDue() } catch { await agent.run { $0.certificates.renewalFailed(error.message) } }
+            return .seconds(5)
         }
     }
 
-    func perform(_ job: Job) async {
-        switch job {
-        case .verify(let proof, let inventory): await resumeVerification(proof, inventory)
-        case .renew(let job): await run(job)
+    func renewIfDue() async throws(AgentError) {
+        // A crash may have come between a switch and its verification.
+        if let pending = await agent.run({ $0.certificates.pendingRenewal() }) { return try await verify(pending) }
+        guard await !agent.run({ $0.certificates.dueKinds().isEmpty }) else { return }
+        if let problem = Self.clockProblem(await clockOffsets()) { throw AgentError(.refused, problem) }
+        if let pending = try await agent.run({ host throws(AgentError) in try host.certificates.renewIfDue() }) {
+            try await verify(pending)
         }
     }
 
-    private func run(_ job: RenewalRequest) async {
-        do throws(CertificateIssuerClient.Failure) {
-            let requests = try await onHost { hostState throws(GRPCStatus) in
-                try hostState.cluster(job.cluster).certificates.beginRenewal(job)
-            }
-            let issued = try await issuers.requestCertificates(job, requests)
-            let proof = try await onHost { hostState throws(GRPCStatus) in
-                try hostState.cluster(job.cluster).certificates.activateCertificates(job, issued.certificates)
-            }
-            try await verify(proof, job.inventory)
-        } catch { await recordFailure(job.cluster, error, job.retrySeconds) }
-    }
-
-    /// Completes a renewal that a crash interrupted between the switch and its proof.
-    private func resumeVerification(_ proof: PendingRenewal, _ inventory: Inventory) async {
-        do throws(CertificateIssuerClient.Failure) { try await verify(proof, inventory) } catch {
-            await recordFailure(proof.cluster, error, 300)
+    /// By how many seconds this host's clock is ahead of each other host's; nil for a host that does not respond.
+    private func clockOffsets() async -> [Int64?] {
+        await agent.otherHosts().concurrentMap { host in
+            // A host that does not respond has no vote.
+            let facts: AgentPB.DescribeResponse? = try? await transport.call(
+                host, RPC.Agent.describe, AgentPB.DescribeRequest(), seconds: 5, policy: .probe)
+            return facts.map { Int64(Clock.wall() / 1_000_000_000) - $0.wallClock / 1_000_000_000 }
         }
     }
 
-    private func recordFailure(_ cluster: String, _ failure: CertificateIssuerClient.Failure, _ retrySeconds: Int64) async {
-        await service.host { hostState in
-            let certificates = hostState.cluster(cluster).certificates
-            switch failure {
-            case .waiting(let text):
-                certificates.renewalFailed(text, retrySeconds: 20, isWaiting: true)
-            case .failed(let text):
-                certificates.renewalFailed(text, retrySeconds: retrySeconds, isWaiting: false)
-            }
-        }
+    /// A wrong clock would issue certificates that the other members reject. Of two medians the smaller counts, so that one host with a
+    /// wrong clock cannot stop the renewals of two others.
+    static func clockProblem(_ offsets: [Int64?]) -> String? {
+        guard offsets.isMajority({ $0 != nil }) else { return nil }
+        let sorted = offsets.compactMap(\.self).sorted()
+        let (low, high) = (sorted[(sorted.count - 1) / 2], sorted[sorted.count / 2])
+        guard low > clockOffsetMax || high < -clockOffsetMax else { return nil }
+        let offset = low > 0 ? "\(CertificateExpiryWarning.span(low)) ahead of" : "\(CertificateExpiryWarning.span(-high)) behind"
+        return "this host's clock is \(offset) those of the other hosts; synchronize it"
     }
 
-    func onHost<Value: Sendable>(
-        _ body: @escaping @Sendable (HostState) throws(GRPCStatus) -> Value
-    ) async throws(CertificateIssuerClient.Failure) -> Value {
-        let result: Result<Value, GRPCStatus> = await service.host { hostState in
-            do throws(GRPCStatus) { return .success(try body(hostState)) } catch { return .failure(error) }
+    private func verify(_ pending: PendingRenewal) async throws(AgentError) {
+        let (paths, state, inventory, me) = try await agent.run { host throws(AgentError) in
+            guard let inventory = host.machine.inventory else { throw AgentError(.refused, "\(host.machine.name) has no inventory") }
+            return (host.machine.paths, try host.machine.unit().active, inventory, try host.machine.entry(in: inventory))
         }
-        switch result {
-        case .success(let value): return value
-        case .failure(let status): throw .failed(status.message)
-        }
-    }
-
-    // MARK: The proof
-
-    private func verify(_ proof: PendingRenewal, _ inventory: Inventory) async throws(CertificateIssuerClient.Failure) {
-        let active = try await onHost { hostState throws(GRPCStatus) in
-            try hostState.perform { () throws(SupervisorError) in try hostState.backend.state(proof.cluster).active }
-        }
-        guard active == "active" || active == "activating" || active == "reloading" else {
-            let evidence = "serial \(proof.serials["server"] ?? "kept"); not verified on the ports because the member is \(active)"
-            return try await onHost { hostState throws(GRPCStatus) in
-                try hostState.cluster(proof.cluster).certificates.endRenewal(proof, evidence, failure: nil)
-            }
-        }
+        let serial = pending.serials["server"] ?? pending.serials["peer"] ?? "kept"
+        let isRunning = ["active", "activating", "reloading"].contains(state)
         let end = Clock.monotonic() + Self.verificationTimeout
-        var problem = await runBlocking { [self] in verificationFailure(proof, inventory) }
-        while problem != nil && Clock.monotonic() < end {
-            // Only the end of the agent cancels a renewal.
-            try? await Task.sleep(for: .milliseconds(500))
-            problem = await runBlocking { [self] in verificationFailure(proof, inventory) }
+        var problem: String?
+        while isRunning {
+            problem = await runBlocking { Self.verificationFailure(pending, me, at: inventory.localAddress(me), paths) }
+            if problem == nil || Clock.monotonic() >= end { break }
+            // After a cancellation the next start of the agent verifies again.
+            guard (try? await Task.sleep(for: .milliseconds(500))) != nil else { return }
         }
-        let failure = problem
-        let evidence = "now serving serial \(proof.serials["server"] ?? proof.serials["peer"] ?? "")"
-        try await onHost { hostState throws(GRPCStatus) in
-            try hostState.cluster(proof.cluster).certificates.endRenewal(proof, evidence, failure: failure)
-        }
+        let evidence =
+            isRunning ? "now serving serial \(serial)" : "serial \(serial); not verified on the ports because the member is \(state)"
+        try await agent.run { [problem] host throws(AgentError) in try host.certificates.endRenewal(pending, evidence, failure: problem) }
     }
 
-    /// Why the ports of this host's member do not show the expected certificates yet. Blocks.
-    private func verificationFailure(_ proof: PendingRenewal, _ inventory: Inventory) -> String? {
-        guard let me = inventory.hosts.first(where: { $0.name == host }) else { return "\(host) is not in the inventory" }
-        let dialled = inventory.localAddress(me)
+    /// Why the member's ports do not present the new certificates. Blocks.
+    private static func verificationFailure(_ pending: PendingRenewal, _ me: Inventory.Host, at address: String, _ paths: ClusterPaths)
+        -> String?
+    {
         for (kind, port) in [(CertificateKind.server, me.clientPort), (.peer, me.peerPort)] {
-            guard let wanted = proof.serials[kind.rawValue] else { continue }
+            guard let wanted = pending.serials[kind.rawValue] else { continue }
             do throws(HandshakeProbe.Failure) {
-                let probe = HandshakeProbe.of(kind.ca, directories.tls(proof.cluster))
-                let shown = Hexadecimal.encode(try probe.handshake(dialled, port, name: me.address, confirmed: true).serial)
-                if shown != wanted { return "port \(port) presents serial \(shown), expected \(wanted)" }
+                let leaf = try HandshakeProbe.of(kind.ca, paths.tls).handshake(address, port, name: me.address, confirmed: true)
+                if case let serial = Hexadecimal.encode(leaf.serial), serial != wanted {
+                    return "port \(port) presents serial \(serial), expected \(wanted)"
+                }
             } catch { return "port \(port): \(error)" }
         }
         return nil
-    }
-}
-
-extension HandshakeProbe {
-    /// Makes handshakes as the member with this folder would.
-    static func of(_ role: CARole, _ directory: String) -> HandshakeProbe {
-        HandshakeProbe(
-            trustedCA: "\(directory)/\(role.bundle)", certificate: "\(directory)/\(role.rawValue).crt",
-            key: "\(directory)/\(role.rawValue).key")
-    }
-}
-
-extension ConnectivityCheck {
-    /// Makes handshakes from this host with its member's certificates, or the agent's own. The results are in the order of the
-    /// edges.
-    static func probeAll(_ targets: [AgentPB.ProbeTarget], _ directories: AgentPaths, _ cluster: String) async -> [AgentPB.Handshake] {
-        await probeAll(targets) { target in
-            if target.role == agent {
-                return HandshakeProbe(
-                    trustedCA: directories.ca, certificate: directories.certificate, key: directories.key, usesHTTP2: true)
-            }
-            guard let role = CARole(rawValue: target.role) else { return nil }
-            return HandshakeProbe.of(role, directories.tls(cluster))
-        }
     }
 }

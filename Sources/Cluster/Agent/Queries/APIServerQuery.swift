@@ -1,18 +1,18 @@
 // Reports the state of the Kubernetes API server on this host.
 
-import GRPC
+import AgentCore
+import ClusterIO
 import Host
 import JSON
-import Operations
 import Planner
 
 enum APIServerQuery: JSONCommandQuery {
     typealias Payload = APIServerStateRequest
 
     static func facts(
-        _ payload: APIServerStateRequest, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> JSONValue {
-        let places = try await agent.host(as: caller) { hostState throws(GRPCStatus) in APIServerPaths(hostState.directories) }
+        _ payload: APIServerStateRequest, _ caller: Caller, _ agent: HostActor
+    ) async throws(AgentError) -> JSONValue {
+        let places = try await agent.run { host throws(AgentError) in APIServerPaths(host.machine.paths.agent) }
         return await runBlocking { places.probe() }?.json ?? .null
     }
 }

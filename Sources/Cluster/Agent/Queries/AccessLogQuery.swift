@@ -1,11 +1,10 @@
-// Who changed a key last, as far as the access log of this host's member has it. The server's own configuration says where that is.
+// Finds the last change of a key in the access log of this host's member. The server's configuration says where that log is.
 
-import Crypto
-import GRPC
+import AgentCore
+import ClusterIO
 import Host
 import JSON
 import Linux
-import Operations
 import Planner
 import Systemd
 import Telemetry
@@ -15,10 +14,10 @@ enum AccessLogQuery: JSONCommandQuery {
     typealias Payload = LastChangeQuery
 
     static func facts(
-        _ payload: LastChangeQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> JSONValue {
-        let settings = try await agent.host(as: caller) { hostState in hostState.directories.configuration(cluster) + "/server.yaml" }
-        return await runBlocking { find(payload, of: cluster, settings).json }
+        _ payload: LastChangeQuery, _ caller: Caller, _ agent: HostActor
+    ) async throws(AgentError) -> JSONValue {
+        let paths = await agent.run { $0.machine.paths }
+        return await runBlocking { find(payload, of: paths.cluster, paths.configuration + "/server.yaml").json }
     }
 
     private static func find(_ payload: LastChangeQuery, of cluster: String, _ settings: String) -> AccessLogResult {

@@ -1,46 +1,53 @@
-// Questions to an agent that change nothing and need no claim. Each has its own file and an entry in `AgentQueryRegistry`.
+// Requests that need no lock. Each has an entry in `AgentQueryRegistry`.
 
-import GRPC
+import AgentCore
 import Host
 import JSON
 import Planner
 import Protobuf
+
+/// Who may make a request. Operators may make all of them.
+enum RequestAccess: Sendable {
+    case operators
+    /// Also the agents of the hosts that the record or the inventory file lists.
+    case hostsOfCluster
+    /// Like `hostsOfCluster`, but any agent if this host cannot read its record, so that the fault can be seen and repaired.
+    case hostsOfClusterIfKnown
+    /// Any agent with a valid certificate, so that a removed host can learn of its removal.
+    case anyAgent
+}
 
 protocol AgentQuery: SendableMetatype {
     associatedtype Request: WireMessage
     associatedtype Response: WireMessage
 
     static var method: MethodDescriptor { get }
-    /// Whether agents of other hosts may ask, and not only operators.
-    static var allowsAgentCallers: Bool { get }
-    /// Runs beside the host's thread; `agent.host(as: caller) { keeper in ... }` gets there.
-    static func respond(_ request: Request, _ caller: AuditCaller, _ agent: AgentService) async throws(GRPCStatus) -> Response
+    static var access: RequestAccess { get }
+    static func respond(_ request: Request, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> Response
 }
 
 enum AgentQueryRegistry {
     static let all: [any AgentQuery.Type] = [
-        StepJournalQuery.self, AuditLogQuery.self, HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self,
-        IncarnationHistoryQuery.self, TrustedCAsQueryHandler.self, PreviousReleaseQuery.self, MetricsHistoryQuery.self, APIServerQuery.self,
-        AccessLogQuery.self, OperationProgressHandler.self,
+        DescribeQuery.self, ObserveQuery.self, PromiseHandler.self, AcceptHandler.self, EndorseHandler.self, RecordQuery.self,
+        MemberProbeQuery.self, MemberHashQuery.self, MemberPageQuery.self, QuarantineQuery.self, StepJournalQuery.self, AuditLogQuery.self,
+        HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self, TrustedCAsQueryHandler.self, PreviousReleaseQuery.self,
+        MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self,
     ]
 }
 
-/// A question without a message of its own in agent.proto.
+/// A query that has no message of its own in agent.proto.
 protocol JSONCommandQuery: AgentQuery where Request == CommandRequest<Payload>, Response == CommandResponse {
     associatedtype Payload: AgentCommand
-    static func facts(
-        _ payload: Payload, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> JSONValue
+
+    static func facts(_ payload: Payload, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> JSONValue
 }
 
 extension JSONCommandQuery {
     static var method: MethodDescriptor { Request.method }
-    static var allowsAgentCallers: Bool { false }
+    static var access: RequestAccess { .operators }
 
-    static func respond(_ request: Request, _ caller: AuditCaller, _ agent: AgentService) async throws(GRPCStatus) -> Response {
-        guard let payload = request.command, let cluster = request.header?.cluster, isPlainName(cluster) else {
-            throw GRPCStatus(.invalidArgument, request.validationError ?? "the request must name a cluster")
-        }
-        return CommandResponse(isChanged: false, evidence: "", facts: try await facts(payload, of: cluster, caller, agent))
+    static func respond(_ request: Request, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> Response {
+        guard let payload = request.command else { throw AgentError(.invalidRequest, request.validationError ?? "") }
+        return CommandResponse(isChanged: false, evidence: "", facts: try await facts(payload, caller, agent))
     }
 }

@@ -1,18 +1,19 @@
-// Returns the report of this host's backup process.
+// Returns the report of this host's backup worker.
 
-import GRPC
+import AgentCore
 import Host
 import JSON
 import Planner
 
 enum BackupReportQuery: JSONCommandQuery {
     typealias Payload = BackupStatusQuery
+    static let access = RequestAccess.hostsOfCluster
 
     static func facts(
-        _ payload: BackupStatusQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { hostState throws(GRPCStatus) in
-            try hostState.currentBackupReport(cluster)?.json ?? .null
+        _ payload: BackupStatusQuery, _ caller: Caller, _ agent: HostActor
+    ) async throws(AgentError) -> JSONValue {
+        try await agent.run { host throws(AgentError) in
+            try host.machine.currentBackupReport()?.json ?? .null
         }
     }
 }

@@ -1,28 +1,29 @@
-// Questions that operations ask before they change authorities or programs.
+// Queries that precede a CA rotation or a rollback.
 
-import GRPC
+import AgentCore
 import Host
 import JSON
 import Planner
 
-/// Which authorities this host trusts in one role, and which one issued its certificates.
+/// Which CAs this host trusts in one role, and which one issued its certificates.
 enum TrustedCAsQueryHandler: JSONCommandQuery {
     typealias Payload = TrustedCAsQuery
 
     static func facts(
-        _ payload: TrustedCAsQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { hostState throws(GRPCStatus) in try hostState.trust(payload.role, cluster).json }
+        _ payload: TrustedCAsQuery, _ caller: Caller, _ agent: HostActor
+    ) async throws(AgentError) -> JSONValue {
+        try await agent.run { host throws(AgentError) in try host.machine.trust(payload.role).json }
     }
 }
 
-/// The program that the member ran before.
+/// The binary that the member ran before.
 enum PreviousReleaseQuery: JSONCommandQuery {
     typealias Payload = RollbackTargetQuery
+    static let access = RequestAccess.hostsOfCluster
 
     static func facts(
-        _ payload: RollbackTargetQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { hostState in .string(hostState.cluster(cluster).memberRelease.previousRelease() ?? "") }
+        _ payload: RollbackTargetQuery, _ caller: Caller, _ agent: HostActor
+    ) async throws(AgentError) -> JSONValue {
+        try await agent.run { host throws(AgentError) in .string(host.memberRelease.previousRelease() ?? "") }
     }
 }

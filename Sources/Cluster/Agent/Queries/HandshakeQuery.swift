@@ -1,25 +1,29 @@
-// Makes TLS handshakes with other ports from this host, using its member's certificates, to show what this host can reach.
+// Makes TLS handshakes from this host, with its member's certificates or the agent's own, to show what it can reach.
 
-import GRPC
+import AgentCore
+import AgentProtocol
+import ClusterIO
 import Host
-import Operations
 import Planner
 import Protobuf
 
 enum HandshakeQuery: AgentQuery {
     static let method = RPC.Agent.probeTLS
-    static let allowsAgentCallers = true
+    static let access = RequestAccess.hostsOfCluster
 
-    static func respond(
-        _ request: AgentPB.ProbeTLSRequest, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> AgentPB.ProbeTLSResponse {
-        guard isPlainName(request.cluster), request.targets.count <= ConnectivityCheck.endpointsMax else {
-            throw GRPCStatus(.invalidArgument, "the request must name a cluster and at most \(ConnectivityCheck.endpointsMax) endpoints")
+    static func respond(_ request: AgentPB.ProbeTLSRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+        -> AgentPB.ProbeTLSResponse
+    {
+        guard request.targets.count <= ConnectivityCheck.endpointsMax else {
+            throw AgentError(.invalidRequest, "the request may name at most \(ConnectivityCheck.endpointsMax) endpoints")
         }
-        let directories = try await agent.host(as: caller) { hostState throws(GRPCStatus) in
-            try hostState.peerAllowlist.authorize(request.targets, by: caller.name)
-            return hostState.directories
+        let paths = try await agent.run { host throws(AgentError) in
+            try AgentProbeLimits(host.machine).check(request.targets, by: caller.principal)
+            return host.machine.paths
         }
-        return AgentPB.ProbeTLSResponse(handshakes: await ConnectivityCheck.probeAll(request.targets, directories, request.cluster))
+        let handshakes = await ConnectivityCheck.probeAll(request.targets) { target in
+            target.role == ConnectivityCheck.agent ? .ofAgent(paths) : CARole(rawValue: target.role).map { .of($0, paths.tls) }
+        }
+        return AgentPB.ProbeTLSResponse(handshakes: handshakes)
     }
 }

@@ -1,7 +1,7 @@
 // Returns the plots of the last hours, for an operator who has only just opened the status page.
 
+import AgentCore
 import Console
-import GRPC
 import Host
 import JSON
 import Planner
@@ -10,10 +10,10 @@ enum MetricsHistoryQuery: JSONCommandQuery {
     typealias Payload = PlotHistoryQuery
 
     static func facts(
-        _ payload: PlotHistoryQuery, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> JSONValue {
-        try await agent.host(as: caller) { hostState in
-            PlotHistoryQuery.facts(PlotHistoryFile(hostState.directories.records(cluster) + "/pace").read(now: hostState.now))
+        _ payload: PlotHistoryQuery, _ caller: Caller, _ agent: HostActor
+    ) async throws(AgentError) -> JSONValue {
+        try await agent.run { host throws(AgentError) in
+            PlotHistoryQuery.facts(PlotHistoryFile(host.machine.paths.plots).read(now: host.machine.now))
         }
     }
 }

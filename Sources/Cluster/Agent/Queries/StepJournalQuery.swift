@@ -1,36 +1,35 @@
 // Returns the journal of steps and the audit log from the disk.
 
-import GRPC
+import AgentCore
+import AgentProtocol
 import Host
 import Protobuf
 
 enum StepJournalQuery: AgentQuery {
     static let method = RPC.Agent.readJournal
-    static let allowsAgentCallers = false
+    static let access = RequestAccess.operators
 
     static func respond(
-        _ request: AgentPB.ReadJournalRequest, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> AgentPB.ReadJournalResponse {
-        try await agent.host(as: caller) { hostState throws(GRPCStatus) in
-            try hostState.checkName(request.cluster)
-            let path = hostState.directories.journal(request.cluster)
+        _ request: AgentPB.ReadJournalRequest, _ caller: Caller, _ agent: HostActor
+    ) async throws(AgentError) -> AgentPB.ReadJournalResponse {
+        try await agent.run { host throws(AgentError) in
+            let path = host.machine.paths.journal
             return AgentPB.ReadJournalResponse(
-                records: try hostState.perform { try StepJournal.tail(path, Int(min(request.limit, 1000))) },
-                damage: hostState.cluster(request.cluster).records.journalDamage())
+                records: try host.machine.perform { try StepJournal.tail(path, Int(min(request.limit, 1000))) },
+                damage: host.log.journalDamage())
         }
     }
 }
 
 enum AuditLogQuery: AgentQuery {
     static let method = RPC.Agent.readAudit
-    static let allowsAgentCallers = false
+    static let access = RequestAccess.operators
 
     static func respond(
-        _ request: AgentPB.ReadAuditRequest, _ caller: AuditCaller, _ agent: AgentService
-    ) async throws(GRPCStatus) -> AgentPB.ReadAuditResponse {
-        try await agent.host(as: caller) { hostState throws(GRPCStatus) in
-            try hostState.checkName(request.cluster)
-            return try hostState.cluster(request.cluster).audit.read(request)
+        _ request: AgentPB.ReadAuditRequest, _ caller: Caller, _ agent: HostActor
+    ) async throws(AgentError) -> AgentPB.ReadAuditResponse {
+        try await agent.run { host throws(AgentError) in
+            return try host.log.read(request)
         }
     }
 }

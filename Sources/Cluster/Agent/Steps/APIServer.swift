@@ -1,16 +1,12 @@
-// Stops and starts the Kubernetes API server on this host. It is a static pod, so its manifest is moved to where the kubelet does
-// not look, and back.
+// Stops and starts the Kubernetes API server on this host. It is a static pod, so its manifest is moved out of the kubelet's directory
+// and back.
 
-import Crypto
-import GRPC
+import AgentCore
 import HTTP1
 import Host
 import Inventory
-import JSON
 import Linux
-import Operations
 import Planner
-import Primitives
 import Recovery
 import TLS
 import Transport
@@ -31,17 +27,17 @@ struct APIServerPaths: Sendable {
     var isManifestActive: Bool { FileSystem.mayExist(manifest) }
     var isSetAside: Bool { FileSystem.mayExist(aside) }
 
-    /// If there are two manifests, only a person can say which one is right.
-    func check(_ host: String) throws(GRPCStatus) {
+    /// If there are two manifests, an operator must decide which one is right.
+    func check(_ host: String) throws(AgentError) {
         guard isManifestActive || isSetAside else {
-            throw GRPCStatus(.failedPrecondition, "\(host) has no API server: \(manifest) does not exist")
+            throw AgentError(.refused, "\(host) has no API server: \(manifest) does not exist")
         }
         guard !isManifestActive || !isSetAside else {
-            throw GRPCStatus(.failedPrecondition, "\(host) has both \(manifest) and \(aside); remove the one that should not be used")
+            throw AgentError(.refused, "\(host) has both \(manifest) and \(aside); remove the one that should not be used")
         }
     }
 
-    /// Asks the API server, on a thread that may wait; nil when there is none.
+    /// Probes the API server, and blocks. Nil if there is none.
     func probe() -> APIServerState? {
         guard isManifestActive || isSetAside else { return nil }
         let bytes: [UInt8]
@@ -57,7 +53,7 @@ struct APIServerPaths: Sendable {
             let httpClient = try BlockingHTTPClient(origin, trustedCA: ca, timeoutSeconds: 3)
             switch httpClient.send("GET", "/readyz", HTTPFields(), []) {
             case .success(let response):
-                // 401 means that it admits no anonymous callers. It answers 403 until it has read its own rules.
+                // 401 means that it admits no anonymous callers. It responds with 403 until it has read its own rules.
                 state.isReady = response.status == 200 || response.status == 401
                 state.details = "HTTP status \(response.status)"
             case .failure(.refused(let reason)): (state.isListening, state.details) = (false, reason)
@@ -71,21 +67,21 @@ struct APIServerPaths: Sendable {
 struct StopAPIServerStep: JSONCommandStep, SynchronousStep {
     typealias Payload = StopAPIServerCommand
 
-    private let host: HostState
+    let host: ManagedHost
     private let places: APIServerPaths
 
-    init(_ request: AuthorizedRequest<CommandRequest<StopAPIServerCommand>>, _ host: HostState) {
-        (self.host, places) = (host, APIServerPaths(host.directories))
+    init(_ request: AuthorizedRequest<CommandRequest<StopAPIServerCommand>>, _ host: ManagedHost) {
+        (self.host, places) = (host, APIServerPaths(host.machine.paths.agent))
     }
 
-    func alreadyDone() throws(GRPCStatus) -> String? {
-        try places.check(host.host.name)
+    func alreadyDone() throws(AgentError) -> String? {
+        try places.check(machine.name)
         return places.isSetAside ? places.aside : nil
     }
 
-    func act() throws(GRPCStatus) -> String {
-        try host.perform { () throws(SystemError) in try FileSystem.makeDirectories(places.asideDirectory) }
-        try host.move(places.manifest, to: places.aside)
+    func act() throws(AgentError) -> String {
+        try machine.perform { () throws(SystemError) in try FileSystem.makeDirectories(places.asideDirectory) }
+        try machine.move(places.manifest, to: places.aside)
         return places.aside
     }
 }
@@ -93,20 +89,20 @@ struct StopAPIServerStep: JSONCommandStep, SynchronousStep {
 struct StartAPIServerStep: JSONCommandStep, SynchronousStep {
     typealias Payload = StartAPIServerCommand
 
-    private let host: HostState
+    let host: ManagedHost
     private let places: APIServerPaths
 
-    init(_ request: AuthorizedRequest<CommandRequest<StartAPIServerCommand>>, _ host: HostState) {
-        (self.host, places) = (host, APIServerPaths(host.directories))
+    init(_ request: AuthorizedRequest<CommandRequest<StartAPIServerCommand>>, _ host: ManagedHost) {
+        (self.host, places) = (host, APIServerPaths(host.machine.paths.agent))
     }
 
-    func alreadyDone() throws(GRPCStatus) -> String? {
-        try places.check(host.host.name)
+    func alreadyDone() throws(AgentError) -> String? {
+        try places.check(machine.name)
         return places.isManifestActive ? places.manifest : nil
     }
 
-    func act() throws(GRPCStatus) -> String {
-        try host.move(places.aside, to: places.manifest)
+    func act() throws(AgentError) -> String {
+        try machine.move(places.aside, to: places.manifest)
         return places.manifest
     }
 }

@@ -1,56 +1,51 @@
-// Sets the member's old data aside and puts that of the new incarnation in its place. There is no automatic way back after this,
-// because clients write to the new data.
+// Moves the staged data of the new timeline into place, after the old data has been quarantined. This cannot be undone automatically.
 
-import AgentAPI
-import Crypto
-import GRPC
-import Glibc
+import AgentCore
 import Host
 import Linux
-import Operations
 import Planner
-import Primitives
-import Protobuf
 import Recovery
 
 struct ActivateStagedDataStep: JSONCommandStep, SynchronousStep {
     typealias Payload = ActivateStagedDataCommand
 
     private let request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>
-    private let host: HostState
+    let host: ManagedHost
     private var newCluster: ClusterRebuildSpec { request.payload().newCluster }
 
-    init(_ request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>, _ host: HostState) {
+    init(_ request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
-    func alreadyDone() throws(GRPCStatus) -> String? {
-        let places = try MemberDataPaths(request.cluster, host)
-        return try host.perform { try places.isActivated(newCluster) } ? "\(newCluster.identity)" : nil
+    func alreadyDone() throws(AgentError) -> String? {
+        try host.memberGuard.checkMayActivate(token: newCluster.token, request.step)
+        let places = try MemberDataPaths(machine)
+        return try machine.perform { try places.isActivated(newCluster) } ? "\(newCluster.identity)" : nil
     }
 
-    func act() throws(GRPCStatus) -> String {
-        let places = try MemberDataPaths(request.cluster, host)
-        try host.requireServerStopped(request.cluster)
-        if try !host.perform({ try places.isPartlyActivated(newCluster) }) {
-            guard try host.perform({ try places.isStaged(newCluster) }) else {
-                throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no staged data for \(newCluster.identity)")
+    func act() throws(AgentError) -> String {
+        let places = try MemberDataPaths(machine)
+        try machine.requireServerStopped()
+        if try !machine.perform({ try places.isPartlyActivated(newCluster) }) {
+            guard try machine.perform({ try places.isStaged(newCluster) }) else {
+                throw AgentError(.refused, "\(machine.name) has no staged data for \(newCluster.identity)")
             }
-            guard try !host.exists(places.member) else {
-                throw GRPCStatus(.failedPrecondition, "the old data on \(host.host.name) has not been quarantined yet")
+            guard try !machine.exists(places.member) else {
+                throw AgentError(.refused, "the old data on \(machine.name) has not been quarantined yet")
             }
-            try host.move(places.stagedMember, to: places.member)
-            host.crashPoint("activate-staged-data/half")
+            try Quarantine(machine).moveOrphanedLog()
+            try machine.move(places.stagedMember, to: places.member)
+            machine.crashPoint("activate-staged-data/half")
         }
-        if let waiting = places.stagedLog { try host.move(waiting, to: places.log) }
+        if let waiting = places.stagedLog { try machine.move(waiting, to: places.log) }
         bestEffort { try FileSystem.removeEmptyDirectory(places.staging) }
         if let backup = newCluster.backup { FileSystem.removeBestEffort(places.received(backup.sha256)) }
         return "\(newCluster.identity)"
     }
 
-    func verify() throws(GRPCStatus) {
+    func verify() throws(AgentError) {
         guard try alreadyDone() != nil else {
-            throw GRPCStatus(.internal, "\(host.host.name): the activated data does not belong to \(newCluster.identity)")
+            throw AgentError(.failed, "\(machine.name): the activated data does not belong to \(newCluster.identity)")
         }
     }
 }

@@ -1,20 +1,20 @@
-// The list of all steps, roughly in the order in which a cluster needs them. Each names the call that serves it.
+// The list of all steps, roughly in the order in which a cluster needs them.
 
 enum AgentStepRegistry {
     static let all: [any SynchronousStep.Type] = [
-        WriteLedgerStep.self,
+
         // Certificates.
-        GenerateKeysStep.self, InstallCertificatesStep.self, RevokeCertificatesStep.self, GenerateCAKeyStep.self,
+        GenerateKeysStep.self, InstallCertificatesStep.self, ObtainCertificatesStep.self, GenerateCAKeyStep.self,
         InstallIntermediateCAStep.self,
         UpdateTrustBundleStep.self,
-        // The program.
+        // The release.
         PrepareUploadStep.self, UploadChunkStep.self, InstallReleaseStep.self, ActivateReleaseStep.self, SetRollbackTargetStep.self,
         // The member.
         RenderFilesStep.self, ControlServerStep.self, QuarantineDataStep.self,
         // Backups.
         RequestBackupStep.self, StoreEncryptedCAsStep.self,
-        // Data of the next incarnation.
+        // Data of the next timeline.
         ReceiveBackupStep.self, ActivateStagedDataStep.self, DiscardStagedDataStep.self, StopAPIServerStep.self, StartAPIServerStep.self,
     ]
-    static let long: [any LongRunningStep.Type] = [ObtainCertificatesStep.self, StageRecoveryDataStep.self, ConvertDataStep.self]
+    static let long: [any LongRunningStep.Type] = [ChangeClusterStep.self, StageRecoveryDataStep.self, ConvertDataStep.self]
 }

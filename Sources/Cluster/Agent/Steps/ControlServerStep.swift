@@ -1,93 +1,49 @@
-// Starts and stops the server of this host's member, sets whether it may be started at all, and pauses or resumes operations.
+// Starts, stops, enables and masks the server, as far as `MemberGuard` allows.
 
-import Crypto
-import GRPC
-import Glibc
+import AgentCore
+import AgentProtocol
 import Host
-import Linux
 import Protobuf
 
 extension AgentPB.ControlRequest: StepRequest {}
 
 struct ControlServerStep: SynchronousStep {
     static let method = RPC.Agent.control
-    static let allowsCoordinators = true
-    static func name(_ request: AgentPB.ControlRequest) -> String { request.actions.map(actionName).joined(separator: "+") }
+    static let allowsAgents = true
+
+    static func name(_ request: AgentPB.ControlRequest) -> String {
+        let names: [AgentPB.ControlRequest.Action: String] = [
+            .start: "start", .stop: "stop", .restart: "restart", .enable: "enable", .disable: "disable", .mask: "mask", .unmask: "unmask",
+        ]
+        return request.actions.map { names[$0] ?? "verb-\($0.rawValue)" }.joined(separator: "+")
+    }
 
     private let request: AuthorizedRequest<AgentPB.ControlRequest>
-    private let host: HostState
-    private let hosted: HostedCluster
+    let host: ManagedHost
+    private(set) var isChanged = false
 
-    init(_ request: AuthorizedRequest<AgentPB.ControlRequest>, _ host: HostState) {
-        (self.request, self.host, hosted) = (request, host, host.cluster(request.cluster))
-    }
+    init(_ request: AuthorizedRequest<AgentPB.ControlRequest>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
 
-    static func check(
-        _ request: AgentPB.ControlRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
-    ) throws(GRPCStatus) {
-        for action in request.actions where ![.start, .restart, .enable, .unmask].contains(action) {
-            throw host.denied("an agent may not \(actionName(action)) a server")
-        }
-        guard request.actions.contains(.unmask) else { return }
-        guard try host.ledger(file.inventory.name)?.members.contains(where: { $0.name == host.host.name }) == true else {
-            throw host.denied("this host is not a member, so its server stays masked")
-        }
-    }
-
-    /// An operator's order to restart is always carried out.
-    func alreadyDone() throws(GRPCStatus) -> String? {
-        guard request.isFromCoordinator, request.actions.contains(.restart) else { return nil }
-        let unit = try state()
-        let isNeeded =
-            hosted.server.needsRestart(unit, try hosted.files.desiredFiles()) || hosted.memberRelease.needsRestartForRelease(unit)
-        return isNeeded ? nil : "already running with the current settings"
-    }
-
-    func act() throws(GRPCStatus) -> String {
-        for action in request.actions { try apply(action) }
-        let state = try state()
-        return "\(state.active) (\(state.sub))"
-    }
-
-    private func state() throws(GRPCStatus) -> AgentPB.UnitState {
-        try host.perform { () throws(SupervisorError) in try host.backend.state(request.cluster) }
-    }
-
-    private func apply(_ action: AgentPB.ControlRequest.Action) throws(GRPCStatus) {
-        let (cluster, backend) = (request.cluster, host.backend)
-        let pauseFile = host.directories.records(cluster) + "/paused"
-        switch action {
-        case .start, .restart:
-            try hosted.data.verifyIdentity()
-            try hosted.memberRelease.verifyActiveBinary()
-            try host.perform { () throws(SupervisorError) in
-                if try backend.needsReload(cluster) { try backend.reload() }
-                if action == .start { try backend.start(cluster) } else { try backend.restart(cluster) }
+    mutating func act() throws(AgentError) -> String {
+        do throws(AgentError) {
+            let response = try host.memberGuard.control(request.actions, request.step)
+            isChanged = response.isChanged
+            return response.evidence
+        } catch {
+            guard error.kind == .refused, request.actions.contains(where: { $0 == .start || $0 == .restart }), let advice else {
+                throw error
             }
-            try hosted.memberRelease.recordStartedRelease()
-        case .stop: try host.perform { () throws(SupervisorError) in try backend.stop(cluster) }
-        case .enable, .disable: try host.perform { () throws(SupervisorError) in try backend.setEnabled(cluster, action == .enable) }
-        case .mask, .unmask: try host.perform { () throws(SupervisorError) in try backend.setMasked(cluster, action == .mask) }
-        case .pause:
-            let text = request.reason.isEmpty ? "no reason given" : request.reason
-            try host.perform { () throws(SystemError) in try FileSystem.write(Array(text.utf8), to: pauseFile, mode: 0o600) }
-        case .resume: try host.perform { try FileSystem.remove(pauseFile) }
-        default: throw GRPCStatus(.invalidArgument, "unknown service action: \(action.rawValue)")
+            machine.emit(.startRefused(error.message + advice))
+            throw AgentError(.refused, error.message + advice)
         }
     }
 
-    static func actionName(_ action: AgentPB.ControlRequest.Action) -> String {
-        switch action {
-        case .start: "start"
-        case .stop: "stop"
-        case .restart: "restart"
-        case .enable: "enable"
-        case .disable: "disable"
-        case .mask: "mask"
-        case .unmask: "unmask"
-        case .pause: "pause"
-        case .resume: "resume"
-        default: "verb-\(action.rawValue)"
-        }
+    /// What to append to a refused start. Nil if the data and the membership are not the reason.
+    private var advice: String? {
+        let (record, data, rebuild) = (request.step.record, MemberData(machine).read(), "covey member rebuild \(machine.name)")
+        guard let member = record.activeMembership?.member(named: machine.name), data.state != .unknown else { return "" }
+        if data.state == .absent { return member.wasStarted ? "; to resync from the other members: \(rebuild)" : nil }
+        if record.owner(of: data, on: machine.name) == .currentMember { return nil }
+        return ". Move each member's data back to its own host; if the data of \(machine.name) is lost: \(rebuild)"
     }
 }

@@ -2,10 +2,9 @@
 // beside it. The server must be stopped. The caller masks the unit first, because starting the wrong engine on the data would
 // damage it.
 
-import Crypto
-import GRPC
+import AgentCore
+import ClusterIO
 import Host
-import Operations
 import Planner
 
 struct ConvertDataStep: JSONCommandStep, LongRunningStep {
@@ -16,44 +15,44 @@ struct ConvertDataStep: JSONCommandStep, LongRunningStep {
     }
 
     private let request: AuthorizedRequest<CommandRequest<ChangeEngineCommand>>
-    private let host: HostState
+    let host: ManagedHost
     private var engine: String { request.payload().engine }
 
-    init(_ request: AuthorizedRequest<CommandRequest<ChangeEngineCommand>>, _ host: HostState) {
+    init(_ request: AuthorizedRequest<CommandRequest<ChangeEngineCommand>>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
-    func alreadyDone() throws(GRPCStatus) -> String? {
-        let places = try MemberDataPaths(request.cluster, host)
-        let current = try host.perform { try places.engine }
+    func alreadyDone() throws(AgentError) -> String? {
+        let places = try MemberDataPaths(machine)
+        let current = try machine.perform { try places.engine }
         return current == engine && !places.isPartlyConverted ? "the data is in \(engine) format" : nil
     }
 
-    func begin() throws(GRPCStatus) -> Plan {
-        let places = try MemberDataPaths(request.cluster, host)
-        try host.requireServerStopped(request.cluster)
-        guard try !host.perform({ try places.engine }).isEmpty || places.isPartlyConverted else {
-            throw GRPCStatus(
-                .failedPrecondition,
-                "there is no data in \(host.displayPath(places.data)) on \(host.host.name); to resync from the other members: "
-                    + "covey member rebuild \(host.host.name)")
+    func begin() throws(AgentError) -> Plan {
+        let places = try MemberDataPaths(machine)
+        try machine.requireServerStopped()
+        guard try !machine.perform({ try places.engine }).isEmpty || places.isPartlyConverted else {
+            throw AgentError(
+                .refused,
+                "there is no data in \(machine.displayPath(places.data)) on \(machine.name); to resync from the other members: "
+                    + "covey member rebuild \(machine.name)")
         }
-        try host.cluster(request.cluster).adoptedUnit.takeDataOwnership()
+        try host.adoptedUnit.takeDataOwnership()
         return Plan(places: places, engine: engine)
     }
 
-    static func work(_ plan: Plan) async throws(GRPCStatus) -> Bool {
+    static func work(_ plan: Plan) async throws(AgentError) -> Bool {
         guard let complaint = await runBlocking({ plan.places.convert(to: plan.engine) }) else { return true }
-        throw GRPCStatus(.failedPrecondition, complaint)
+        throw AgentError(.refused, complaint)
     }
 
-    func finish(_ product: Bool) throws(GRPCStatus) -> String {
-        let (places, former) = (try MemberDataPaths(request.cluster, host), engine == "covey" ? "etcd" : "covey")
-        return "the data is in \(engine) format; the old data is kept in \(host.displayPath(places.data))/member.\(former)"
+    func finish(_ product: Bool) throws(AgentError) -> String {
+        let (places, former) = (try MemberDataPaths(machine), engine == "covey" ? "etcd" : "covey")
+        return "the data is in \(engine) format; the old data is kept in \(machine.displayPath(places.data))/member.\(former)"
     }
 
-    func verify() throws(GRPCStatus) {
+    func verify() throws(AgentError) {
         guard try alreadyDone() == nil else { return }
-        throw GRPCStatus(.internal, "\(host.host.name): the data is still not in \(engine) format")
+        throw AgentError(.failed, "\(machine.name): the data is still not in \(engine) format")
     }
 }

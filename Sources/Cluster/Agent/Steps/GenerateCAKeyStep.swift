@@ -1,17 +1,14 @@
-// Makes the key of an issuing authority on the host that will hold it. The operator issues its certificate.
+// Generates the key of one of this host's intermediate CAs, and returns its signing request.
 
+import AgentCore
+import AgentProtocol
 import Crypto
-import GRPC
 import Host
 import Planner
 import Protobuf
 
 extension AgentPB.GenerateCAKeyRequest: StepRequest {
-    var validationError: String? { IntermediateCAKind(rawValue: role) == nil ? IntermediateCAKind.unknown(role) : nil }
-}
-
-extension IntermediateCAKind {
-    static func unknown(_ name: String) -> String { "unknown CA role \"\(name)\"" }
+    var validationError: String? { CARole(rawValue: role) == nil ? "unknown CA role \"\(role)\"" : nil }
 }
 
 struct GenerateCAKeyStep: SynchronousStep {
@@ -19,19 +16,19 @@ struct GenerateCAKeyStep: SynchronousStep {
     static func name(_ request: AgentPB.GenerateCAKeyRequest) -> String { "ca-key" }
 
     private let request: AuthorizedRequest<AgentPB.GenerateCAKeyRequest>
-    private let host: HostState
+    let host: ManagedHost
     private var signingRequest = AgentPB.SigningRequestFile()
 
-    init(_ request: AuthorizedRequest<AgentPB.GenerateCAKeyRequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
+    init(_ request: AuthorizedRequest<AgentPB.GenerateCAKeyRequest>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
 
-    mutating func act() throws(GRPCStatus) -> String {
-        let directory = host.directories.intermediatesDirectory(request.cluster)
-        signingRequest = try host.perform { () throws(PKIError) in
+    mutating func act() throws(AgentError) -> String {
+        let directory = machine.paths.intermediatesDirectory
+        signingRequest = try machine.perform { () throws(PKIError) in
             try PKIFileSystem.makeDirectories(directory)
             let key = try PrivateKey.generate()
             try PKIFileSystem.write(key.pem, to: "\(directory)/\(request.role).key.pending", mode: 0o600)
             return AgentPB.SigningRequestFile(
-                name: request.role, pem: try CertificateSigningRequest.create(key: key, commonName: host.host.name).pem)
+                name: request.role, pem: try CertificateSigningRequest.create(key: key, commonName: machine.name).pem)
         }
         return "generated a key for the intermediate \(request.role) CA"
     }

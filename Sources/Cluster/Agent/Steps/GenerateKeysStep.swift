@@ -1,13 +1,11 @@
-// Makes keys on this host, which never leave it, and requests for certificates of the member or the agent. The operator issues the
-// certificates.
+// Generates keys for the member or the agent, and returns signing requests for the operator. The keys never leave the host.
 
+import AgentCore
+import AgentProtocol
 import Certificates
 import Crypto
-import GRPC
 import Host
-import Inventory
 import Linux
-import Operations
 import Planner
 import Protobuf
 
@@ -25,33 +23,33 @@ struct GenerateKeysStep: SynchronousStep {
     static func name(_ request: AgentPB.RequestCertificatesRequest) -> String { request.isOfAgent ? "identity-key" : "keys" }
 
     private let request: AuthorizedRequest<AgentPB.RequestCertificatesRequest>
-    private let host: HostState
+    let host: ManagedHost
     private var requests: [AgentPB.SigningRequestFile] = []
 
-    init(_ request: AuthorizedRequest<AgentPB.RequestCertificatesRequest>, _ host: HostState) {
+    init(_ request: AuthorizedRequest<AgentPB.RequestCertificatesRequest>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
-    mutating func act() throws(GRPCStatus) -> String {
+    mutating func act() throws(AgentError) -> String {
         if request.request.isOfAgent {
             requests.append(try host.identity.createCSR())
             return "generated a key for the agent certificate"
         }
-        let hosted = host.cluster(request.cluster)
-        let directory = host.directories.nextTLS(request.cluster)
-        let given = try hosted.operationLock.externalCertificateKinds(request.header)
-        try hosted.files.makeDirectory()
-        try host.perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o750) }
+        let directory = machine.paths.nextTLS
+        let given = CertificateKind.external(request.inventory)
+        try machine.makeConfigurationDirectory()
+        try host.generations.remove(directory)
+        try machine.perform { try FileSystem.makeDirectories(directory, mode: 0o750) }
         if !given.isEmpty {
-            try hosted.certificates.importExternal(given, try hosted.operationLock.operationInventory(request.header), into: directory)
+            try host.certificates.importExternal(given, request.inventory, into: directory)
         }
         for name in request.names where !given.contains(where: { $0.rawValue == name }) {
             requests.append(
-                try host.perform { () throws(PKIError) in
+                try machine.perform { () throws(PKIError) in
                     let key = try PrivateKey.generate()
                     try PKIFileSystem.write(key.pem, to: "\(directory)/\(name).key", mode: 0o600)
                     return AgentPB.SigningRequestFile(
-                        name: name, pem: try CertificateSigningRequest.create(key: key, commonName: host.host.name).pem)
+                        name: name, pem: try CertificateSigningRequest.create(key: key, commonName: machine.name).pem)
                 })
         }
         let made = requests.map(\.name).joined(separator: ", ")
@@ -60,13 +58,4 @@ struct GenerateKeysStep: SynchronousStep {
     }
 
     func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.RequestCertificatesResponse { .init(requests: requests) }
-}
-
-extension OperationLock {
-    /// The certificates that are made elsewhere, according to the operation's inventory.
-    func externalCertificateKinds(_ header: AgentPB.StepHeader) throws(GRPCStatus) -> [CertificateKind] {
-        guard try hosted.records.lastOperation()?.inventory.isEmpty == false else { return [] }
-        let inventory = try operationInventory(header)
-        return CertificateKind.allCases.filter { ExternalCertificate.directory($0, inventory) != nil }
-    }
 }

@@ -1,11 +1,10 @@
 // Installs certificates that the operator has issued for keys of this host's member or agent. Renaming one link puts them into use.
 
+import AgentCore
+import AgentProtocol
 import Certificates
 import Crypto
-import GRPC
 import Host
-import Linux
-import Operations
 import Planner
 import Primitives
 import Protobuf
@@ -19,29 +18,25 @@ struct InstallCertificatesStep: SynchronousStep {
     static func name(_ request: AgentPB.InstallCertificatesRequest) -> String { request.ofAgent == nil ? "certificates" : "identity" }
 
     private let request: AuthorizedRequest<AgentPB.InstallCertificatesRequest>
-    private let host: HostState
+    let host: ManagedHost
 
-    init(_ request: AuthorizedRequest<AgentPB.InstallCertificatesRequest>, _ host: HostState) {
+    init(_ request: AuthorizedRequest<AgentPB.InstallCertificatesRequest>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
-    func act() throws(GRPCStatus) -> String {
+    func act() throws(AgentError) -> String {
         if let own = request.request.ofAgent { return "now serving serial \(try host.identity.install(own.pem))" }
-        let hosted = host.cluster(request.cluster)
-        let next = host.directories.nextTLS(request.cluster)
-        let given = try hosted.operationLock.externalCertificateKinds(request.header)
+        let next = machine.paths.nextTLS
+        let given = CertificateKind.external(request.inventory)
         let first = request.certificates.first?.name ?? given.first?.rawValue
-        guard try host.exists(next), let first else {
-            throw GRPCStatus(.failedPrecondition, "no keys were generated for these certificates")
+        guard try machine.exists(next), let first else {
+            throw AgentError(.refused, "no keys were generated for these certificates")
         }
-        try host.perform { () throws(PKIError) in try write(to: next, without: given) }
-        try hosted.generations.chownAllToServer(next)
-        let leaf = try host.perform { () throws(PKIError) in try Certificate.load("\(next)/\(first).crt")[0] }
+        try machine.perform { () throws(PKIError) in try write(to: next, without: given) }
+
+        let leaf = try machine.perform { () throws(PKIError) in try Certificate.load("\(next)/\(first).crt")[0] }
         let serial = Hexadecimal.encode(leaf.serial)
-        try hosted.generations.activate(hosted.generations.newGenerationName(serial), from: next)
-        try hosted.generations.linkClientFiles()
-        hosted.renewal.failure = nil
-        hosted.generations.removeOld()
+        try host.certificates.activate(next, serial: serial)
         return "serial \(serial)"
     }
 
@@ -55,9 +50,9 @@ struct InstallCertificatesStep: SynchronousStep {
             let chain = try Certificate.chain(pem: file.pem, source: file.name)
             let key = try PrivateKey.load("\(next)/\(file.name).key")
             guard chain[0].belongs(to: key) else {
-                throw PKIError.mismatch(certificate: file.name, key: "the key generated on \(host.host.name)")
+                throw PKIError.mismatch(certificate: file.name, key: "the key generated on \(machine.name)")
             }
-            guard chain[0].notBefore <= host.now else {
+            guard chain[0].notBefore <= machine.now else {
                 throw PKIError.library(what: file.name, reason: "is not valid yet; check for clock skew")
             }
             try PKIFileSystem.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)

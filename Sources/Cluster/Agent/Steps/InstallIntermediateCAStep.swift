@@ -1,17 +1,17 @@
-// Receives the certificate of an issuing authority whose key was made here, or the order to give the authority up.
+// Installs the certificate of an intermediate CA whose key was generated on this host, or deletes the CA.
 
+import AgentCore
+import AgentProtocol
 import Crypto
-import GRPC
 import Glibc
 import Host
 import Linux
-import Operations
 import Planner
 import Primitives
 import Protobuf
 
 extension AgentPB.InstallCARequest: StepRequest {
-    var validationError: String? { IntermediateCAKind(rawValue: role) == nil ? IntermediateCAKind.unknown(role) : nil }
+    var validationError: String? { CARole(rawValue: role) == nil ? "unknown CA role \"\(role)\"" : nil }
 }
 
 struct InstallIntermediateCAStep: SynchronousStep {
@@ -19,33 +19,38 @@ struct InstallIntermediateCAStep: SynchronousStep {
     static func name(_ request: AgentPB.InstallCARequest) -> String { "install-ca" }
 
     private let request: AuthorizedRequest<AgentPB.InstallCARequest>
-    private let host: HostState
-    private var path: String { "\(host.directories.intermediatesDirectory(request.cluster))/\(request.role)" }
+    let host: ManagedHost
+    private var path: String { "\(machine.paths.intermediatesDirectory)/\(request.role)" }
 
-    init(_ request: AuthorizedRequest<AgentPB.InstallCARequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
+    init(_ request: AuthorizedRequest<AgentPB.InstallCARequest>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
 
-    func alreadyDone() -> String? {
+    func alreadyDone() throws(AgentError) -> String? {
         let isHeld = FileSystem.mayExist(path + ".key") || FileSystem.mayExist(path + ".crt")
-        return request.pem.isEmpty && !isHeld ? "no intermediate CA to remove" : nil
+        if request.pem.isEmpty { return isHeld ? nil : "no intermediate CA to remove" }
+        // The request may be repeated after the pending key has been renamed.
+        let isInstalled = try machine.perform {
+            try FileSystem.readIfExists(path + ".crt") == request.pem && !FileSystem.exists(path + ".key.pending")
+        }
+        return isInstalled ? "already installed" : nil
     }
 
-    func act() throws(GRPCStatus) -> String {
+    func act() throws(AgentError) -> String {
         let path = path
         if request.pem.isEmpty {
-            for end in [".key", ".crt", ".key.pending", ".bundle"] { try host.perform { try FileSystem.remove(path + end) } }
+            for end in [".key", ".crt", ".key.pending", ".bundle"] { try machine.perform { try FileSystem.remove(path + end) } }
             return "removed the intermediate \(request.role) CA"
         }
-        let serial = try host.perform { () throws(PKIError) in
+        let serial = try machine.perform { () throws(PKIError) in
             let certificate = try Certificate.chain(pem: request.pem, source: request.role)[0]
             guard certificate.isCA, certificate.belongs(to: try PrivateKey.load(path + ".key.pending")) else {
-                throw PKIError.mismatch(certificate: certificate.subject, key: "the key generated on \(host.host.name)")
+                throw PKIError.mismatch(certificate: certificate.subject, key: "the key generated on \(machine.name)")
             }
             try PKIFileSystem.write(request.pem, to: path + ".crt", mode: 0o600)
             if !request.bundle.isEmpty { try PKIFileSystem.write(request.bundle, to: path + ".bundle", mode: 0o644) }
             return Hexadecimal.encode(certificate.serial)
         }
-        try host.perform { try FileSystem.rename(path + ".key.pending", to: path + ".key") }
-        try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: path) }
+        try machine.perform { try FileSystem.rename(path + ".key.pending", to: path + ".key") }
+        try machine.perform { () throws(SystemError) in try FileSystem.syncParent(of: path) }
         return "installed the intermediate \(request.role) CA, serial \(serial)"
     }
 }

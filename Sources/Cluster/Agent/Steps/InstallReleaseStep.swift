@@ -1,38 +1,39 @@
-// Turns a program that was sent, or the host's own package, into a version slot. No member runs it yet.
+// Installs a release from an uploaded binary or from the host's package, without activating it.
 
-import GRPC
+import AgentCore
+import AgentProtocol
+import ClusterIO
 import Host
 import Inventory
-import Operations
 import Protobuf
 
 extension AgentPB.InstallReleaseRequest: StepRequest {}
 
 struct InstallReleaseStep: SynchronousStep {
     static let method = RPC.Agent.installRelease
-    static let allowsCoordinators = true
+    static let allowsAgents = true
     static func name(_ request: AgentPB.InstallReleaseRequest) -> String { "install" }
 
     private let request: AuthorizedRequest<AgentPB.InstallReleaseRequest>
-    private let host: HostState
+    let host: ManagedHost
     private(set) var isChanged = false
     private var release = ""
 
-    init(_ request: AuthorizedRequest<AgentPB.InstallReleaseRequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
+    init(_ request: AuthorizedRequest<AgentPB.InstallReleaseRequest>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
 
     static func check(
-        _ request: AgentPB.InstallReleaseRequest, coordinatedBy file: InventoryWatcher.Content, _ host: HostState
-    ) throws(GRPCStatus) {
-        guard request.sha256.isEmpty else { throw host.denied("only operators may upload binaries") }
+        _ request: AgentPB.InstallReleaseRequest, ofAgentApplying inventory: Inventory, _ host: ManagedHost
+    ) throws(AgentError) {
+        guard request.sha256.isEmpty else { throw host.machine.denied("only operators may upload binaries") }
     }
 
-    mutating func act() throws(GRPCStatus) -> String {
-        let memberRelease = host.cluster(request.cluster).memberRelease
-        let before = Set(try host.perform { try host.releases.all() }.map(\.name))
+    mutating func act() throws(AgentError) -> String {
+        let memberRelease = host.memberRelease
+        let before = Set(try machine.perform { try host.memberRelease.releases.all() }.map(\.name))
         let found =
             request.sha256.isEmpty
-            ? try memberRelease.installPackage(request.header) : try memberRelease.installUpload(request.sha256, request.header)
-        try host.perform { () throws(ReleaseError) in try host.releases.check(found) }
+            ? try memberRelease.installPackage(request.inventory) : try memberRelease.installUpload(request.sha256, request.inventory)
+        try machine.perform { () throws(ReleaseError) in try host.memberRelease.releases.check(found) }
         try memberRelease.checkConfiguration(found)
         isChanged = !before.contains(found.name)
         release = found.name

@@ -18,7 +18,7 @@ extension AuthorizedRequest {
 
 protocol JSONCommandStep: AgentStep where Request == CommandRequest<Payload>, Response == CommandResponse {
     associatedtype Payload: AgentCommand
-    /// Facts for the caller; null when the evidence says everything.
+    /// The step's result; null if it has none.
     var facts: JSONValue { get }
 }
 

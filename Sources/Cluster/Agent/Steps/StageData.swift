@@ -1,16 +1,11 @@
-// Makes the data of the cluster's next incarnation beside the old data, from this host's member or from a backup that was sent.
+// Creates the data of the next timeline beside the old data, from this host's member, a quarantine entry or an uploaded backup.
 
-import AgentAPI
-import Crypto
-import GRPC
-import Glibc
+import AgentCore
+import ClusterIO
 import Host
 import JSON
 import Linux
-import Operations
 import Planner
-import Primitives
-import Protobuf
 import Recovery
 
 struct StageRecoveryDataStep: JSONCommandStep, LongRunningStep {
@@ -21,48 +16,49 @@ struct StageRecoveryDataStep: JSONCommandStep, LongRunningStep {
     }
 
     private let request: AuthorizedRequest<CommandRequest<StageRecoveryDataCommand>>
-    private let host: HostState
+    let host: ManagedHost
     private var newCluster: ClusterRebuildSpec { request.payload().newCluster }
     private var isInPlace = false
 
-    init(_ request: AuthorizedRequest<CommandRequest<StageRecoveryDataCommand>>, _ host: HostState) {
+    init(_ request: AuthorizedRequest<CommandRequest<StageRecoveryDataCommand>>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
-    /// True when the new data is already in place, so that nothing needs to be set aside.
+    /// True if the new data is already in place, so that nothing must be quarantined.
     var facts: JSONValue { .bool(isInPlace) }
 
-    mutating func alreadyDone() throws(GRPCStatus) -> String? {
-        let places = try MemberDataPaths(request.cluster, host)
-        isInPlace = try host.perform { try places.isActivated(newCluster) || places.isPartlyActivated(newCluster) }
-        let isDone = try host.perform { try isInPlace || places.isStaged(newCluster) }
+    mutating func alreadyDone() throws(AgentError) -> String? {
+        try request.step.checkMayStage(newCluster, on: machine.name)
+        let places = try MemberDataPaths(machine)
+        isInPlace = try machine.perform { try places.isActivated(newCluster) || places.isPartlyActivated(newCluster) }
+        let isDone = try machine.perform { try isInPlace || places.isStaged(newCluster) }
         return isDone ? "\(newCluster.identity)" : nil
     }
 
-    func begin() throws(GRPCStatus) -> Plan {
-        let places = try MemberDataPaths(request.cluster, host)
-        try host.requireServerStopped(request.cluster)
-        for directory in places.directories { try host.makeDataDirectory(directory) }
+    func begin() throws(AgentError) -> Plan {
+        let places = try MemberDataPaths(machine, quarantined: newCluster.quarantined)
+        try machine.requireServerStopped()
+        for directory in places.directories { try machine.makeDataDirectory(directory) }
         // Data of an earlier attempt.
-        _ = try host.discardStagedData(places)
+        _ = try machine.discardStagedData(places)
         return Plan(places: places, newCluster: newCluster)
     }
 
-    static func work(_ plan: Plan) async throws(GRPCStatus) -> Bool {
-        if let complaint = await runBlocking({ plan.places.stage(plan.newCluster) }) { throw GRPCStatus(.failedPrecondition, complaint) }
+    static func work(_ plan: Plan) async throws(AgentError) -> Bool {
+        if let complaint = await runBlocking({ plan.places.stage(plan.newCluster) }) { throw AgentError(.refused, complaint) }
         return true
     }
 
-    func finish(_ product: Bool) throws(GRPCStatus) -> String {
-        let places = try MemberDataPaths(request.cluster, host)
-        // Moved out of the folder that is about to be set aside.
-        if let new = places.newLog, let waiting = places.stagedLog { try host.move(new, to: waiting) }
+    func finish(_ product: Bool) throws(AgentError) -> String {
+        let places = try MemberDataPaths(machine)
+        // The new log leaves the directory that is about to be quarantined.
+        if let new = places.newLog, let waiting = places.stagedLog { try machine.move(new, to: waiting) }
         return "\(newCluster.identity)"
     }
 
-    mutating func verify() throws(GRPCStatus) {
+    mutating func verify() throws(AgentError) {
         guard try alreadyDone() != nil else {
-            throw GRPCStatus(.internal, "\(host.host.name): the newly created data does not belong to \(newCluster.identity)")
+            throw AgentError(.failed, "\(machine.name): the newly created data does not belong to \(newCluster.identity)")
         }
     }
 }
@@ -72,27 +68,29 @@ struct DiscardStagedDataStep: JSONCommandStep, SynchronousStep {
     typealias Payload = DiscardStagedDataCommand
 
     private let request: AuthorizedRequest<CommandRequest<DiscardStagedDataCommand>>
-    private let host: HostState
+    let host: ManagedHost
 
-    init(_ request: AuthorizedRequest<CommandRequest<DiscardStagedDataCommand>>, _ host: HostState) {
+    init(_ request: AuthorizedRequest<CommandRequest<DiscardStagedDataCommand>>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
-    func act() throws(GRPCStatus) -> String {
+    func act() throws(AgentError) -> String {
         let newCluster = request.payload().newCluster
-        let places = try MemberDataPaths(request.cluster, host)
-        guard try !host.perform({ try places.isActivated(newCluster) || places.isPartlyActivated(newCluster) }) else {
-            throw GRPCStatus(
-                .failedPrecondition, "the new data is already active on \(host.host.name); this cannot be undone automatically")
+        let places = try MemberDataPaths(machine)
+        guard request.step.record.membership?.token != newCluster.token,
+            try !machine.perform({ try places.isActivated(newCluster) || places.isPartlyActivated(newCluster) })
+        else {
+            throw AgentError(
+                .refused, "the new data is already active on \(machine.name); this cannot be undone automatically")
         }
         if let backup = newCluster.backup { FileSystem.removeBestEffort(places.received(backup.sha256)) }
-        return try host.discardStagedData(places) ? "the staged data was moved aside" : "no data was staged yet"
+        return try machine.discardStagedData(places) ? "the staged data was moved aside" : "no data was staged yet"
     }
 }
 
-extension HostState {
+extension Machine {
     /// False: there was none.
-    fileprivate func discardStagedData(_ places: MemberDataPaths) throws(GRPCStatus) -> Bool {
+    fileprivate func discardStagedData(_ places: MemberDataPaths) throws(AgentError) -> Bool {
         let there = try perform { try [places.staging, places.newLog, places.stagedLog].compactMap { $0 }.filter(FileSystem.exists) }
         for old in there {
             var moment = now
@@ -100,5 +98,16 @@ extension HostState {
             try move(old, to: "\(old)-given-up-\(moment)")
         }
         return !there.isEmpty
+    }
+}
+
+extension AuthorizedStep {
+    /// Data may be staged for a timeline that the record already has, or whose predecessor the operation may end.
+    func checkMayStage(_ spec: ClusterRebuildSpec, on host: String) throws(AgentError) {
+        guard spec.host == host else {
+            throw AgentError(.invalidRequest, "the new timeline starts on \(spec.host.reported), not on \(host)")
+        }
+        guard let current = record.membership?.token, current != spec.token, !record.allows(.endTimeline(token: current)) else { return }
+        throw AgentError(.refused, "the operation's plan does not include the end of timeline \(current)")
     }
 }

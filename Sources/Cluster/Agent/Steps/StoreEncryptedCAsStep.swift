@@ -1,10 +1,8 @@
-// Stores the cluster's sealed authorities for its backups. Without them a cluster restored from nothing would get new authorities,
-// and every client would have to trust them.
+// Stores the cluster's encrypted CAs for its backups. Without them a restored cluster would get new CAs, which every client would have to
+// trust.
 
-import Crypto
-import GRPC
+import AgentCore
 import Host
-import JSON
 import Linux
 import Planner
 
@@ -12,17 +10,17 @@ struct StoreEncryptedCAsStep: JSONCommandStep, SynchronousStep {
     typealias Payload = StoreCAArchiveCommand
 
     private let request: AuthorizedRequest<CommandRequest<StoreCAArchiveCommand>>
-    private let host: HostState
+    let host: ManagedHost
 
-    init(_ request: AuthorizedRequest<CommandRequest<StoreCAArchiveCommand>>, _ host: HostState) {
+    init(_ request: AuthorizedRequest<CommandRequest<StoreCAArchiveCommand>>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
-    func act() throws(GRPCStatus) -> String {
+    func act() throws(AgentError) -> String {
         let wanted: StoreCAArchiveCommand = request.payload()
-        let path = host.directories.encryptedCAs(request.cluster)
-        // Nobody on this host can open it.
-        try host.perform { () throws(SystemError) in try FileSystem.write(wanted.encrypted, to: path, mode: 0o644) }
+        let path = machine.paths.encryptedCAs
+        // The file is encrypted, and this host has no key for it.
+        try machine.perform { () throws(SystemError) in try FileSystem.write(wanted.encrypted, to: path, mode: 0o644) }
         return "\(wanted.encrypted.count) bytes, encrypted"
     }
 }

@@ -1,146 +1,148 @@
-// Changes which authorities this host trusts while one authority replaces another. The operator sends a bundle; the host compares
-// it with its own certificates, puts it into effect without a restart, and checks its own port. If the check fails, the old bundle
-// is restored.
+// Changes which CAs this host trusts during a CA rotation. The bundle takes effect without a restart. If the host's port then does not
+// accept exactly these CAs, the old bundle is restored.
 //
-// A bundle that would reject the host's own certificates is refused, whoever orders it. Every other host has the same bundle, and
-// would refuse this host.
+// A bundle that would reject the host's own certificates is refused, because the other hosts get the same bundle.
 
+import AgentCore
 import Certificates
+import ClusterIO
 import Crypto
-import GRPC
 import Host
-import Inventory
 import Linux
-import Operations
 import Planner
 import Primitives
-import Protobuf
 
 struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
     typealias Payload = TrustCAsCommand
 
     private let request: AuthorizedRequest<CommandRequest<TrustCAsCommand>>
-    private let host: HostState
+    let host: ManagedHost
     private var command: TrustCAsCommand { request.payload() }
     private var pem: [UInt8] { Array(command.bundle.utf8) }
     private var caSet: [Certificate] = []
     /// Restores the old bundle.
-    private var restorePreviousBundle: (() throws(GRPCStatus) -> Void)?
+    private var restorePreviousBundle: (() throws(AgentError) -> Void)?
 
-    init(_ request: AuthorizedRequest<CommandRequest<TrustCAsCommand>>, _ host: HostState) { (self.request, self.host) = (request, host) }
+    init(_ request: AuthorizedRequest<CommandRequest<TrustCAsCommand>>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
 
-    mutating func alreadyDone() throws(GRPCStatus) -> String? {
+    mutating func alreadyDone() throws(AgentError) -> String? {
         let pem = pem
-        caSet = try host.perform { () throws(PKIError) in try Certificate.chain(pem: pem, source: "the bundle") }
+        caSet = try machine.perform { () throws(PKIError) in try Certificate.chain(pem: pem, source: "the bundle") }
         guard caSet.allSatisfy(\.isCA) else {
-            throw GRPCStatus(.invalidArgument, "the bundle contains a certificate that is not a CA certificate")
+            throw AgentError(.invalidRequest, "the bundle contains a certificate that is not a CA certificate")
         }
         try checkOwnCertificatesStayValid()
-        guard let file = host.trustFile(command.role, request.cluster), try host.perform({ try FileSystem.readIfExists(file) }) == pem,
+        guard let file = machine.trustFile(command.role), try machine.perform({ try FileSystem.readIfExists(file) }) == pem,
             try verificationFailure() == nil
         else { return nil }
+        try updateIssuerBundle()
         return names
     }
 
-    mutating func act() throws(GRPCStatus) -> String {
-        let (pem, role, cluster, host) = (pem, command.role, request.cluster, host)
-        // This bundle is passed on to the hosts for which this one issues certificates.
-        let held = "\(host.directories.intermediatesDirectory(cluster))/\(role.rawValue).bundle"
-        if try host.exists(held) { try host.perform { () throws(SystemError) in try FileSystem.write(pem, to: held, mode: 0o644) } }
+    mutating func act() throws(AgentError) -> String {
+        let (pem, role, machine) = (pem, command.role, machine)
         if let member = CARole(rawValue: role.rawValue) {
-            let link = host.directories.tls(cluster)
-            let before = host.linkTarget(link)
-            restorePreviousBundle = { () throws(GRPCStatus) in try host.pointLink(link, to: before) }
-            try host.switchBundle(cluster, member, pem)
+            let link = machine.paths.tls
+            let before = machine.linkTarget(link)
+            restorePreviousBundle = { () throws(AgentError) in try machine.pointLink(link, to: before) }
+            try machine.switchBundle(member, pem)
         } else {
-            let file = host.directories.ca
-            let before = try host.perform { () throws(SystemError) in try FileSystem.read(file) }
-            restorePreviousBundle = { () throws(GRPCStatus) in
-                try host.perform { () throws(SystemError) in try FileSystem.write(before, to: file, mode: 0o644) }
+            let file = machine.paths.ca
+            let before = try machine.perform { () throws(SystemError) in try FileSystem.read(file) }
+            restorePreviousBundle = { () throws(AgentError) in
+                try machine.perform { () throws(SystemError) in try FileSystem.write(before, to: file, mode: 0o644) }
             }
-            try host.perform { () throws(SystemError) in try FileSystem.write(pem, to: file, mode: 0o644) }
-            try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: file) }
+            try machine.perform { () throws(SystemError) in try FileSystem.write(pem, to: file, mode: 0o644) }
+            try machine.perform { () throws(SystemError) in try FileSystem.syncParent(of: file) }
         }
-        host.crashPoint("trust/switched")
+        machine.crashPoint("trust/switched")
         return names
     }
 
-    /// A server reads its files again before the next handshake, so one look is enough.
-    func verify() throws(GRPCStatus) {
-        guard let failure = try verificationFailure() else { return host.cluster(request.cluster).generations.removeOld() }
+    /// A server reads its files again before the next handshake, so one probe is enough.
+    func verify() throws(AgentError) {
+        guard let failure = try verificationFailure() else {
+            host.generations.removeOld()
+            return try updateIssuerBundle()
+        }
         try restorePreviousBundle?()
-        throw GRPCStatus(.failedPrecondition, "\(host.host.name): \(failure); the previous CA bundle was restored")
+        throw AgentError(.refused, "\(machine.name): \(failure); the previous CA bundle was restored")
+    }
+
+    /// Renewals install the bundle that is stored with the intermediate CA.
+    private func updateIssuerBundle() throws(AgentError) {
+        let path = "\(machine.paths.intermediatesDirectory)/\(command.role.rawValue).bundle"
+        if try machine.exists(path) { try machine.writeDurably(pem, to: path, mode: 0o644) }
     }
 
     private var names: String { "trusts " + caSet.map(\.commonName).joined(separator: ", ") }
 
-    private func checkOwnCertificatesStayValid() throws(GRPCStatus) {
-        let (host, cluster, caSet) = (host, request.cluster, caSet)
+    private func checkOwnCertificatesStayValid() throws(AgentError) {
+
         guard let role = CARole(rawValue: command.role.rawValue) else {
-            return try host.perform { () throws(PKIError) in
-                let chain = try Certificate.load(host.directories.certificate), key = try PrivateKey.load(host.directories.key)
-                let problem = AgentIdentity.problem(chain, key, trusted: caSet, host.host, now: host.now)
+            return try machine.perform { () throws(PKIError) in
+                let chain = try Certificate.load(machine.paths.certificate), key = try PrivateKey.load(machine.paths.key)
+                let problem = AgentIdentity.problem(chain, key, trusted: caSet, machine.host, now: machine.now)
                 if let problem {
                     throw PKIError.library(what: "the agent certificate", reason: "\(problem) under the new CA bundle")
                 }
             }
         }
-        guard let inventory = host.storedInventory(cluster), let me = inventory.hosts.first(where: { $0.name == host.host.name }) else {
-            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no member of \(cluster)")
+        guard let inventory = machine.renderedInventory, let me = inventory.hosts.first(where: { $0.name == machine.name }) else {
+            throw AgentError(.refused, "\(machine.name) has no member of \(machine.cluster)")
         }
-        try host.perform { () throws(PKIError) in
+        try machine.perform { () throws(PKIError) in
             for kind in CertificateKind.allCases where kind.ca == role {
-                let chain = try Certificate.load("\(host.directories.tls(cluster))/\(kind.rawValue).crt")
-                if let problem = kind.problem(chain, nil, trusted: caSet, me, inventory, now: host.now) {
+                let chain = try Certificate.load("\(machine.paths.tls)/\(kind.rawValue).crt")
+                if let problem = kind.problem(chain, nil, trusted: caSet, me, inventory, now: machine.now) {
                     throw PKIError.library(what: "this host's \(kind.rawValue) certificate", reason: "\(problem) under the new CA bundle")
                 }
             }
         }
     }
 
-    /// Why the port does not accept certificates of exactly these authorities; nil when it does, or when nothing runs there.
-    private func verificationFailure() throws(GRPCStatus) -> String? {
-        // Upstream's server reads the bundle at its next start, which the caller orders.
-        if command.role != .agent, host.storedInventory(request.cluster)?.installedBinary != nil { return nil }
-        guard let taken = try host.acceptedCAs(command.role, request.cluster) else { return nil }
+    /// Why the port does not accept certificates of exactly these CAs; nil when it does, or when nothing runs there.
+    private func verificationFailure() throws(AgentError) -> String? {
+        // etcd reads the bundle at its next start, which the coordinator requests.
+        if command.role != .agent, machine.renderedInventory?.installedBinary != nil { return nil }
+        guard let taken = try machine.acceptedCAs(command.role) else { return nil }
         return taken == Set(caSet.map(\.commonName))
             ? nil : "the port accepts certificates issued by \(taken.sorted().joined(separator: " and "))"
     }
 }
 
-extension HostState {
+extension Machine {
     /// Nil when the host has no member.
-    fileprivate func trustFile(_ role: IntermediateCAKind, _ cluster: String) -> String? {
-        guard let role = CARole(rawValue: role.rawValue) else { return directories.ca }
-        let file = "\(directories.tls(cluster))/\(role.bundle)"
+    fileprivate func trustFile(_ role: CAKind) -> String? {
+        guard let role = CARole(rawValue: role.rawValue) else { return paths.ca }
+        let file = "\(paths.tls)/\(role.bundle)"
         return FileSystem.mayExist(file) ? file : nil
     }
 
-    /// The common names of the authorities that a port of this host says it accepts. Nil when nothing listens there.
-    fileprivate func acceptedCAs(_ role: IntermediateCAKind, _ cluster: String) throws(GRPCStatus) -> Set<String>? {
-        var probe = HandshakeProbe(
-            trustedCA: directories.ca, certificate: directories.certificate, key: directories.key, usesHTTP2: true)
+    /// The common names of the CAs that a port of this host says it accepts. Nil when nothing listens there.
+    fileprivate func acceptedCAs(_ role: CAKind) throws(AgentError) -> Set<String>? {
+        var probe = HandshakeProbe.ofAgent(paths)
         var (address, port, name) = (host.address, host.port, host.address)
         if let role = CARole(rawValue: role.rawValue) {
-            let unit = try perform { () throws(SupervisorError) in try backend.state(cluster) }
-            guard unit.active == "active", let inventory = storedInventory(cluster),
+            let unit = try unit()
+            guard unit.active == "active", let inventory = renderedInventory,
                 let me = inventory.hosts.first(where: { $0.name == host.name })
             else { return nil }
-            probe = .of(role, directories.tls(cluster))
+            probe = .of(role, paths.tls)
             (address, port, name) = (inventory.localAddress(me), role == .client ? me.clientPort : me.peerPort, me.address)
         }
         do throws(HandshakeProbe.Failure) {
             return Set(try probe.inspectPeerWithRetries(address, port, name: name).acceptedCAs.map(DistinguishedName.common))
-        } catch { throw GRPCStatus(.failedPrecondition, "\(host.name) port \(port): \(error)") }
+        } catch { throw AgentError(.refused, "\(host.name) port \(port): \(error)") }
     }
 
-    /// As with new certificates, everything else is copied unchanged into a new folder.
-    fileprivate func switchBundle(_ cluster: String, _ role: CARole, _ pem: [UInt8]) throws(GRPCStatus) {
-        let (current, next) = (directories.tls(cluster), directories.configuration(cluster) + "/tls-trust")
+    /// As with new certificates, everything else is copied unchanged into a new directory.
+    fileprivate func switchBundle(_ role: CARole, _ pem: [UInt8]) throws(AgentError) {
+        let (current, next) = (paths.tls, paths.configuration + "/tls-trust")
         // For a side without TLS there is nothing.
         let bundles = CARole.allCases.filter { FileSystem.mayExist("\(current)/\($0.bundle)") }
         let leaves = CertificateKind.allCases.filter { FileSystem.mayExist("\(current)/\($0.rawValue).crt") }
-        let generations = self.cluster(cluster).generations
+        let generations = CertificateGenerations(self)
         try generations.remove(next)
         let serial = try perform { () throws(PKIError) in
             try PKIFileSystem.makeDirectories(next, mode: 0o750)
@@ -156,22 +158,22 @@ extension HostState {
             }
             return Hexadecimal.encode(try Certificate.load("\(next)/\(leaves.first?.rawValue ?? "").crt")[0].serial)
         }
-        try generations.chownAllToServer(next)
+        try generations.shareWithServer(next)
         try generations.activate(generations.newGenerationName(serial), from: next)
     }
 
-    /// What this host trusts and accepts, and who issued its certificates, for the rotation of an authority.
-    func trust(_ role: IntermediateCAKind, _ cluster: String) throws(GRPCStatus) -> CARotation.Host {
-        // A file that cannot be read names no trusted authority.
+    /// What this host trusts and accepts, and who issued its certificates, for the rotation of a CA.
+    func trust(_ role: CAKind) throws(AgentError) -> CARotation.Host {
+        // A file that cannot be read names no trusted CA.
         func names(_ path: String?) -> Set<String>? { path.flatMap { try? Certificate.load($0) }.map { Set($0.map(\.commonName)) } }
         func issuer(_ path: String) -> String? { (try? Certificate.load(path).first).map { DistinguishedName.common($0.issuer) } }
-        var issuers: [String?] = [issuer("\(directories.intermediatesDirectory(cluster))/\(role.rawValue).crt")]
+        var issuers: [String?] = [issuer("\(paths.intermediatesDirectory)/\(role.rawValue).crt")]
         if let role = CARole(rawValue: role.rawValue) {
-            issuers += CertificateKind.allCases.filter { $0.ca == role }.map { issuer("\(directories.tls(cluster))/\($0.rawValue).crt") }
+            issuers += CertificateKind.allCases.filter { $0.ca == role }.map { issuer("\(paths.tls)/\($0.rawValue).crt") }
         } else {
-            issuers.append(issuer(directories.certificate))
+            issuers.append(issuer(paths.certificate))
         }
         return CARotation.Host(
-            trusts: names(trustFile(role, cluster)), accepts: try acceptedCAs(role, cluster), issuers: Set(issuers.compactMap { $0 }))
+            trusts: names(trustFile(role)), accepts: try acceptedCAs(role), issuers: Set(issuers.compactMap { $0 }))
     }
 }

@@ -1,9 +1,10 @@
-// Receives a piece of a program that was offered, or of a backup that is expected. The file has no final name yet, and the step
+// Receives a chunk of a binary that was offered, or of a backup that is expected. The file has no final name yet, and the step
 // that gives it one checks the whole file.
 
-import GRPC
+import AgentCore
+import AgentProtocol
+import ClusterIO
 import Host
-import Operations
 import Protobuf
 
 extension AgentPB.UploadReleaseRequest: StepRequest {}
@@ -14,20 +15,20 @@ struct UploadChunkStep: SynchronousStep {
     static func name(_ request: AgentPB.UploadReleaseRequest) -> String { "upload" }
 
     private let request: AuthorizedRequest<AgentPB.UploadReleaseRequest>
-    private let host: HostState
+    let host: ManagedHost
     private var received: UInt64 = 0
 
-    init(_ request: AuthorizedRequest<AgentPB.UploadReleaseRequest>, _ host: HostState) { (self.request, self.host) = (request, host) }
+    init(_ request: AuthorizedRequest<AgentPB.UploadReleaseRequest>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
 
-    mutating func act() throws(GRPCStatus) -> String {
-        if let size = try host.appendBackupChunk(request.request, request.cluster) {
+    mutating func act() throws(AgentError) -> String {
+        if let size = try machine.appendBackupChunk(request.request) {
             received = size
             return ""
         }
-        received = try host.perform { () throws(ReleaseError) in
-            try host.releases.append(request.sha256, at: request.offset, request.data)
+        received = try machine.perform { () throws(ReleaseError) in
+            try host.memberRelease.releases.append(request.sha256, at: request.offset, request.data)
         }
-        host.crashPoint("upload/acted")
+        machine.crashPoint("upload/acted")
         return ""
     }
 

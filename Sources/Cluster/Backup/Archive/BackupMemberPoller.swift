@@ -84,7 +84,7 @@ final class BackupMemberPoller: Sendable {
                 if endpoint == source { throw .cluster("the member of \(host) is unreachable: \(error)") }
             }
         }
-        // The revisions of different incarnations must never be mixed.
+        // The revisions of different timelines must never be mixed.
         guard !isReplaced else { throw .cluster("members report another cluster ID: the cluster was restored or recreated") }
         guard own + Self.lagMax >= newest else {
             throw .cluster("the member of \(host) is \(newest - own) entries behind the others; the backup waits until it has caught up")

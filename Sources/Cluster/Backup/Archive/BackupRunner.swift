@@ -90,7 +90,7 @@ package final class BackupRunner: Sendable {
 
     // MARK: The loop
 
-    /// Runs until the task is cancelled or the cluster is replaced by a new incarnation. The loop never waits for a target, so one that
+    /// Runs until the task is cancelled or the cluster starts a new timeline. The loop never waits for a target, so one that
     /// hangs blocks neither this host nor the other targets.
     package func run() async {
         await withDiscardingTaskGroup { group in

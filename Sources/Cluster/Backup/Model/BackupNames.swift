@@ -11,7 +11,7 @@
 
 import Primitives
 
-/// One incarnation of a cluster: the cluster's name, and the id it was created with.
+/// One timeline of a cluster: the cluster's name, and the id it was created with.
 package struct BackupTimeline: Hashable, Sendable, Comparable, CustomStringConvertible {
     package var cluster: String
     package var id: UInt64

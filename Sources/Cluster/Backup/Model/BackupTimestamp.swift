@@ -45,7 +45,7 @@ package struct BackupTimestamp: Hashable, Comparable, Sendable, CustomStringConv
             year <= CivilTime.lastYearInNanoseconds,
             let time = CivilTime(year: year, month: month, day: day, hour: hour, minute: minute, second: second)
         else { return nil }
-        return BackupTimestamp(nanoseconds: (time.unixSeconds - offset) * 1_000_000_000 + fraction)
+        return Int64(exactly: Int128(time.unixSeconds - offset) * 1_000_000_000 + Int128(fraction)).map(BackupTimestamp.init(nanoseconds:))
     }
 
     /// Reads what `compact` writes.

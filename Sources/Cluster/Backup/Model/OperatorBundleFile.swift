@@ -22,6 +22,10 @@ package struct OperatorBundleFile: Equatable, Sendable {
     package static let caDirectory = "ca/"
     package static let inventory = "cluster.yaml"
     package static let ledger = "ledger.json"
+    /// The signed cluster record.
+    package static let record = "record"
+    /// The cluster's UID, as text.
+    package static let uid = "uid"
 
     /// File names must not be longer than 100 bytes.
     package static func write(_ files: [OperatorBundleFile], at moment: BackupTimestamp) -> [UInt8] {

@@ -1,4 +1,4 @@
-// The retention policy for the backups of one incarnation. All pruning goes through it.
+// The retention policy for the backups of one timeline. All pruning goes through it.
 //
 // The newest backup of each recent hour, day and month is kept. Two are never deleted, whatever their age: the newest verified backup, and
 // the base of the point-in-time recovery window.

@@ -5,17 +5,12 @@
 import AgentAPI
 import Backup
 import BackupModel
-import CLI
+import ClusterIO
 import Compatibility
-import CoveyClient
-import Crypto
 import Glibc
 import Inventory
 import Linux
-import Operations
 import Planner
-import Primitives
-import YAML
 
 package struct BackupWorker: Sendable {
     package static let subcommandName = "backup-worker"
@@ -44,7 +39,7 @@ package struct BackupWorker: Sendable {
             kill(getpid(), SIGTERM)
         }
         _ = signals.wait()
-        BackupRunner.cleanUp(directories.backups(cluster))
+        BackupRunner.cleanUp(directories[cluster].backups)
         return outcome.code.withLock { $0 }
     }
 
@@ -52,7 +47,7 @@ package struct BackupWorker: Sendable {
 
     /// Works until the inventory changes.
     private func work() async -> Int32 {
-        let path = directories.inventory(cluster)
+        let path = directories[cluster].inventory
         do {
             let inventory = try InventoryFile.read(path).inventory
             guard let backupSettings = inventory.backup else { return 0 }
@@ -69,7 +64,7 @@ package struct BackupWorker: Sendable {
         }
     }
 
-    /// Members may not be running yet, or may not admit anybody.
+    /// The members may not be running yet, or may not admit clients.
     private func runBackups(_ settings: BackupRunner.Settings) async {
         var last = ""
         while !Task.isCancelled {
@@ -80,7 +75,7 @@ package struct BackupWorker: Sendable {
                 if "\(error)" != last { logError("\(error)") }
                 last = "\(error)"
             }
-            // Cancelled, the loop ends.
+            // Cancellation ends the loop.
             try? await Task.sleep(nanoseconds: 5_000_000_000)
         }
     }
@@ -95,22 +90,17 @@ package struct BackupWorker: Sendable {
     private struct ConfigurationError: Error, CustomStringConvertible { var description: String }
 
     private func settings(_ inventory: Inventory, _ backupSettings: BackupSettings) throws -> BackupRunner.Settings {
-        let configuration = directories.configuration(cluster)
-        var host = String(decoding: text(directories.hostNameFile(cluster)), as: UTF8.self)
-        // Agents of earlier releases leave no name. The member has the same one.
-        if host.isEmpty, case .text(let member)? = (try? YAMLNode.parse(text(configuration + "/server.yaml")))?["name"]?.scalar {
-            host = member
-        }
+        let host = String(decoding: text(directories[cluster].hostNameFile), as: UTF8.self)
         guard !host.isEmpty, let binary = MemberProcess.installedBinary() else {
             throw ConfigurationError(
-                description: "\(directories.hostNameFile(cluster)) does not contain this host's name; restart the agent")
+                description: "\(directories[cluster].hostNameFile) does not contain this host's name; restart the agent")
         }
         var settings = BackupRunner.Settings(
             cluster: cluster, backupSettings: backupSettings, host: host, endpoints: inventory.voters.map(\.clientURL),
-            tls: TLSCredentials(toMembersOf: inventory, in: configuration + "/client").tls,
-            directory: directories.backups(cluster), binary: binary, coveyVersion: ReleaseVersion.covey,
+            tls: TLSCredentials(toMembersOf: inventory, in: directories[cluster].client).tls,
+            directory: directories[cluster].backups, binary: binary, coveyVersion: ReleaseVersion.covey,
             inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)
-        settings.login = try login()
+        settings.login = try directories[cluster].login().map { .init(user: $0.user, password: $0.password) }
         settings.operatorFiles = { operatorFiles }
         return settings
     }
@@ -118,27 +108,15 @@ package struct BackupWorker: Sendable {
     /// The current contents of the files.
     private var operatorFiles: [OperatorBundleFile] {
         let files = [
-            (OperatorBundleFile.inventory, directories.inventory(cluster)), (OperatorBundleFile.ledger, directories.ledgerCopy(cluster)),
+            (OperatorBundleFile.inventory, directories[cluster].inventory), (OperatorBundleFile.ledger, directories[cluster].ledgerCopy),
+            (OperatorBundleFile.uid, directories[cluster].uidFile), (OperatorBundleFile.record, directories[cluster].recordCopy),
         ]
-        let caSet = CARole.allCases.map { ($0.bundle, directories.tls(cluster) + "/" + $0.bundle) }
-        let encryptedCAs = [(OperatorBundleFile.encryptedCAs, directories.encryptedCAs(cluster))]
+        let caSet = CARole.allCases.map { ($0.bundle, directories[cluster].tls + "/" + $0.bundle) }
+        let encryptedCAs = [(OperatorBundleFile.encryptedCAs, directories[cluster].encryptedCAs)]
         return (files + caSet + encryptedCAs).compactMap { name, path in
             let bytes = text(path)
             return bytes.isEmpty ? nil : OperatorBundleFile(name, bytes)
         }
     }
 
-    /// Reads `USER:PASSWORD`, which is needed when the cluster has users.
-    private func login() throws -> ClientConfiguration.Credentials? {
-        let path = "\(directories.configurations)/backup/\(cluster).login"
-        // The directory may be closed to this user. If a login is needed after all, the member rejects the backup, which is reported.
-        guard FileSystem.isAccessible(path) else { return nil }
-        let file = try FileSystem.readWithMode(path)
-        guard file.mode & 0o077 == 0 else {
-            throw ConfigurationError(description: "\(path) is readable by other users; run: chmod 600 \(path)")
-        }
-        let line = String(decoding: file.bytes.prefix { $0 != 0x0a }, as: UTF8.self)
-        guard let colon = line.firstIndex(of: ":") else { throw ConfigurationError(description: "\(path): expected USER:PASSWORD") }
-        return .init(user: String(line[..<colon]), password: String(line[line.index(after: colon)...]))
-    }
 }

@@ -1,14 +1,14 @@
-// The files and folders of an agent, below `root`. That is `/`, except in tests and on machines with several agents.
+// The files and directories of an agent, below `root`. The root is `/`, except in tests and on machines with several agents.
 //
-//     /etc/covey/agent/                 identity: agent.crt, agent.key, ca.crt, host.json
-//     /etc/covey/agent/intermediates/CLUSTER/   client.crt, client.key, peer.crt, peer.key: of a holder
-//     /etc/covey/inventory.yaml         put there by others, to converge by
-//     /etc/covey/CLUSTER/               cluster.yaml, server.yaml, ledger.json (a copy), tls -> tls-GENERATION,
-//                                       admitted-clients while the cluster is being made; server.d/*.yaml, which people write
-//     /var/lib/covey-agent/CLUSTER/     ledger.json, operation.json, journal, audit/
-//     /var/lib/covey/versions/          a folder a version slot: a program and where it is from
-//     /var/lib/covey/CLUSTER            the member's data; beside it CLUSTER.identity.json and quarantine/
+//     /etc/covey/agent/                         agent.crt, agent.key, ca.crt, host.json, revoked.crl
+//     /etc/covey/agent/intermediates/CLUSTER/   the host's own intermediate CAs: client and peer, .crt, .key and .bundle
+//     /etc/covey/inventory.yaml                 the inventory file from configuration management
+//     /etc/covey/CLUSTER/                       cluster.yaml, server.yaml, server.d/*.yaml, record, ledger.json, tls -> tls-GENERATION
+//     /var/lib/covey-agent/CLUSTER/             record, promise, journal, audit/
+//     /var/lib/covey/versions/                  one directory for each installed release
+//     /var/lib/covey/CLUSTER                    the member's data; beside it CLUSTER.identity.json and quarantine/
 
+import AgentAPI
 import BackupModel
 import Inventory
 
@@ -23,55 +23,67 @@ package struct AgentPaths: Sendable, Equatable {
     package var certificate: String { identity + "/agent.crt" }
     package var key: String { identity + "/agent.key" }
     package var ca: String { identity + "/ca.crt" }
-    var state: String { root + "/var/lib/covey-agent" }
-
-    var configurations: String { root + "/etc/covey" }
-    package func configuration(_ cluster: String) -> String { "\(configurations)/\(cluster)" }
-    package func inventory(_ cluster: String) -> String { configuration(cluster) + "/cluster.yaml" }
-    /// A copy for `covey status` on the host. The agent itself does not read it.
-    package func ledgerCopy(_ cluster: String) -> String { configuration(cluster) + "/ledger.json" }
-    /// This host's name in the inventory, for the process that takes backups.
-    package func hostNameFile(_ cluster: String) -> String { configuration(cluster) + "/host" }
-    /// What the agent reports about the inventory file on this host.
-    func reconcileStatusFile(_ cluster: String) -> String { configuration(cluster) + "/convergence.json" }
-    /// The clients that are admitted while the cluster is being made.
-    func admission(_ cluster: String) -> String { configuration(cluster) + "/admitted-clients" }
-    /// Settings of this host alone.
-    func localSettingsDirectory(_ cluster: String) -> String { configuration(cluster) + "/server.d" }
-    package func tls(_ cluster: String) -> String { configuration(cluster) + "/tls" }
-    /// Certificates that the agent renewed itself, beside those of an operator's operation.
-    func renewedTLS(_ cluster: String) -> String { configuration(cluster) + "/tls-renewed" }
-    package func intermediatesDirectory(_ cluster: String) -> String { identity + "/intermediates/" + cluster }
-    package func nextTLS(_ cluster: String) -> String { configuration(cluster) + "/tls-next" }
-
-    package func records(_ cluster: String) -> String { "\(state)/\(cluster)" }
-    package func ledger(_ cluster: String) -> String { records(cluster) + "/ledger.json" }
-    func operation(_ cluster: String) -> String { records(cluster) + "/operation.json" }
-    func pendingRenewalFile(_ cluster: String) -> String { records(cluster) + "/unproven-certificates.json" }
-    func startedReleaseFile(_ cluster: String) -> String { records(cluster) + "/started-slot" }
-    func audit(_ cluster: String) -> String { records(cluster) + "/audit" }
-    package func journal(_ cluster: String) -> String { records(cluster) + "/journal" }
-
-    /// The operator's authorities, sealed for those who can open backups.
-    package func encryptedCAs(_ cluster: String) -> String { configuration(cluster) + "/" + OperatorBundleFile.encryptedCAs }
-
-    /// The folder in which the backup process works and leaves its report.
-    package func backups(_ cluster: String) -> String { "\(root)/var/lib/covey-backup/\(cluster)" }
-
-    /// For members that run as child processes. Under systemd the unit creates this folder.
-    func ackWatermarkDirectory(_ cluster: String) -> String { "\(root)/var/lib/covey-watermarks/\(cluster)" }
-
-    /// kubeadm's.
+    /// The revocation list for the agent's own port.
+    package var revokedIdentities: String { identity + "/revoked.crl" }
+    package var credentials: TLSCredentials { TLSCredentials(trustedCA: ca, certificate: certificate, key: key) }
+    /// kubeadm's configuration directory.
     package var kubernetes: String { root + "/etc/kubernetes" }
-
+    var state: String { root + "/var/lib/covey-agent" }
+    var configurations: String { root + "/etc/covey" }
     var versions: String { root + "/var/lib/covey/versions" }
-    /// A link to the program of the cluster's member. Without it, the package's program is used.
-    package func binaryLink(_ cluster: String) -> String { configuration(cluster) + "/program" }
-    package func previousBinaryLink(_ cluster: String) -> String { configuration(cluster) + "/program.previous" }
     var releaseKeys: String { root + "/etc/covey/release-keys.d" }
 
-    /// The data folder named by the inventory in effect on this host, or the usual one.
-    package func data(_ cluster: String, _ inventory: Inventory?) -> String {
-        root + (inventory?.dataDirectory ?? "/var/lib/covey/\(cluster)")
-    }
+    package subscript(cluster: String) -> ClusterPaths { ClusterPaths(agent: self, cluster: cluster) }
+}
+
+/// The paths that contain the cluster's name.
+@dynamicMemberLookup
+package struct ClusterPaths: Sendable, Equatable {
+    package let agent: AgentPaths
+    package let cluster: String
+
+    package subscript<Value>(dynamicMember path: KeyPath<AgentPaths, Value>) -> Value { agent[keyPath: path] }
+
+    package var configuration: String { agent.configurations + "/" + cluster }
+    package var inventory: String { configuration + "/cluster.yaml" }
+    package var recordCopy: String { configuration + "/record" }
+    /// The membership, for people, backups and `covey status` on the host. The agent does not read it.
+    package var ledgerCopy: String { configuration + "/ledger.json" }
+    /// The host's name and the cluster's UID, for the backup worker, which cannot read host.json.
+    package var hostNameFile: String { configuration + "/host" }
+    package var uidFile: String { configuration + "/uid" }
+    var reconcileStatusFile: String { configuration + "/convergence.json" }
+    /// The clients that are admitted while the cluster is being created.
+    var admission: String { configuration + "/admitted-clients" }
+    var localSettingsDirectory: String { configuration + "/server.d" }
+    package var tls: String { configuration + "/tls" }
+    /// New certificates before they are activated: those that the host issues, and those that an operator issues.
+    var renewedTLS: String { configuration + "/tls-renewed" }
+    package var nextTLS: String { configuration + "/tls-next" }
+    /// Links to the certificate with which this host calls members.
+    package var client: String { configuration + "/client" }
+    /// The cluster's CAs, encrypted to the backup recipients.
+    package var encryptedCAs: String { configuration + "/" + OperatorBundleFile.encryptedCAs }
+    /// A link to the member's binary. Without it, the packaged binary is used.
+    package var binaryLink: String { configuration + "/program" }
+    package var previousBinaryLink: String { configuration + "/program.previous" }
+    package var intermediatesDirectory: String { agent.identity + "/intermediates/" + cluster }
+
+    package var records: String { agent.state + "/" + cluster }
+    package var record: String { records + "/record" }
+    package var promise: String { records + "/promise" }
+    package var journal: String { records + "/journal" }
+    package var plots: String { records + "/pace" }
+    var audit: String { records + "/audit" }
+    var pendingRenewalFile: String { records + "/unproven-certificates.json" }
+    var startedReleaseFile: String { records + "/started-slot" }
+
+    /// The backup worker's directory.
+    package var backups: String { agent.root + "/var/lib/covey-backup/" + cluster }
+    /// For members that run as child processes. Under systemd the unit creates this directory.
+    var ackWatermarkDirectory: String { agent.root + "/var/lib/covey-watermarks/" + cluster }
+
+    package func data(_ inventory: Inventory?) -> String { agent.root + (inventory?.dataDirectory ?? "/var/lib/covey/" + cluster) }
+    /// Nil if the write-ahead log is inside the data directory.
+    package func separateLog(_ inventory: Inventory?) -> String? { inventory?.walDirectory.map { agent.root + $0 } }
 }

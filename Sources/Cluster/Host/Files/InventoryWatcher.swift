@@ -1,40 +1,19 @@
-// The inventory file that cloud-init or configuration management puts on a host. It is read again when it changes, by the same code
-// as in every command. Checking whether it has changed costs one stat.
+// The inventory file that cloud-init or configuration management puts on a host. Checking whether it has changed costs one stat.
 
-import Crypto
 import Glibc
 import Inventory
 import Linux
-import Operations
-import Primitives
+import Planner
 
 package struct InventoryWatcher: Sendable {
-    package struct Content: Sendable {
-        package var inventory: Inventory
-        /// The text as written. Hosts may have different texts that mean the same.
-        package var text: String
-
-        package init(inventory: Inventory, text: String) {
-            self.inventory = inventory
-            self.text = text
-        }
-
-        package var digest: String { inventory.digest.hex }
-        package var generation: Int64 { inventory.generation }
-
-        /// True when both mean the same and have the same generation. False when the text is not an inventory.
-        package func isSame(as other: String) -> Bool {
-            if other == text { return true }
-            guard let read = try? InventoryFile.parse(Array(other.utf8), "inventory").inventory else { return false }
-            return read.digest == inventory.digest && read.generation == generation
-        }
-    }
 
     package enum State: Sendable {
         case none
         /// One line for each problem: file, line, column.
         case broken([String])
-        case good(Content)
+        case good(InventoryDocument)
+
+        package var document: InventoryDocument? { if case .good(let document) = self { document } else { nil } }
     }
 
     package static let defaultPath = "/etc/covey/inventory.yaml"
@@ -43,11 +22,14 @@ package struct InventoryWatcher: Sendable {
     package private(set) var state = State.none
     private var stamp: [Int64] = []
 
-    package init(path: String) { self.path = path }
+    private let host: HostRecord
 
-    var content: Content? { if case .good(let content) = state { content } else { nil } }
+    package init(path: String, of host: HostRecord) { (self.path, self.host) = (path, host) }
+
+    package var document: InventoryDocument? { state.document }
 
     /// Returns true when the file has changed.
+    @discardableResult
     package mutating func reloadIfChanged() -> Bool {
         let found: FileStatus?
         do throws(SystemError) { found = try FileSystem.statusIfExists(path) } catch {
@@ -66,24 +48,30 @@ package struct InventoryWatcher: Sendable {
         guard seen != stamp else { return false }
         // Recorded before the file is read, so that a change in between is noticed next time.
         stamp = seen
-        // Whoever can write this file decides what runs here.
+        // Anyone who can write this file decides what runs on this host.
         if status.user != 0 && status.user != geteuid() {
             state = .broken(["\(path): error: the file is owned neither by root nor by the agent's user; run: chown root \(path)"])
         } else {
-            state = Self.read(path)
+            state = read()
         }
         return true
     }
 
-    private static func read(_ path: String) -> State {
+    private func read() -> State {
         let file: FileSystem.Contents
         do throws(SystemError) { file = try FileSystem.readWithMode(path) } catch { return .broken(["\(path): error: \(error)"]) }
         guard file.mode & 0o022 == 0 else {
             return .broken(["\(path): error: the file is writable by group or others; run: chmod go-w \(path)"])
         }
-        do throws(InventoryFile.Failure) {
-            let read = try InventoryFile.parse(file.bytes, path)
-            return .good(Content(inventory: read.inventory, text: String(decoding: file.bytes, as: UTF8.self)))
+        let document: InventoryDocument
+        do throws(InventoryDocument.Failure) {
+            document = try InventoryDocument(parsing: String(decoding: file.bytes, as: UTF8.self), name: path)
         } catch { return .broken(error.lines) }
+        let (name, uid) = (document.inventory.name, document.inventory.uid ?? host.uid)
+        guard name == host.cluster, uid == host.uid else {
+            let other = name == host.cluster ? "\(name) (\(uid))" : name
+            return .broken(["\(path): error: the file is for cluster \(other), but this host belongs to \(host.cluster) (\(host.uid))"])
+        }
+        return .good(document)
     }
 }

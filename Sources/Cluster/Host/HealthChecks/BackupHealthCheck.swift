@@ -1,25 +1,21 @@
-// Checks the age of the last valid backup, and whether the targets accept what is sent. Only one host reports this: the one that
-// takes the backups, or took them until its process fell silent. Other hosts may not see the files, because a folder can be local
-// to each host.
+// Checks the age of the last verified backup, and whether the targets accept uploads. Only the host that takes the backups reports this,
+// or the one whose worker has stopped reporting, because a target directory can be local to each host.
 
+import AgentCore
 import Backup
 import BackupModel
-import Crypto
-import GRPC
 import Inventory
 import Linux
-import Planner
-import Primitives
 
 enum BackupHealthCheck: HostHealthCheck {
-    /// When a report is this old, nobody writes it any more.
+    /// A report of this age means that the worker has stopped.
     private static let staleReportSeconds: Int64 = 180
 
-    static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
-        // Before the first report there is nothing to say.
-        guard let backupSettings = member.inventory?.backup, let report = try host.backupReport(member.cluster) else { return nil }
-        let now = BackupTimestamp(seconds: host.now)
-        let journal = "journalctl -u covey-backup@\(member.cluster)"
+    static func evaluate(_ member: HealthCheckContext, _ machine: Machine) throws(SystemError) -> HealthFinding? {
+        // There is no finding before the first report.
+        guard let backupSettings = member.inventory?.backup, let report = try machine.backupReport() else { return nil }
+        let now = BackupTimestamp(seconds: machine.now)
+
         let reportAge = now.seconds - report.written.seconds
         let isStale = reportAge > staleReportSeconds
         guard isStale || report.isTaking else { return nil }
@@ -29,19 +25,20 @@ enum BackupHealthCheck: HostHealthCheck {
         let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup has been verified yet"
         let problem =
             isStale
-            ? "the backup process on \(host.host.name) has not reported for \(reportAge / 60) min"
+            ? "the backup process on \(machine.name) has not reported for \(reportAge / 60) min; "
+                + "see journalctl -u covey-backup@\(machine.cluster)"
             : report.targets.lazy.compactMap { $0.failure ?? $0.changesFailure }.first
         switch level {
-        case .missedTwo: return HealthFinding(problem: .backups, evidence: last + (problem.map { "; \($0)" } ?? ""), remedy: journal)
-        case .missedOne: return HealthFinding(problem: .backup, evidence: last + (problem.map { "; \($0)" } ?? ""), remedy: journal)
+        case .missedTwo: return HealthFinding(problem: .backups, evidence: last + (problem.map { "; \($0)" } ?? ""))
+        case .missedOne: return HealthFinding(problem: .backup, evidence: last + (problem.map { "; \($0)" } ?? ""))
         case .good: break
         }
-        if isStale { return HealthFinding(problem: .backup, evidence: problem ?? last, remedy: "on \(host.host.name): \(journal)") }
-        if let problem { return HealthFinding(problem: .backupTarget, evidence: problem, remedy: "") }
+        if isStale { return HealthFinding(problem: .backup, evidence: problem ?? last) }
+        if let problem { return HealthFinding(problem: .backupTarget, evidence: problem) }
         if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
-            return HealthFinding(problem: .backupTarget, evidence: late, remedy: journal)
+            return HealthFinding(problem: .backupTarget, evidence: late)
         }
-        return HealthFinding(problem: .backupsAreGood, evidence: healthySummary(report, last), remedy: "")
+        return HealthFinding(problem: .backupsAreGood, evidence: healthySummary(report, last))
     }
 
     /// A target that hangs reports nothing, so it counts as failed after this long.
@@ -78,10 +75,10 @@ package struct BackupAge: Sendable, Equatable {
     }
 }
 
-extension HostState {
+extension Machine {
     /// Nil when no backups are configured.
-    package func backupAge(_ cluster: String, _ inventory: Inventory) -> BackupAge? {
-        guard let backupSettings = inventory.backup, let report = fileErrors.reporting(else: nil, { try backupReport(cluster) }) else {
+    package func backupAge(_ inventory: Inventory) -> BackupAge? {
+        guard let backupSettings = inventory.backup, let report = fileErrors.reporting(else: nil, { try backupReport() }) else {
             return nil
         }
         return BackupAge(report, backupSettings.schedule, now: now)
@@ -89,14 +86,14 @@ extension HostState {
 
     /// Like `backupReport`, but a worker that is not running does not count as taking backups. Its file outlives it, for example
     /// after the member was replaced.
-    package func currentBackupReport(_ cluster: String) throws(GRPCStatus) -> BackupReport? {
-        guard var report = try perform({ try backupReport(cluster) }) else { return nil }
+    package func currentBackupReport() throws(AgentError) -> BackupReport? {
+        guard var report = try perform({ try backupReport() }) else { return nil }
         if report.isTaking { report.isTaking = try perform { try backend.isBackupWorkerRunning(cluster) } }
         return report
     }
 
-    package func backupReport(_ cluster: String) throws(SystemError) -> BackupReport? {
+    package func backupReport() throws(SystemError) -> BackupReport? {
         // Without backups there is no file.
-        try FileSystem.readIfExists(directories.backups(cluster) + "/" + BackupRunner.reportName).flatMap { BackupReport($0) }
+        try FileSystem.readIfExists(paths.backups + "/" + BackupRunner.reportName).flatMap { BackupReport($0) }
     }
 }

@@ -1,13 +1,9 @@
-// Data of another member, which somebody put here: the server does not start on it, and says so once.
+// Detects data of another member. The server is not started on it.
 
 import Linux
-import Planner
 
 enum DataOwnerCheck: HostHealthCheck {
-    static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
-        let hosted = host.cluster(member.cluster)
-        // A ledger that cannot be read is told by the steps. The evidence has both ways out: which is right only people know.
-        guard let ledger = try? hosted.records.ledger(), let foreign = try hosted.data.ownershipMismatch(ledger) else { return nil }
-        return HealthFinding(problem: .foreignData, evidence: foreign, remedy: "")
+    static func evaluate(_ member: HealthCheckContext, _ machine: Machine) throws(SystemError) -> HealthFinding? {
+        machine.knownRecord.flatMap(MemberData(machine).ownershipProblem).map { HealthFinding(problem: .foreignData, evidence: $0) }
     }
 }

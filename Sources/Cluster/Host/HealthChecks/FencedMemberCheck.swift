@@ -1,15 +1,14 @@
-// A member whose data was put back from an old copy: it answers, and is no vote that anybody can count on.
+// Detects a member whose data was restored from an old copy. It responds, but does not vote.
 
-import Crypto
 import Linux
-import Planner
 
 enum FencedMemberCheck: HostHealthCheck {
-    static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
-        // The server writes it before it falls silent, and removes it when it has everything again.
+    static func evaluate(_ member: HealthCheckContext, _ machine: Machine) throws(SystemError) -> HealthFinding? {
+        // The server creates this file when it fences itself, and removes it when it has caught up.
         guard try FileSystem.exists(member.data + "/member/fenced") else { return nil }
         return HealthFinding(
-            problem: .oldData, evidence: "the member is fenced and does not vote: its data is older than writes it has acknowledged",
-            remedy: "it catches up automatically while another member is leader; if there is no leader: covey recover plan")
+            problem: .oldData,
+            evidence: "the member is fenced and does not vote: its data is older than writes it has acknowledged. "
+                + "It catches up automatically while another member is leader")
     }
 }

@@ -1,16 +1,14 @@
 // A member whose store is damaged. It does not serve until another member has repaired it.
 
-import Crypto
 import Linux
-import Planner
 
 enum StoreDamageCheck: HostHealthCheck {
-    static func evaluate(_ member: HealthCheckContext, _ host: HostState) throws(SystemError) -> HealthFinding? {
+    static func evaluate(_ member: HealthCheckContext, _ machine: Machine) throws(SystemError) -> HealthFinding? {
         // The server writes the file when it finds damage, and removes it when the store is whole again.
         let file = member.data + "/member/damaged"
         guard let note = try FileSystem.readIfExists(file) else { return nil }
         let what = String(decoding: note.prefix { $0 != 0x0a }, as: UTF8.self)
         return HealthFinding(
-            problem: .damagedData, evidence: "on-disk corruption in \(what)", remedy: "covey member rebuild \(host.host.name)")
+            problem: .damagedData, evidence: "on-disk corruption in \(what)")
     }
 }

@@ -7,12 +7,12 @@
 // A crash may leave part of a record on which nothing relied yet. That part is cut off, and a new record says so. A file that is
 // damaged in any other way is left as it is for investigation; a new file begins with a record that names it.
 
+import ClusterIO
 import Crypto
 import Digest
 import Glibc
 import JSON
 import Linux
-import Operations
 import Planner
 import Primitives
 
@@ -20,7 +20,7 @@ struct AuditLog {
     static let segmentBytesMax = 4 << 20
     /// When there are more files the oldest is deleted, and a record says so.
     static let segmentsMax = 32
-    /// Longer evidence is cut, because people read the records.
+    /// Longer texts are truncated.
     static let textBytesMax = 4096
 
     let directory: String
@@ -136,7 +136,7 @@ struct AuditLog {
         length = 0
         let all = try AuditLogReader.segments(directory)
         guard all.count >= filesMax, all.count > 1 else { return }
-        // Recorded first and done afterwards. If the agent ends in between, it is recorded again.
+        // The removal is recorded first. After a crash in between, it is recorded again.
         let keptFrom = all[1]
         var text = remark("records \(all[0]) to \(keptFrom - 1) are removed: there are \(filesMax) newer files")
         text.append(.init("until", .number(keptFrom)))

@@ -1,10 +1,10 @@
-// Every event that an agent reports about itself, its host and its members, to the journal and to whoever runs it by hand. This
-// file defines the id of each (`journalctl MESSAGE_ID=`, explained in `Units/catalog`), its level, its text and its fields.
+// The events that an agent logs to the journal or the terminal, each with its ID (`journalctl MESSAGE_ID=`, explained in
+// `Units/catalog`), level, text and fields.
 
+import AgentProtocol
+import ClusterIO
 import Linux
-import Operations
 import Planner
-import Protobuf
 import Systemd
 
 package enum HostEvent {
@@ -21,8 +21,8 @@ package enum HostEvent {
     case unitsReloaded(by: String)
     case leaderMoved(_ outcome: String, _ reason: String)
 
-    /// A member of an old incarnation was stopped.
-    case supersededMemberStopped
+    /// The record has retired the member, so its server was stopped.
+    case serverRetired
 
     case problemFound(_ text: String)
     case problemResolved(_ text: String)
@@ -36,10 +36,8 @@ package enum HostEvent {
     case certificatesAge(CertificateExpiryWarning)
     case certificatesRenewed(_ evidence: String)
     case certificatesNotRenewed(_ reason: String)
-    case certificatesIssued(_ what: String)
     case identityAge(CertificateExpiryWarning)
     case identityRenewed(serial: String)
-    case identityNotRenewed(_ reason: String)
 
     /// `cluster`: empty when the event concerns none.
     package func emit(on host: String, of cluster: String) {
@@ -81,7 +79,7 @@ package enum HostEvent {
         case .recordsRecovered(let directory):
             return whole(
                 JournalMessageID.recordsRecovered, .warning,
-                "the membership ledger of \(cluster) was missing from \(directory); it was restored from the configuration on \(host)")
+                "the cluster record of \(cluster) was missing from \(directory); it was restored from the configuration on \(host)")
         case .health(let before, let now):
             return Message(
                 JournalMessageID.healthChanged, now == "healthy" ? .notice : .warning, "\(cluster) on \(host): \(before) -> \(now)")
@@ -91,16 +89,15 @@ package enum HostEvent {
                 "\(cluster): reloaded \(supervisor) because the unit files had changed on disk")
         case .leaderMoved(let outcome, let reason):
             return whole(JournalMessageID.leaderMoved, .warning, "\(cluster) on \(host) \(outcome); \(reason)")
-        case .supersededMemberStopped:
+        case .serverRetired:
             return whole(
                 JournalMessageID.succeeded, .warning,
-                "\(cluster) was recreated while \(host) was offline; the local member belongs to the old cluster and was "
-                    + "stopped and masked. To rejoin: covey apply")
+                "\(host) is no longer a member of \(cluster): its server was stopped and masked. To rejoin: covey apply")
         case .problemFound(let text): return here(JournalMessageID.hostProblem, .error, text)
         case .problemResolved(let text): return here(JournalMessageID.hostProblem, .notice, "resolved: " + text)
         case .driftFound(let text): return here(JournalMessageID.hostDiffers, .warning, text)
         case .driftResolved(let text): return here(JournalMessageID.hostDiffers, .notice, "resolved: " + text)
-        // The code that reads the file has already told people on the host.
+        // The reconciler has already printed this to the terminal.
         case .fileRefused(let line): return Message(JournalMessageID.inventoryFileRefused, .warning, line)
         case .reconcileStatus(let text, let isFailure):
             return Message(JournalMessageID.reconcileStatus, isFailure ? .warning : .notice, text)
@@ -116,8 +113,6 @@ package enum HostEvent {
             return Message(
                 JournalMessageID.certificatesNotRenewed, .warning, "certificates of \(cluster) were not renewed: \(reason)",
                 line: line("certificates were not renewed: \(reason)"), [("COVEY_RESULT", "failed")])
-        case .certificatesIssued(let what):
-            return Message(JournalMessageID.certificatesIssued, .information, "issued certificates of \(host) for \(cluster): \(what)")
         case .identityAge(let expiry):
             let text = expiry.level == .good ? "the agent certificate is valid" : expiry.text
             return Message(JournalMessageID.identityAge, Level(expiry.level), text, line: line(text))
@@ -125,10 +120,7 @@ package enum HostEvent {
             return Message(
                 JournalMessageID.identityRenewed, .notice, "agent certificate of \(host) renewed: now serving serial \(serial)",
                 line: line("agent certificate renewed: now serving serial \(serial)"), [("COVEY_RESULT", "done")])
-        case .identityNotRenewed(let reason):
-            return Message(
-                JournalMessageID.identityNotRenewed, .warning, "agent certificate of \(host) was not renewed: \(reason)",
-                line: line("agent certificate was not renewed: \(reason)"), [("COVEY_RESULT", "failed")])
+
         }
     }
 
@@ -139,7 +131,10 @@ package enum HostEvent {
         let isDone = result == "done"
         return Message(
             isDone ? JournalMessageID.stepDone : JournalMessageID.stepFailed, isDone ? .information : .warning, text, line: line(text),
-            [("COVEY_OP", header.operation), ("COVEY_STEP", name), ("COVEY_RESULT", result), ("COVEY_EPOCH", String(header.epoch))])
+            [
+                ("COVEY_OP", header.operation), ("COVEY_STEP", name), ("COVEY_RESULT", result),
+                ("COVEY_EPOCH", String(header.ballot?.epoch ?? 0)),
+            ])
     }
 }
 
@@ -166,8 +161,6 @@ enum JournalMessageID {
     static let certificatesAge = "b1f4d6a07c3e4f52a9c81e0d35f7a201"
     static let certificatesRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a202"
     static let certificatesNotRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a203"
-    static let certificatesIssued = "b1f4d6a07c3e4f52a9c81e0d35f7a204"
     static let identityAge = "b1f4d6a07c3e4f52a9c81e0d35f7a205"
     static let identityRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a206"
-    static let identityNotRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a207"
 }

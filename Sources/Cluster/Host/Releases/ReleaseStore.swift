@@ -1,38 +1,36 @@
-// The programs on a host. Each has its own folder, which never changes once it is there:
+// The binaries on a host. Each has its own directory, which never changes once it is there:
 //
 //     /var/lib/covey/versions/0.5.0-9b1f0c2a77de/   covey (or etcd), manifest, manifest.sig, origin
-//     /var/lib/covey/versions/.incoming-SHA256/     what is on its way; becomes a slot by one rename, or is thrown away
+//     /var/lib/covey/versions/.incoming-SHA256/     an upload; one rename installs it
 //
-// A slot is either complete or absent. Its content is on the disk before it is renamed, and the rename is on the disk before the
-// slot is used.
+// A release is either complete or absent. Its content is on the disk before it is renamed, and the rename is on the disk before the
+// release is used.
 
-import CLI
+import ClusterIO
 import Crypto
 import Glibc
-import Inventory
 import JSON
 import Linux
-import Operations
 import Planner
 import Primitives
 
 package struct InstalledRelease: Sendable, Equatable {
     package var name: String
     package var manifest: ArtifactManifest
-    /// The name of the key that signed the program; empty when nobody signed it.
+    /// The name of the key that signed the binary; empty if it is unsigned.
     package var signer: String
     /// `package` or `upload`.
     package var origin: String
     /// Seconds since 1970.
     var installed: Int64
-    /// Why the slot cannot be used; empty when it can.
+    /// Why the release cannot be used; empty when it can.
     package var problem = ""
 }
 
 package struct ReleaseStore: Sendable {
     let directory: String
 
-    /// Slots kept beside those in use.
+    /// How many unused releases are kept.
     static let unusedReleasesMax = 3
     /// How long an unfinished upload is kept, in seconds.
     static let incomingAgeMax: Int64 = 86_400
@@ -57,12 +55,12 @@ package struct ReleaseStore: Sendable {
         }
     }
 
-    /// Nil when there is no such slot. Only sizes are compared here; `check` compares the contents.
+    /// Nil when there is no such release. Only sizes are compared here; `check` compares the contents.
     package func release(_ name: String) throws(ReleaseError) -> InstalledRelease? {
         guard !name.isEmpty, !name.hasPrefix("."), !name.contains("/"),
             try onDisk({ try FileSystem.isDirectory("\(directory)/\(name)") }), let manifest = try manifest(in: "\(directory)/\(name)")
         else { return nil }
-        // This file was written before the slot got its name.
+        // This file was written before the release got its name.
         let json = try onDisk { try FileSystem.readIfExists("\(directory)/\(name)/origin") }.flatMap { try? JSONValue(parsing: $0) }
         var release = InstalledRelease(
             name: name, manifest: manifest, signer: json?["signer"]?.string ?? "", origin: json?["origin"]?.string ?? "",
@@ -79,7 +77,7 @@ package struct ReleaseStore: Sendable {
 
     package func release(sha256: String) throws(ReleaseError) -> InstalledRelease? { try all().first { $0.manifest.sha256 == sha256 } }
 
-    /// Reads the whole program, because before a start nothing is taken on trust.
+    /// Verifies the digest of the whole binary.
     package func check(_ release: InstalledRelease) throws(ReleaseError) {
         guard release.problem.isEmpty else { throw ReleaseError("release \(release.name): \(release.problem)") }
         let facts: FileDigest.Summary
@@ -93,7 +91,7 @@ package struct ReleaseStore: Sendable {
 
     // MARK: From elsewhere
 
-    /// How much of it is here.
+    /// Returns the number of bytes already received.
     package func begin(_ manifest: ArtifactManifest, _ signature: [UInt8]) throws(ReleaseError) -> UInt64 {
         let place = incoming(manifest.sha256)
         try onDisk { () throws(SystemError) in
@@ -105,7 +103,7 @@ package struct ReleaseStore: Sendable {
                 try FileSystem.write(Array(SignatureFile.text(signature).utf8), to: place + "/manifest.sig", mode: 0o444)
             }
         }
-        // An agent may have ended after the slot got its name.
+        // The agent may have crashed after it had renamed the binary.
         try onDisk {
             let renamed = "\(place)/\(manifest.engine)"
             if try !FileSystem.exists(place + "/program"), try FileSystem.exists(renamed) {
@@ -119,10 +117,10 @@ package struct ReleaseStore: Sendable {
         return received
     }
 
-    /// Programs may not fill the disk completely.
+    /// Uploads must not fill the disk.
     private static let spareBytes: UInt64 = 64 << 20
 
-    /// Returns how much is here afterwards. Pieces that do not continue it are dropped, and the sender continues from there.
+    /// Returns the number of bytes received. A chunk at another offset is dropped, and the sender continues from the returned one.
     package func append(_ sha256: String, at offset: UInt64, _ bytes: [UInt8]) throws(ReleaseError) -> UInt64 {
         let place = incoming(sha256)
         guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil,
@@ -138,7 +136,7 @@ package struct ReleaseStore: Sendable {
         return there + UInt64(bytes.count)
     }
 
-    /// Turns the received data into a slot if it matches its manifest. `reach`: the place where a drill may end the process.
+    /// Installs the uploaded binary if it matches its manifest. `reach` is called at each crash point.
     func install(_ sha256: String, signer: String, now: Int64, reach: (String) -> Void) throws(ReleaseError) -> InstalledRelease {
         if let there = try release(sha256: sha256) { return there }
         let directory = incoming(sha256)
@@ -167,8 +165,8 @@ package struct ReleaseStore: Sendable {
         return try place(directory, manifest, signer: signer, origin: "upload", now: now, reach: reach)
     }
 
-    /// Installs the host's own package. Programs installed by root need no other proof. The file is linked where the file system
-    /// allows it (packages replace files instead of writing into them), and copied elsewhere.
+    /// Installs the host's own package, which needs no signature because root installed it. The file is hard-linked if possible, since
+    /// packages replace files instead of overwriting them, and copied otherwise.
     func install(package path: String, now: Int64, reach: (String) -> Void) throws(ReleaseError) -> InstalledRelease {
         let facts: FileDigest.Summary
         do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw ReleaseError("\(error)") }
@@ -192,7 +190,7 @@ package struct ReleaseStore: Sendable {
         return try self.place(place, manifest, signer: "package", origin: "package", now: now, reach: reach)
     }
 
-    /// Everything in the folder must be on the disk before the folder gets its final name.
+    /// Everything in the directory must be on the disk before the directory gets its final name.
     private func place(
         _ place: String, _ manifest: ArtifactManifest, signer: String, origin: String, now: Int64, reach: (String) -> Void
     ) throws(ReleaseError) -> InstalledRelease {
@@ -214,13 +212,13 @@ package struct ReleaseStore: Sendable {
 
     // MARK: Cleaning
 
-    /// Removes unused slots beyond the newest few, and unfinished uploads.
+    /// Removes unused releases beyond the newest few, and unfinished uploads.
     @discardableResult
     package func clean(inUse: Set<String>, now: Int64) throws(ReleaseError) -> [String] {
         let old = try all().filter { !inUse.contains($0.name) }.dropFirst(Self.unusedReleasesMax).map(\.name)
         var removed: [String] = []
         for name in old {
-            // The folder is renamed first, so that it is no longer a slot, and then deleted.
+            // The directory is renamed first, so that it is no longer a release, and then deleted.
             let aside = "\(directory)/.removed-\(name)"
             guard bestEffort({ try FileSystem.rename("\(directory)/\(name)", to: aside) }) != nil else { continue }
             removed.append(name)
@@ -251,23 +249,5 @@ package struct ReleaseStore: Sendable {
 
     private func onDisk<Value, Failure: Error>(_ body: () throws(Failure) -> Value) throws(ReleaseError) -> Value {
         do throws(Failure) { return try body() } catch { throw ReleaseError("\(error)") }
-    }
-}
-
-/// Remembers the digest of a file that rarely changes but is often asked for.
-package struct CachedFileDigest {
-    private var key: [Int64] = []
-    private var sha256 = ""
-
-    /// Empty when the digest is unknown, because the file is missing or unreadable.
-    package mutating func of(_ path: String) -> String {
-        guard let status = bestEffort({ try FileSystem.status(path) }) else { return "" }
-        let now = status.stamp
-        if now != key || sha256.isEmpty {
-            // An empty digest means that it is unknown.
-            sha256 = (try? FileDigest.of(path).sha256) ?? ""
-            key = now
-        }
-        return sha256
     }
 }

@@ -1,7 +1,6 @@
 // The systemd units of adopted members, which Covey did not install.
 
 import Crypto
-import Glibc
 import Linux
 
 /// What the supervisor must know of it.
@@ -12,9 +11,9 @@ package struct AdoptedUnitRegistry: Sendable {
         self.directories = directories
     }
 
-    func record(_ cluster: String) -> String { directories.records(cluster) + "/unit" }
+    func record(_ cluster: String) -> String { directories[cluster].records + "/unit" }
 
-    /// Nil for a member that runs as ours.
+    /// Nil for a member that runs under Covey's unit.
     func name(_ cluster: String) throws(SystemError) -> String? {
         guard let bytes = try FileSystem.readIfExists(record(cluster)), !bytes.isEmpty else { return nil }
         return String(decoding: bytes, as: UTF8.self)

@@ -1,15 +1,13 @@
 // Runs members as child processes of the agent. A file records which should run, so that an agent that was killed (its members end
 // with it) starts them again.
 
-import Crypto
+import AgentProtocol
+import ClusterIO
 import Glibc
 import Inventory
 import JSON
 import Linux
-import Operations
 import Planner
-import Primitives
-import Protobuf
 
 package final class ProcessBackend: ServiceBackend {
     private struct Service {
@@ -39,8 +37,10 @@ package final class ProcessBackend: ServiceBackend {
         self.directories = directories
         self.binary = binary
         // Without the file, no server was ever enabled here. An unreadable one is an error, because it may record a masked server.
-        guard let bytes = try FileSystem.readIfExists(file), let json = try? JSONValue(parsing: bytes) else { return }
-        for member in json.members ?? [] {
+        guard let bytes = try FileSystem.readIfExists(file) else { return }
+        // Invalid JSON is reported below.
+        guard let members = (try? JSONValue(parsing: bytes))?.members else { throw SystemError("parse", file, code: EBADMSG) }
+        for member in members {
             var service = Service()
             service.isEnabled = member.value["enabled"]?.bool ?? false
             service.isMasked = member.value["masked"]?.bool ?? false
@@ -123,7 +123,7 @@ package final class ProcessBackend: ServiceBackend {
         try save()
     }
 
-    private func log(_ cluster: String) -> String { directories.records(cluster) + "/server.log" }
+    private func log(_ cluster: String) -> String { directories[cluster].records + "/server.log" }
 
     package func lastErrorMessage(_ cluster: String) -> String {
         LogTail.lastError(log(cluster), from: services[cluster]?.logStart ?? 0) ?? ""
@@ -145,7 +145,7 @@ package final class ProcessBackend: ServiceBackend {
         }
         let words = ["covey", BackupWorker.subcommandName, cluster, "--root=\(directories.root)", "--parent=\(getpid())"]
         do throws(SystemError) {
-            backups[cluster] = try SupervisedProcess.start(binary, words, log: directories.records(cluster) + "/backup.log")
+            backups[cluster] = try SupervisedProcess.start(binary, words, log: directories[cluster].records + "/backup.log")
         } catch { throw SupervisorError(description: "\(error)") }
     }
 
@@ -169,7 +169,7 @@ package final class ProcessBackend: ServiceBackend {
         services[cluster]?.exit = exit
         guard services[cluster]?.isWanted == true else { return }
         if services[cluster]?.startAt == 1 {
-            // The process was asked to end in order to be started again at once.
+            // The process was stopped for a restart.
             services[cluster]?.startAt = 0
             return launch(cluster)
         }
@@ -180,13 +180,13 @@ package final class ProcessBackend: ServiceBackend {
     }
 
     private func launch(_ cluster: String) {
-        let configuration = directories.configuration(cluster) + "/server.yaml"
-        // An inventory that cannot be read was never rendered. Then there is no configuration either, and the server says so.
-        let inventory = (try? InventoryFile.read(directories.inventory(cluster)))?.inventory
+        let configuration = directories[cluster].configuration + "/server.yaml"
+        // Without a readable inventory there is no configuration either, which the server reports.
+        let inventory = (try? InventoryFile.read(directories[cluster].inventory))?.inventory
         let flags = ["--config-file=\(configuration)"]
-        // The program of a version slot, upstream's as installed, or our own.
+        // An installed release, the system's etcd, or the agent's own binary.
         let release: String
-        do throws(SystemError) { release = try FileSystem.linkTarget(directories.binaryLink(cluster)) } catch {
+        do throws(SystemError) { release = try FileSystem.linkTarget(directories[cluster].binaryLink) } catch {
             // Starting the packaged binary instead could be a downgrade.
             services[cluster]?.startAt = Clock.monotonic() + 10_000_000_000
             return TerminalOutput.error("covey agent: cannot start the server of \(cluster): \(error)\n")

@@ -1,11 +1,10 @@
-// The interface to whatever runs the member: systemd, or, where there is none, the agent itself with plain child processes. Only
-// the agent's host thread uses it.
+// The interface to the supervisor of the member: systemd, or the agent itself with child processes. It is used only on the host's actor.
 
+import AgentProtocol
 import Crypto
 import Glibc
 import Inventory
 import Linux
-import Protobuf
 import Systemd
 
 package struct SupervisorError: Error, Equatable, CustomStringConvertible { package var description: String }
@@ -14,24 +13,24 @@ package protocol ServiceBackend: AnyObject {
     /// `systemd` or `processes`.
     var name: String { get }
     func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState
-    /// Whether files of the unit are newer than what the supervisor has read, because their writer was killed before it could tell.
+    /// Whether the unit's files are newer than what the supervisor has loaded.
     func needsReload(_ cluster: String) throws(SupervisorError) -> Bool
     /// The unit's files have changed.
     func reload() throws(SupervisorError)
-    /// Only orders the start; the state shows the progress.
+    /// Returns before the server has started; `state` reports the progress.
     func start(_ cluster: String) throws(SupervisorError)
     func stop(_ cluster: String) throws(SupervisorError)
     func restart(_ cluster: String) throws(SupervisorError)
     func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// The unit alone: it starts with the host, or does not.
     func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError)
-    /// Whether something looks at the cluster's health from this host from time to time; goes with `setEnabled`.
+    /// Enables the periodic health check on this host. `setEnabled` includes it.
     func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError)
-    /// A masked unit cannot be started by anybody.
+    /// A masked unit cannot be started.
     func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// The server's last error message; empty when unknown.
     func lastErrorMessage(_ cluster: String) -> String
-    /// Whether the backup process runs.
+    /// Whether the backup worker runs.
     func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool
     func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// Called from time to time to restart children that have ended.
@@ -89,10 +88,14 @@ package final class SystemdBackend: ServiceBackend {
     }
 
     package func needsReload(_ cluster: String) throws(SupervisorError) -> Bool {
-        // When the unit of somebody else is read again is for that somebody to say.
+        // An adopted unit is reloaded by its administrator.
         if try adoptedUnit(cluster) != nil { return false }
         let unit = try unit(cluster)
-        return try withBus { bus throws(DBusError) in try bus.needsReload(unit) }
+        // systemd always reports a masked unit with drop-ins as outdated. Unmasking reloads it anyway.
+        return try withBus { bus throws(DBusError) in
+            guard try bus.needsReload(unit) else { return false }
+            return try bus.status(unit).loadState != "masked"
+        }
     }
 
     package func reload() throws(SupervisorError) { try withBus { bus throws(DBusError) in try bus.reload() } }
@@ -137,22 +140,24 @@ package final class SystemdBackend: ServiceBackend {
     }
 
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        let (server, timer) = (try unit(cluster), "covey-health@\(cluster).timer")
         try withBus { bus throws(DBusError) in
-            let timer = "covey-health@\(cluster).timer"
+            let wasEnabled = try bus.status(timer).isEnabled
             if on { try bus.enable(timer) } else { try bus.disable(timer) }
-            try bus.reload()
+            // A reload can take seconds, and blocks the agent. It also refreshes systemd's cached state of the server's unit.
+            let isServerEnabled = try bus.status(server).isEnabled
+            if wasEnabled != on || isServerEnabled != on { try bus.reload() }
             if on {
                 try bus.start(timer)
             } else {
                 try bus.stop(timer)
-                // What it said last, or is about to say, is not about this host any more, and nobody would ever take it back.
+                // A failure of the last check would otherwise stay in `systemctl --failed` forever.
                 try stopAndResetFailed("covey-health@\(cluster).service", bus)
             }
         }
     }
 
-    /// Stops a unit and clears its failure. The stop is only ordered, so a failure while the unit ends would otherwise stay for
-    /// ever.
+    /// Stops a unit and clears its failure. Stopping is asynchronous, so this waits for a failure that occurs on the way.
     private func stopAndResetFailed(_ unit: String, _ bus: SystemdDBusClient) throws(DBusError) {
         try bus.stop(unit)
         let end = Clock.monotonic() + Self.stopTimeMax
@@ -171,7 +176,8 @@ package final class SystemdBackend: ServiceBackend {
         let unit = try unit(cluster)
         try withBus { bus throws(DBusError) in
             if on { try bus.mask(unit) } else { try bus.unmask(unit) }
-            try bus.reload()
+            let status = try bus.status(unit)
+            if (status.loadState == "masked") != on || status.isMasked != on { try bus.reload() }
             if on { try bus.resetFailed(unit) }
         }
     }

@@ -123,6 +123,7 @@ package struct ServerSettings: Sendable, Equatable {
     package var entries: [Entry] = []
     /// This host's local overrides. Each replaces the entry with the same name.
     package var localOverrides: [LocalOverride] = []
+    private var isForEtcd = false
 
     /// `names` selects the flag names for upstream etcd, and is ignored for Covey members.
     package init(
@@ -158,6 +159,7 @@ package struct ServerSettings: Sendable, Equatable {
         entries.append(Entry(flag: "log-outputs", value: .list(["default"])))
         if inventory.engine.binary != nil {
             convertToEtcdFlags(names)
+            isForEtcd = true
         } else if let log = inventory.accessLog {
             accesses(log, directories.accessLog)
         }
@@ -168,11 +170,7 @@ package struct ServerSettings: Sendable, Equatable {
     private mutating func convertToEtcdFlags(_ names: EtcdFlagNaming) {
         entries = entries.compactMap { entry in
             switch entry.flag {
-            // etcd's configuration file has no setting for lists of revoked certificates, and flags are ignored when there is a
-            // file.
-            case "client-admission-file", "client-crl-file", "peer-crl-file", "expected-cluster-id", "expected-member-id",
-                "ack-watermark-file",
-                "io-threads":
+            case "client-admission-file", "expected-cluster-id", "expected-member-id", "ack-watermark-file", "io-threads":
                 nil
             case _ where names == .stable: entry
             case "tls-min-version", "log-format": nil
@@ -248,15 +246,16 @@ package struct ServerSettings: Sendable, Equatable {
 
     /// The settings in the format of etcd's configuration file: flags by name, plus one section each for client and peer TLS.
     package var configurationFile: String {
+        let sections = sections
         var out = ""
-        for entry in entries where Self.sections[entry.flag] == nil && !isOverridden("", entry.flag) {
+        for entry in entries where sections[entry.flag] == nil && !isOverridden("", entry.flag) {
             out += "\(entry.flag): \(yaml(entry.value))\n"
         }
         out += localOverrides.filter { $0.section.isEmpty }.map { "\($0.key): \($0.yaml)\n" }.joined()
-        let usual = ["client-transport-security", "peer-transport-security"]
+        let usual = ["client-transport-security", "peer-transport-security", "ClientTLSInfo", "PeerTLSInfo"]
         for section in usual + Set(localOverrides.map(\.section)).filter({ !$0.isEmpty && !usual.contains($0) }).sorted() {
             let inside = entries.compactMap { entry in
-                Self.sections[entry.flag].flatMap { $0.section == section && !isOverridden(section, $0.key) ? ($0.key, entry.value) : nil }
+                sections[entry.flag].flatMap { $0.section == section && !isOverridden(section, $0.key) ? ($0.key, entry.value) : nil }
             }
             let mine = localOverrides.filter { $0.section == section }
             if inside.isEmpty && mine.isEmpty { continue }
@@ -270,16 +269,18 @@ package struct ServerSettings: Sendable, Equatable {
         localOverrides.contains { $0.section == section && $0.key == key }
     }
 
-    private static let sections: [String: (section: String, key: String)] = {
+    private var sections: [String: (section: String, key: String)] {
         var table: [String: (section: String, key: String)] = [:]
         for key in ["cert-file", "key-file", "client-cert-auth", "trusted-ca-file"] {
             table[key] = ("client-transport-security", key)
             table["peer-" + key] = ("peer-transport-security", key)
         }
-        table["client-crl-file"] = ("client-transport-security", "client-crl-file")
-        table["peer-crl-file"] = ("peer-transport-security", "crl-file")
+        // etcd's transport sections have no key for revocation lists, but its parser also fills the fields of `embed.Config` by their Go
+        // names. etcd 3.4, 3.5 and 3.7 read the list at each incoming handshake; they neither cut open connections nor check outgoing ones.
+        table["client-crl-file"] = isForEtcd ? ("ClientTLSInfo", "CRLFile") : ("client-transport-security", "client-crl-file")
+        table["peer-crl-file"] = isForEtcd ? ("PeerTLSInfo", "CRLFile") : ("peer-transport-security", "crl-file")
         return table
-    }()
+    }
 
     /// Formats a value for the configuration file, whose types are strict: a duration is a number of nanoseconds, and a list is a YAML
     /// list.
@@ -293,13 +294,7 @@ package struct ServerSettings: Sendable, Equatable {
     }
 
     /// Always adds quotes, because YAML would misread values such as `off` or `a: b`.
-    static func quoted(_ text: String) -> String {
-        "\""
-            + text.reduce(into: "") { out, character in
-                if character == "\"" || character == "\\" { out.append("\\") }
-                out.append(character)
-            } + "\""
-    }
+    static func quoted(_ text: String) -> String { QuotedScalar.text(text) }
 }
 
 /// The listen address for a host. For a DNS name, which only the connecting side resolves, the member listens on all addresses and relies

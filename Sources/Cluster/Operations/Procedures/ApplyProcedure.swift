@@ -1,137 +1,298 @@
-// Creates a cluster, or changes it to what is wanted. `covey apply`, the commands for members, and the agents' convergence all use
-// it. It makes a plan, checks the gates and claims the cluster. Then it plans and checks again, because something may have changed
-// before the claim, and runs the steps.
+// Creates a cluster, or changes it to match an inventory. `covey apply`, the commands for members, and the agents' reconciler all use it.
+// The plan is computed again under the lock, and may then lose nothing more than what was confirmed.
 
-import AgentAPI
+import AgentProtocol
+import Formats
 import Inventory
-import Linux
 import Planner
-import Protobuf
+import Synchronization
 
-package struct ApplyProcedure: Sendable {
-    package var desired: ChangePlan.DesiredState
-    /// The kind that the operation records: `apply`, `members`, or `ReconcileOperationNames.kind`.
-    package var kind: String
-    /// The names of the voters, if they were given.
-    package var arguments: [String]
-    package var resuming: AgentPB.Operation?
-    /// Shows the plan but changes nothing. With `usesDetailedExitCode`, the exit code is 10 when there is something to do.
-    package var isDryRun = false
-    package var usesDetailedExitCode = false
-    /// Returns the members without data that somebody agrees to rebuild, by name, with their ids.
-    package var agreedRebuilds: @Sendable (ChangePlan.DesiredState, [String: ChangePlan.ObservedState]) -> [String: String] = { _, _ in [:]
-    }
-    /// When the command began, in monotonic nanoseconds. The time that a bootstrap took is measured from here.
-    package var startedAt = Clock.monotonic()
+package final class ApplyProcedure: Procedure {
+    package static let kind = "apply"
 
-    package static let kinds = ["apply", "members", ReconcileOperationNames.kind]
+    package struct Options: Sendable {
+        package var overrides = SafetyCheckOverrides()
+        package var acceptsEvenCount = false
+        /// Hosts that become voters, and those that become spares. The inventory file is edited accordingly.
+        package var adding: [String] = []
+        package var removing: [String] = []
+        /// Hosts whose members are removed and added again.
+        package var rebuilding: [String] = []
+        /// Show the plan and change nothing.
+        package var isDryRun = false
 
-    package init(_ desired: ChangePlan.DesiredState, _ kind: String, _ arguments: [String] = [], resuming: AgentPB.Operation? = nil) {
-        self.desired = desired
-        self.kind = kind
-        self.arguments = arguments
-        self.resuming = resuming
+        package init() {}
     }
 
-    /// Returns the exit code.
-    package func run(_ fleet: Fleet) async throws(OperationError) -> Int32 {
-        var desired = desired
-        // Agents cannot deliver programs, so members keep the ones they run.
-        desired.release = kind == ReconcileOperationNames.kind ? nil : try ReleaseArtifact(fleet.inventory)?.desiredRelease
-        let view = await fleet.observe()
-        fleet.agents.skippedHosts.add(desired.attestedDead.filter { view.agents[$0] == nil && view.members[$0]?.isHealthy != true })
-        if kind == "apply" && resuming == nil {
-            desired.rebuilds.merge(agreedRebuilds(desired, fleet.observedState(view))) { recorded, _ in recorded }
-        }
-        let first = try await waitForStartingMembers(try decide(desired, fleet, view), desired, fleet)
-        show(first, desired, fleet)
-        // What is wrong and cannot be mended here is not said to be well.
-        if first.kind == .nothing && resuming == nil { return first.isUpToDate ? 0 : 3 }
-        var checkContext = first.safetyCheckContext(fleet.inventory, isResuming: resuming != nil)
-        if let context = checkContext {
-            try fleet.inventory.refuseToStop(context.leaving)
-            let term = try await fleet.runSafetyChecks(context, desired.overrides, view).term
-            // Only a new operation compares the term. A resumed one must not fail because its own members have come back since.
-            if resuming == nil { checkContext?.termBefore = term }
-        }
-        if isDryRun { return usesDetailedExitCode ? 10 : 0 }
-        // The plan is made again under the claim and must have the same hash, so the confirmation covers what is carried out.
-        if let refusal = first.missingConfirmation(desired) {
-            throw OperationError(code: 3, text: "refused, nothing was changed.\n\(refusal)")
-        }
-        let (wanted, context) = (desired, checkContext)
-        try await fleet.withLock(
-            kind, arguments + recorded(wanted), resuming: resuming, requiresAllAgents: first.makesCluster, plan: first.hash
-        ) {
-            lock throws(OperationError) in try await execute(first, wanted, context, fleet, lock)
-        }
-        return 0
+    package enum Outcome: Sendable {
+        case upToDate
+        /// Nothing can be done about the problems that the plan lists.
+        case cannotRepair
+        /// A dry run has found something to do.
+        case wouldChange
+        case changed
     }
 
-    /// A member that has just been started serves a moment later: that is waited for before anybody is told that it does not.
-    private func waitForStartingMembers(_ plan: ChangePlan, _ desired: ChangePlan.DesiredState, _ fleet: Fleet) async throws(OperationError)
+    package let arguments: [String]
+    /// The Raft term when the safety checks passed, so that an election in between is noticed.
+    private let checkedTerm = Mutex<UInt64?>(nil)
+
+    package init(recorded arguments: [String]) { self.arguments = arguments }
+
+    package static func run(_ coordinator: Coordinator, _ options: Options = Options()) async throws(OperationError) -> Outcome {
+        var outcome = Outcome.upToDate
+        // A plan of kind `repair` starts stopped members, and the next one does the rest.
+        for isLast in [false, true] {
+            var view = await coordinator.reader.observe(.full, against: coordinator.document)
+            let target = try target(coordinator, options, view)
+            if target != coordinator.document { view = await coordinator.reader.observe(.full, against: target) }
+            let rebuilds = try options.rebuilding.map { name throws(OperationError) in
+                guard let member = view.ledger?.member(named: name) else {
+                    throw OperationError(code: 3, text: "\(name) is not a member, so it cannot be rebuilt")
+                }
+                return "--rebuild=\(member.id)"
+            }
+            let flags =
+                (options.acceptsEvenCount ? ["--accept-even"] : []) + (target == coordinator.document ? [] : [HostSteps.editedArgument])
+            let procedure = ApplyProcedure(recorded: rebuilds + flags + options.overrides.arguments)
+            let isAgent = !coordinator.environment.signatures.principal.isOperator
+            // An agent continues the unattended operation that is open.
+            let open = isAgent && view.record?.openOperation?.isOwnedByAgent == true ? view.record?.openOperation : nil
+            let obstacle = open == nil ? coordinator.obstacle(view) : nil
+            if let obstacle, view.record?.openOperation != nil, !options.isDryRun { throw obstacle }
+
+            let plan = try await procedure.planOnceStarted(coordinator, target, &view)
+            coordinator.console.show(plan, target.inventory)
+            if plan.kind == .nothing, open == nil { return !plan.isUpToDate ? .cannotRepair : outcome }
+            if let obstacle, !options.isDryRun { throw obstacle }
+            let proposal = try await procedure.proposal(plan, coordinator, target, view, isResuming: open != nil)
+            if options.isDryRun { return .wouldChange }
+            try await coordinator.execute(procedure, proposal, view, resuming: open)
+            outcome = .changed
+            if !plan.unhealthyMembers.isEmpty, plan.joining.isEmpty, plan.leaving.isEmpty {
+                view = await coordinator.reader.observe(.full, against: target)
+                let after = try await procedure.planOnceStarted(coordinator, target, &view)
+                guard !after.unhealthyMembers.isEmpty else { break }
+                coordinator.console.show(after.unhealthyMembers.map { "  ! \($0.host): \($0.what)\n" }.joined())
+                coordinator.console.show("covey apply cannot repair the problems above. Run: covey status\n")
+                return .cannotRepair
+            }
+            guard plan.kind == .repair else { break }
+            if isLast { throw OperationError(text: "members that were started have stopped again; see: covey status") }
+        }
+        return outcome
+    }
+
+    private static func target(_ coordinator: Coordinator, _ options: Options, _ view: ClusterView) throws(OperationError)
+        -> InventoryDocument
+    {
+        let named = options.adding + options.removing + options.rebuilding
+        guard !named.isEmpty else { return try withNextGeneration(coordinator, view) }
+        let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
+        let listed = coordinator.inventory.hosts.map(\.name)
+        if let unknown = named.first(where: { !listed.contains($0) && !(options.removing.contains($0) && members.contains($0)) }) {
+            try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
+            throw OperationError(code: 2, text: "\(unknown) is not a host in \(coordinator.file)")
+        }
+        if !options.adding.isEmpty, options.adding.allSatisfy(members.contains), !options.removing.isEmpty,
+            !options.removing.contains(where: members.contains)
+        {
+            coordinator.console.log(
+                "! \(options.adding[0]) is already a member and \(options.removing[0]) is not; check the argument order")
+        }
+        let voters = Set(coordinator.inventory.voters.map(\.name) + options.adding).subtracting(options.removing)
+        guard !voters.isEmpty else {
+            throw OperationError(code: 3, text: "COUNT: the change would leave no voters.\nTo end the cluster: covey decommission")
+        }
+        return try coordinator.edited(view) { try $0.withVoters(voters) }
+    }
+
+    /// Once commands maintain the generation, a manual edit raises it too, so that older copies of the file are refused.
+    private static func withNextGeneration(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> InventoryDocument {
+        let own = coordinator.inventory
+        guard coordinator.environment.signatures.principal.isOperator, let record = view.record, record.isGenerationAutomatic,
+            record.inventory.inventory.generation == own.generation, record.inventory.inventory.digest != own.digest
+        else { return coordinator.document }
+        return try coordinator.checking { try coordinator.document.withGeneration(own.generation + 1) }
+    }
+
+    private func plan(_ coordinator: Coordinator, _ target: InventoryDocument, _ view: ClusterView) throws(OperationError) -> ChangePlan {
+        var desired = DesiredState(inventory: target.inventory)
+        desired.overrides = SafetyCheckOverrides(recorded: arguments)
+        desired.rebuilds = Set(arguments.values(of: "rebuild").compactMap { UInt64($0, radix: 16) })
+        desired.acceptsEvenCount = arguments.contains("--accept-even") || target.inventory.allowsEvenVoters
+        // Agents cannot upload a release, so members keep theirs.
+        if coordinator.environment.signatures.principal.isOperator, let release = try coordinator.release(of: target.inventory) {
+            desired.release = .init(
+                name: release.manifest.directoryName, sha256: release.manifest.sha256, isUnsigned: release.signature.isEmpty)
+        }
+        return try coordinator.checking { try ChangePlanner.plan(desired, view) }
+    }
+
+    /// A member that has just been started serves a moment later, which is waited for before it is reported as a problem.
+    private func planOnceStarted(_ coordinator: Coordinator, _ target: InventoryDocument, _ view: inout ClusterView)
+        async throws(OperationError)
         -> ChangePlan
     {
-        guard plan.kind == .nothing, resuming == nil, plan.differences.isEmpty, plan.unhealthyMembers.contains(where: \.mayBeStarting),
-            plan.unhealthyMembers.allSatisfy(\.mayBeStarting)
-        else { return plan }
-        let members = fleet.inventory.hosts.filter { host in plan.unhealthyMembers.contains { $0.host == host.name } }
-        let what = members.map(\.name).joined(separator: ", ") + (members.count == 1 ? " is not healthy" : " are not healthy")
-        do throws(OperationError) {
-            try await fleet.wait(seconds: Self.timeout, what, every: .milliseconds(500)) {
-                await fleet.members(members).values.allSatisfy(\.isHealthy)
-            }
-        } catch { return plan }
-        return try decide(desired, fleet, await fleet.observe())
-    }
-
-    /// Seconds.
-    private static let timeout = 15
-
-    private func decide(_ desired: ChangePlan.DesiredState, _ fleet: Fleet, _ view: Fleet.Observation) throws(OperationError) -> ChangePlan
-    {
-        do throws(ChangePlan.Refusal) { return try ChangePlan.decide(desired, fleet.observedState(view)) } catch {
-            throw OperationError(code: 3, text: "refused, nothing was changed.\n\(error)")
+        let runtime = coordinator.environment.runtime
+        let end = runtime.deadline(.seconds(15))
+        while true {
+            let plan = try plan(coordinator, target, view)
+            guard plan.kind == .nothing, plan.differences.isEmpty, !plan.unhealthyMembers.isEmpty,
+                plan.unhealthyMembers.allSatisfy(\.mayBeStarting), runtime.monotonic < end
+            else { return plan }
+            try await runtime.pause(.seconds(1), before: "planning")
+            view = await coordinator.reader.observe(.full, against: target)
         }
     }
 
-    private func show(_ plan: ChangePlan, _ desired: ChangePlan.DesiredState, _ fleet: Fleet) {
-        if TerminalOutput.isJSONMode.isSet {
-            TerminalOutput.document(plan.json(fleet.inventory))
-        } else {
-            TerminalOutput.data(plan.text(fleet.inventory))
+    private func proposal(
+        _ plan: ChangePlan, _ coordinator: Coordinator, _ target: InventoryDocument, _ view: ClusterView, isResuming: Bool
+    ) async throws(OperationError) -> Proposal {
+        // An unreachable host that will have no member would only cost timeouts.
+        coordinator.agents.exclude(view.unreachable.keys.filter { name in !target.inventory.voters.contains { $0.name == name } })
+        if plan.kind != .nothing, let release = try coordinator.release(of: target.inventory), release.signature.isEmpty {
+            coordinator.console.show(
+                "! \(release.manifest.directoryName) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
         }
-        if let release = desired.release, release.isUnsigned, plan.kind != .nothing {
-            TerminalOutput.data("! \(release.name) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
+        try CertificateProvisioner.checkCanProvision(plan.joining, target.inventory, view, coordinator.environment)
+        if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {
+            try target.inventory.refuseToStop(context.leaving)
+            let term = try await SafetyChecker(coordinator).run(context, SafetyCheckOverrides(recorded: arguments), view).term
+            // A resumed operation must not fail because its own members have come back since.
+            if !isResuming { checkedTerm.withLock { $0 = term } }
         }
+        var proposal = Proposal(impact: plan.impact, target: target)
+        let isAgent = !coordinator.environment.signatures.principal.isOperator
+        proposal.plan = isAgent ? ReconcileRules.fileVersion(target.inventory) : plan.hash
+        (proposal.isImpactShown, proposal.requiresAllHosts) = (true, plan.kind == .bootstrap)
+        return proposal
     }
 
-    /// The arguments to record for whoever resumes the operation.
-    private func recorded(_ desired: ChangePlan.DesiredState) -> [String] {
-        desired.attestedDead.sorted().map { "--attest-dead=\($0)" } + (desired.acceptsAnyCount ? ["--accept-even"] : [])
-            + desired.rebuildArguments + desired.overrides.arguments
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        let target = view.record?.target ?? coordinator.document
+        let plan = try plan(coordinator, target, view)
+        coordinator.console.show(plan, target.inventory)
+        return try await proposal(plan, coordinator, target, view, isResuming: isResuming)
     }
 
-    private func execute(
-        _ first: ChangePlan, _ desired: ChangePlan.DesiredState, _ checkContext: SafetyCheckContext?, _ fleet: Fleet,
-        _ lock: Fleet.LockToken
-    ) async throws(OperationError) {
-        let view = await fleet.observe()
-        let plan = try decide(desired, fleet, view)
-        guard plan.hash == first.hash else {
+    package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
+        let view = await operation.observe(.full)
+        let plan = try plan(operation.coordinator, operation.record.target, view)
+        let confirmed = Int(clamping: operation.record.operation?.tolerance ?? 0)
+        guard plan.impact.losses.allSatisfy(operation.record.allows), plan.impact.tolerance ?? confirmed >= confirmed else {
             throw OperationError(code: 3, text: "the cluster has changed since the plan was computed; run the command again")
         }
-        if let checkContext { try await fleet.runSafetyChecks(checkContext, desired.overrides, view, isRecheck: true) }
-        if plan.kind != .nothing { try await fleet.bootstrapper.clearDiscardedClusters(lock, view) }
-        switch plan.kind {
-        case .bootstrap: try await fleet.bootstrapper.bootstrap(lock, plan.ledger, startedAt: startedAt)
-        case .change, .refresh, .roll: try await fleet.membership.perform(plan, lock, attestedDead: desired.attestedDead)
-        case .nothing: break
+        if var context = plan.safetyCheckContext(operation.inventory, isResuming: operation.isResumed) {
+            context.termBefore = checkedTerm.withLock { $0 }
+            try await SafetyChecker(operation).run(context, operation.overrides, view, isRecheck: true)
+        }
+        // A release that a host rejects must leave everything unchanged, so it is installed first.
+        var phases = plan.rolling.isEmpty ? [] : [Phase.unlisted { try await ReleaseDistributor(operation).stage(plan.rolling) }]
+        for (index, step) in plan.steps.enumerated() {
+            phases += Self.phases(step, plan, operation, mayRollBack: plan.steps[..<index].allSatisfy(\.losses.isEmpty))
+        }
+        guard plan.kind == .repair, operation.isResumed else { return phases }
+        return phases + [
+            .unlisted {
+                throw OperationError(code: 4, text: "the stopped members were started, and the remaining steps can now be planned")
+            }
+        ]
+    }
+
+    private static func phases(_ step: ChangePlan.Step, _ plan: ChangePlan, _ operation: OpenOperation, mayRollBack: Bool) -> [Phase] {
+        let (hosts, members, certificates) = (HostSteps(operation), MembershipChanger(operation), CertificateProvisioner(operation))
+        let tolerance = operation.overrides.checks.contains(SafetyCheck.quorum.rawValue) ? 0 : step.tolerance
+        func phase(_ run: @escaping @Sendable () async throws -> Void) -> [Phase] {
+            [Phase(step.action.text, outcome: { operation.record.activeMembership == nil ? "done" : await members.summary() }, run)]
+        }
+        switch step.action {
+        case .bootstrap:
+            let isReplaced = plan.ledger.map { ledger in plan.steps.contains { $0.action == .endTimeline(ledger.timeline) } } == true
+            return Bootstrap(operation).phases(continuing: isReplaced ? nil : plan.ledger?.token)
+        case .endTimeline(let timeline):
+            return phase { try await operation.commit { $0.end(timeline) } }
+        case .clear(let name):
+            let isNeeded = operation.inventory.voters.contains { $0.name == name }
+            return phase { try await isNeeded ? hosts.clearForNewMember(name) : hosts.clearIfPossible(name, reason: "returned") }
+        case .prepare(let name):
+            return phase {
+                let reference = operation.voters.first { !plan.leaving.contains($0) && !plan.leftOut.contains($0) }
+                try await SafetyChecker(operation).compareHosts([name] + (reference.map { [$0] } ?? []), operation.inventory)
+                try await certificates.provision([name])
+                try await ReleaseDistributor(operation).stageAndActivate([name])
+            }
+        case .add(let name):
+            return phase {
+                do throws(OperationError) { try await members.add(name, tolerance: tolerance) } catch {
+                    guard error.cause == .catchUpFailed, mayRollBack, plan.joining.first == name else { throw error }
+                    do throws(OperationError) { try await members.removeLearner(name) } catch let second {
+                        throw OperationError(code: 4, text: "\(error.text); \(second.text)")
+                    }
+                    throw OperationError(text: error.text + "; the learner was removed, so membership is unchanged", cause: .rolledBack)
+                }
+            }
+        case .remove(let name, let id, _):
+            return phase {
+                // A host that gets a new member keeps the certificates that were prepared for it.
+                let keeping = plan.joining.contains(name) ? try await certificates.serials(of: name) : []
+                try await members.remove(name, id: id, tolerance: tolerance, keeping: keeping)
+                if plan.joining.contains(name), operation.record.allows(.quarantine(host: name)) { try await hosts.clearForNewMember(name) }
+            }
+        case .move(let name):
+            return phase { try await members.move(name) }
+        case .publish:
+            return phase { try await hosts.publish() }
+        case .repair(let name, let repair):
+            // Stopped members are started together, because none of them may be healthy without the others.
+            let units = plan.steps.compactMap { other -> String? in
+                if case .repair(let host, let how) = other.action, how.unit { host } else { nil }
+            }
+            let repairs = Phase("repair \(name)", repair.summary) {
+                if repair.certificates { try await certificates.provision([name], isForced: true) }
+                if repair.unit, operation.record.membership?.isClosed == true { try await hosts.prepareFirstMember(name) }
+                if repair.unit { try await hosts.start([name]) }
+                if repair.certificates { try await certificates.verifyServedCertificates(name) }
+            }
+            guard name == units.last, plan.kind != .repair || plan.moving.isEmpty else { return [repairs] }
+            return [repairs] + units.map { host in .unlisted { try await hosts.waitUntilHealthy(host) } }
+        case .roll(let name, _):
+            return name == plan.rolling.first
+                ? [.unlisted { try await MemberRestarter(operation).roll(Set(plan.rolling), into: .inventory) }] : []
+        case .restart:
+            return [.unlisted { try await MemberRestarter(operation).restartChanged() }]
+        case .enableAuthentication:
+            return phase { try await members.enableAuthentication() }
         }
     }
-}
 
-extension ChangePlan {
-    /// Creating a cluster needs the consent of every host in it.
-    var makesCluster: Bool { if case .bootstrap = kind { true } else { false } }
+    // MARK: Aborting
+
+    package func abortImpact(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> Impact {
+        guard let membership = view.ledger else { return Impact() }
+        guard membership.state == .active else { return .endingTimelines(view, clearing: membership.members.map(\.name)) }
+        return Impact(
+            losses: MembershipChanger.unfinished(view).flatMap { member -> [Loss] in
+                let hasData = view.agents[member.name]?.isProvenEmpty == false
+                return [.removeMember(name: member.name, id: member.memberID)] + (hasData ? [.quarantine(host: member.name)] : [])
+            })
+    }
+
+    /// Ends an unfinished bootstrap, removes learners, and completes a removal that was already decided.
+    package func abort(_ operation: OpenOperation) async throws(OperationError) {
+        guard let membership = operation.record.membership else { return }
+        guard membership.state == .active else {
+            guard operation.record.allows(.endTimeline(token: membership.token)) else { return }
+            try await operation.commit { $0.end(membership.timeline) }
+            for member in membership.members { try await HostSteps(operation).clearIfPossible(member.name, reason: "aborted") }
+            return
+        }
+        for member in MembershipChanger.unfinished(await operation.probeMembers(isDetailed: true))
+        where operation.record.allows(.removeMember(name: member.name, id: member.memberID)) {
+            let tolerance = Int(clamping: operation.record.operation?.tolerance ?? 0)
+            try await MembershipChanger(operation).remove(member.name, id: member.memberID, tolerance: tolerance, reason: "aborted")
+            operation.console.log(
+                member.name, member.wasStarted ? "its removal had been decided, and is now complete" : "the learner was removed")
+        }
+    }
 }

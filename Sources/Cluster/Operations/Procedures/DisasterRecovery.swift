@@ -1,374 +1,357 @@
-// Rebuilds a cluster from one copy of its data: a surviving member's, or a backup. One host creates the first member of a new
-// incarnation, with ids, a token and revisions that have never been used. The other hosts join empty, as learners first. Clients
-// have to wait until all of this is done.
+// Rebuilds a cluster from one copy of its data: a surviving member's, quarantined data, or a backup. One host becomes the first member of
+// a new timeline, with IDs and revisions that have never been used. The others join it empty, and clients are admitted at the end.
 //
-//     fence     no server of the old incarnation runs, and none can be started
-//     data      made beside the old; until here everything can be taken back: covey op abort
-//     place     the old is set aside everywhere, the new takes its place, and the hosts get the new ledger
-//     start     one voter, closed to clients; it is proven to be who was meant
-//     members   whoever answers comes back
-//     open
-//     kubernetes   where API servers were stopped first: they answer
-//
-// Each step looks first, so that the same procedure continues where an earlier one ended.
+// The old majority may be gone, so the hosts that take part decide on their own. That is why the operator must confirm that the writes of
+// the others are lost.
 
-import AgentAPI
-import Crypto
+import AgentProtocol
 import Formats
 import Inventory
 import JSON
-import Linux
 import Planner
-import Primitives
-import Protobuf
 import Recovery
 import StateMachine
 
-/// After the loss of a majority: continue with the best data that is left.
-package struct QuorumLossRecovery: Procedure {
+package struct DisasterRecovery: EmergencyProcedure {
     package static let kind = "recover"
-    private let recovery: DisasterRecovery
-
-    package init(_ newCluster: ClusterRebuildSpec) { recovery = DisasterRecovery(newCluster) }
-    package init(recorded arguments: [String]) { recovery = DisasterRecovery(recorded: arguments) }
-
-    package var arguments: [String] { recovery.arguments }
-    package var requiresAllAgents: Bool { true }
-    package var absent: Set<String> { recovery.absent }
-
-    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
-        try await recovery.steps(fleet, lock)
-    }
-
-    package func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
-        try await recovery.rollBack(fleet, lock)
-    }
-}
-
-/// Continue from a backup.
-package struct ClusterRestore: Procedure {
-    package static let kind = "restore"
-    private let recovery: DisasterRecovery
-
-    package init(_ newCluster: ClusterRebuildSpec) { recovery = DisasterRecovery(newCluster) }
-    package init(recorded arguments: [String]) { recovery = DisasterRecovery(recorded: arguments) }
-
-    package var arguments: [String] { recovery.arguments }
-    package var requiresAllAgents: Bool { true }
-    package var absent: Set<String> { recovery.absent }
-
-    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
-        try await recovery.steps(fleet, lock)
-    }
-
-    package func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
-        try await recovery.rollBack(fleet, lock)
-    }
-}
-
-extension ClusterRebuildSpec {
-    /// The first member of the next incarnation, with the ids that its server will compute. `bump` is added to the revision.
-    package init(
-        _ host: Inventory.Host, _ cluster: String, ended: String, backup: Backup? = nil, bump: Int64, lost: [String]
-    ) {
-        let token = "\(cluster)-\(Hexadecimal.encode(SecureRandom.bytes(8)))"
-        let founders = InitialMembers(token: token, members: [(host.name, [host.peerURL])])
-        self.init(
-            host: host.name, peerURL: host.peerURL, token: token, member: founders.members[0].id, cluster: founders.cluster, ended: ended,
-            backup: backup, bump: bump, lost: lost)
-    }
-}
-
-private struct DisasterRecovery: Sendable {
-    /// Nil when the recorded text is not an order.
-    private let newCluster: ClusterRebuildSpec?
-
-    init(_ newCluster: ClusterRebuildSpec) { self.newCluster = newCluster }
-
-    private static let argumentPrefix = "--new-cluster="
-
-    init(recorded arguments: [String]) {
-        let text = arguments.first { $0.hasPrefix(Self.argumentPrefix) }?.dropFirst(Self.argumentPrefix.count) ?? ""
-        // Text that is not JSON is not an order.
-        newCluster = (try? JSONValue(parsing: String(text))).flatMap { ClusterRebuildSpec($0) }
-    }
-
-    var arguments: [String] { newCluster.map { [Self.argumentPrefix + $0.json.text()] } ?? [] }
-    var absent: Set<String> { Set(newCluster?.lost ?? []) }
-
-    private func spec() throws(OperationError) -> ClusterRebuildSpec {
-        guard let newCluster else {
-            throw OperationError(code: 3, text: "the operation's record is incomplete; abort it: covey op abort")
-        }
-        return newCluster
-    }
-
-    func steps(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) -> [ProcedureStep] {
-        let spec = try spec()
-        // Nobody waits for hosts that are declared off. They are looked for once, before the point of no return.
-        fleet.agents.skippedHosts.add(absent.filter { !lock.hosts.contains($0) })
-        let view = await fleet.observe()
-        let host = spec.host
-        // Once a host has the new ledger, the new incarnation exists, and its members must not be stopped.
-        let hasNewLedger = Self.ledger(spec, view) != nil
-        let old = hasNewLedger ? nil : view.ledger
-        let olds = lock.hosts.filter { name in
-            name == host || view.agents[name]?.hasData == true || old?.members.contains { $0.name == name } == true
-        }
-        let shown = olds.joined(separator: ", ")
-        let source = spec.backup == nil ? "the data of \(host)" : "the backup"
-        // Only hosts that never had a member: on others, the old one may have to be started again as it was.
-        let bare = fleet.inventory.voters.map(\.name).filter { name in
-            guard lock.hosts.contains(name), !hasNewLedger, let agent = view.agents[name] else { return false }
-            return !agent.hasData && agent.certificates.isEmpty && agent.activeRelease.isEmpty
-                && old?.members.contains { $0.name == name } != true
-        }
-        let ready = PreparedHosts()
-        let apiServers = spec.apiServers.filter(lock.hosts.contains)
-        let kubernetes = apiServers.joined(separator: ", ")
-        let stop = ProcedureStep.step("api servers", "stopped on \(kubernetes)") { fleet, lock throws(OperationError) in
-            if !hasNewLedger { try await fleet.apiServers.stop(apiServers, lock) }
-        }
-        let start = ProcedureStep.step("kubernetes", "the API servers on \(kubernetes) are ready") { fleet, lock throws(OperationError) in
-            try await fleet.apiServers.start(apiServers, lock)
-        }
-        return (apiServers.isEmpty ? [] : [stop]) + [
-            .step("fence", "old servers stopped and masked on \(shown)") { fleet, lock throws(OperationError) in
-                if hasNewLedger { return }
-                try await fleet.control(lock, olds, [.stop, .disable, .mask])
-                for name in olds { try await fleet.waitUntilDown(name) }
-            },
-            .step("data", "\(host) created member \(spec.member) of cluster \(spec.cluster) from \(source)") {
-                fleet, lock throws(OperationError) in
-                if hasNewLedger { return }
-                async let others: Void = ready.prepare(bare, fleet, lock)
-                let made = await Self.stageData(spec, fleet, lock)
-                await others
-                try made.get()
-                // This is the last moment before the point of no return.
-                try await Self.checkLostHostsStayOffline(spec, fleet, lock)
-            },
-            .step("place", "old data quarantined on \(shown), new data activated on \(host)") { fleet, lock throws(OperationError) in
-                if !hasNewLedger { try await Self.replaceData(olds, spec, fleet, lock) }
-                try await Self.distributeLedger(spec, old, fleet, lock)
-            },
-            .step("start", "\(host) is running, still closed to clients") { fleet, lock throws(OperationError) in
-                try await Self.start(spec, fleet, lock)
-            },
-            .step("members", "reachable members have rejoined") { fleet, lock throws(OperationError) in
-                await Self.addOthers(spec, ready.names, fleet, lock)
-            },
-            .step("open", "open to clients") { fleet, lock throws(OperationError) in
-                var ledger = try Self.requireLedger(spec, await fleet.observe())
-                ledger.isClosed = false
-                ledger.generation += 1
-                try await fleet.publish(ledger, lock)
-                await Self.logOutcome(ledger, fleet)
-            },
-        ] + (apiServers.isEmpty ? [] : [start])
-    }
-
-    private static func stageData(_ spec: ClusterRebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken) async -> Result<Void, OperationError>
-    {
-        do throws(OperationError) {
-            try await fleet.recoveryProbe.uploadBackup(spec, lock)
-            try await fleet.execute(StageRecoveryDataCommand(spec), lock, on: spec.host, seconds: timeout)
-            return .success(())
-        } catch { return .failure(error) }
-    }
-
     /// In seconds. A host with a lot of data needs time.
-    private static let timeout = 6 * 3600
+    private static let dataTimeout = 6 * 3_600
 
-    /// The ledger of the new incarnation, once a host has it.
-    private static func ledger(_ spec: ClusterRebuildSpec, _ view: Fleet.Observation) -> Ledger? {
-        Ledger.newest(view.agents.values.compactMap { Ledger(text: $0.ledger) }.filter { $0.token == spec.token })
-    }
+    private let spec: ClusterRebuildSpec
 
-    private static func requireLedger(_ spec: ClusterRebuildSpec, _ view: Fleet.Observation) throws(OperationError) -> Ledger {
-        guard let ledger = ledger(spec, view) else { throw OperationError(code: 4, text: "no reachable host has the new ledger") }
-        return ledger
-    }
+    package init(_ spec: ClusterRebuildSpec) { self.spec = spec }
 
-    /// A host that was thought lost may have data that nobody else has.
-    private static func checkLostHostsStayOffline(_ spec: ClusterRebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken)
-        async throws(OperationError)
-    {
-        let names = spec.lost.filter { !lock.hosts.contains($0) }
-        guard !names.isEmpty else { return }
-        let hosts = fleet.inventory.hosts.filter { names.contains($0.name) }
-        async let members = [String: MemberView].observe(hosts, fleet.memberHTTP)
-        let haveData = await names.concurrentMap { name -> Bool in
-            let request = AgentPB.ObserveRequest(cluster: fleet.cluster)
-            // A host that does not answer has not come back.
-            let seen: AgentPB.ObserveResponse? = try? await fleet.agents.call(name, RPC.Agent.observe, request, seconds: 4)
-            return seen?.hasData == true
+    package init(recorded arguments: [String]) throws(OperationError) {
+        // Text that is not JSON is reported below.
+        guard let json = try? JSONValue(parsing: arguments.values(of: "new-cluster").first ?? ""), let spec = ClusterRebuildSpec(json)
+        else {
+            throw OperationError(code: 3, text: "the operation's record is incomplete; start a new recovery")
         }
-        let views = await members
-        let returned = zip(names, haveData).filter { $0.1 || views[$0.0]?.facts != nil }.map(\.0)
-        guard let first = returned.first else { return }
+        self.spec = spec
+    }
+
+    package var arguments: [String] {
+        ["--new-cluster=\(spec.json.text())"] + spec.lost.map { spec.distrusted.contains($0) ? "--distrust=\($0)" : "--exclude=\($0)" }
+    }
+
+    /// The reachable hosts that have, had or will have a member.
+    private func participants(_ inventory: Inventory, _ view: ClusterView) -> [String] {
+        view.agents.keys.sorted().filter { name in
+            !spec.lost.contains(name)
+                && (name == spec.host || inventory.voters.contains { $0.name == name } || view.ledger?.member(named: name) != nil
+                    || view.dataOwner(on: name) == .formerMember)
+        }
+    }
+
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        if isResuming { return Proposal() }
+        try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
+        let hosts = participants(coordinator.inventory, view)
+        guard hosts.contains(spec.host) else {
+            throw OperationError(code: 3, text: "the agent on \(spec.host) is unreachable", remedies: [.startAgent(host: spec.host)])
+        }
+        try coordinator.checking {
+            for host in coordinator.inventory.hosts where hosts.contains(host.name) { try view.checkAddress(of: host) }
+        }
+        try checkLostHostsAreOff(view)
+        try coordinator.inventory.refuseToStop(hosts)
+        try CertificateProvisioner.checkCanProvision([spec.host], coordinator.inventory, view, coordinator.environment)
+        coordinator.agents.exclude(spec.lost)
+        var proposal = Proposal(impact: .endingTimelines(view, clearing: hosts), target: coordinator.document)
+        if !spec.ended.isEmpty, spec.ended != view.ledger?.token, view.record?.content.hasEnded(spec.ended) != true {
+            proposal.impact.losses.append(.endTimeline(token: spec.ended))
+        }
+        if let current = view.record?.inventory.inventory, current.digest != coordinator.inventory.digest {
+            let pull = Remedy.pull.command(file: coordinator.file)
+            coordinator.console.show(
+                "  - \(coordinator.file) differs from the inventory in effect, and REPLACES it. To keep that one: \(pull)\n")
+        }
+        if view.record == nil {
+            coordinator.console.show(
+                "  - No host has the cluster record. Certificates that were issued after the recovery kit or backup was written are\n"
+                    + "    unknown, and stay valid. If a host was compromised since then, rotate all CAs: covey certs rotate-ca\n")
+        }
+        proposal.acceptors = hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true || $0 == spec.host }
+        (proposal.isEmergency, proposal.requiresAllHosts) = (true, true)
+        return proposal
+    }
+
+    /// Members that cannot be stopped would keep serving the old timeline beside the new one, if they are a majority.
+    private func checkLostHostsAreOff(_ view: ClusterView) throws(OperationError) {
+        let voters = view.ledger?.voters ?? []
+        let connected = Set(view.members.values.filter(\.isHealthy).flatMap { ($0.peers ?? []).union([$0.facts?.memberID ?? 0]) })
+        let running = voters.filter { spec.lost.contains($0.name) && !spec.distrusted.contains($0.name) && connected.contains($0.memberID) }
+        guard voters.isMajority(running.contains) else { return }
+        throw OperationError(
+            code: 3,
+            text:
+                "the members on \(running.map(\.name).joined(separator: ", ")) are serving, but cannot be stopped because their agents are "
+                + "unreachable. Nothing was changed.\nStart their agents, or switch the hosts off.",
+            remedies: running.map { .startAgent(host: $0.name) })
+    }
+
+    package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
+        let (hosts, view) = (HostSteps(operation), await operation.observe(.hosts))
+        let isSwitched = operation.record.membership?.token == spec.token
+        let olds = view.agents.keys.sorted().filter { operation.record.allows(.quarantine(host: $0)) }
+        let (shown, apiServers) = (olds.joined(separator: ", "), spec.apiServers.filter { view.agents[$0] != nil })
+        let source = spec.backup != nil ? "the backup" : spec.quarantined.isEmpty ? "the data of \(spec.host)" : "the quarantined data"
+        let kubernetes = apiServers.joined(separator: ", ")
+        var phases: [Phase] = []
+        if !isSwitched {
+            if !apiServers.isEmpty {
+                phases.append(Phase("api servers", "stopped on \(kubernetes)") { try await stopAPIServers(apiServers, operation) })
+            }
+            phases += [
+                Phase("fence", olds.isEmpty ? "no host has old data" : "old servers stopped and masked on \(shown)") {
+                    try await fence(olds, operation, view)
+                },
+                Phase("data", "\(spec.host) created member \(spec.member) of cluster \(spec.cluster) from \(source)") {
+                    do throws(OperationError) { try await stage(operation) } catch var error {
+                        error.text += "\nIf \(spec.host) is at fault, abort the operation, and start again with: --exclude \(spec.host)"
+                        throw error
+                    }
+                },
+                Phase("timeline", "the old members can never rejoin") { try await switchTimeline(operation, view) },
+            ]
+        }
+        phases += [
+            Phase("place", (olds.isEmpty ? "" : "old data quarantined on \(shown), ") + "new data activated on \(spec.host)") {
+                for name in olds where name != spec.host { try await hosts.clearIfPossible(name, reason: reason) }
+                guard
+                    try await operation.execute(StageRecoveryDataCommand(spec), on: spec.host, seconds: Self.dataTimeout).facts.bool == true
+                else {
+                    try await hosts.clear(spec.host, reason: reason)
+                    try await operation.execute(ActivateStagedDataCommand(spec), on: spec.host)
+                    return
+                }
+                // A crash may have interrupted the activation between the data and its separate WAL.
+                try await operation.execute(ActivateStagedDataCommand(spec), on: spec.host)
+            },
+            Phase("start", "\(spec.host) is running, still closed to clients") { try await startFirstMember(operation) },
+        ]
+        if operation.inventory.enablesAuthentication {
+            // The data may date from before it was enabled.
+            phases.append(Phase("authentication", "enabled") { try await MembershipChanger(operation).enableAuthentication() })
+        }
+        phases += [
+            Phase("members", "reachable members have rejoined") { try await addOthers(operation) },
+            Phase("open", "open to clients") {
+                try await hosts.publish()
+                await logOutcome(operation)
+            },
+        ]
+        if !apiServers.isEmpty {
+            phases.append(
+                Phase("kubernetes", "the API servers on \(kubernetes) are ready") { try await startAPIServers(apiServers, operation) })
+        }
+        return phases
+    }
+
+    private var reason: String { spec.backup == nil ? "recovered" : "restored" }
+
+    /// Hosts with disk problems come first, so that the others keep serving if they fail.
+    private func fence(_ names: [String], _ operation: OpenOperation, _ view: ClusterView) async throws(OperationError) {
+        let suspect = names.filter { view.agents[$0]?.recordProblem.isEmpty != true }
+        for name in suspect {
+            do throws(OperationError) { try await HostSteps(operation).stop([name]) } catch var error {
+                error.text += "\nRepair \(name), or switch it off and start again with: --exclude \(name)"
+                throw error
+            }
+        }
+        try await HostSteps(operation).stop(names.filter { !suspect.contains($0) })
+    }
+
+    private func stage(_ operation: OpenOperation) async throws(OperationError) {
+        if let backup = spec.backup {
+            guard let offset = try await operation.execute(ReceiveBackupCommand(spec), on: spec.host).facts.uint64 else {
+                throw OperationError(text: "\(spec.host) did not report how much of \(backup.path) it has received")
+            }
+            try await HostSteps(operation).upload(backup.path, sha256: backup.sha256, size: backup.bytes, from: offset, to: spec.host)
+        }
+        try await operation.execute(StageRecoveryDataCommand(spec), on: spec.host, seconds: Self.dataTimeout)
+    }
+
+    private func switchTimeline(_ operation: OpenOperation, _ view: ClusterView) async throws(OperationError) {
+        try await checkLostHostsStayOffline(operation)
+        var membership = Ledger(
+            cluster: operation.inventory.name, state: .active, token: spec.token, clusterID: hex16(spec.cluster.rawValue),
+            bootstrapped: operation.runtime.now, generation: (operation.record.membership?.generation ?? 0) + 1,
+            digest: operation.inventory.digest,
+            members: [Ledger.Member(name: spec.host, peerURL: spec.peerURL, wasStarted: true, id: hex16(spec.member.rawValue))])
+        membership.isClosed = true
+        let ended = view.forks + (spec.ended.isEmpty ? [] : [AgentPB.Timeline(token: spec.ended)])
+        let (stray, now) = (try strayCertificates(operation, view), operation.runtime.now)
+        try await operation.commit { [membership] record in
+            record.revoke(stray, now: now)
+            for timeline in (record.membership.map { [$0.timeline] } ?? []) + ended
+            where record.allows(.endTimeline(token: timeline.token)) {
+                record.end(timeline)
+            }
+            (record.membership, record.inventory) = (membership, record.target)
+            record.operation?.acceptors = []
+        }
+    }
+
+    /// The certificates of hosts that were reinstalled, or that the inventory no longer lists. Whoever has their disks could use them.
+    private func strayCertificates(_ operation: OpenOperation, _ view: ClusterView) throws(OperationError) -> [AgentPB.IssuedCertificate] {
+        let all = operation.record.issued + (try operation.environment.certificates?.issuedToHosts() ?? [])
+        return all.filter { certificate in
+            guard let host = view.agents[certificate.owner] else {
+                return !operation.inventory.hosts.contains { $0.name == certificate.owner }
+            }
+            return certificate.ca != CAKind.agent.rawValue && (host.intermediates + host.certificates).isEmpty
+        }
+    }
+
+    /// A host that was thought lost may have writes that no other host has.
+    private func checkLostHostsStayOffline(_ operation: OpenOperation) async throws(OperationError) {
+        let record = operation.record
+        let lost = record.hosts.filter { spec.lost.contains($0.name) && !spec.distrusted.contains($0.name) }
+        let agents = AgentPool(uid: record.uid, operation.inventory, operation.environment.transport)
+        for host in lost { agents.setAddress(host.address, of: host.name) }
+        let results = await lost.concurrentResults { host in
+            let report = try await agents.observe(host.name, policy: .probe)
+            return report.hasData && report.data.map { record.owner(of: $0, on: host.name) } == .currentMember
+        }
+        let returned = zip(lost, results).filter { $0.1 == .success(true) }.map(\.0.name)
+        guard !returned.isEmpty else { return }
         throw OperationError(
             code: 4,
-            text: "\(returned.joined(separator: " and ")) came back online and may have data that was presumed lost. Nothing has "
-                + "been discarded yet: covey op abort restarts the old members, including \(first)")
+            text:
+                "\(returned.joined(separator: " and ")) came back online and may have data that was presumed lost. "
+                + "Nothing has been discarded yet: covey op abort restarts the old members")
     }
 
-    private static func replaceData(
-        _ hosts: [String], _ spec: ClusterRebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken
-    ) async throws(OperationError) {
-        // An earlier attempt may already have put the new data in place, and then it must not be set aside.
-        let isInPlace = try await fleet.execute(StageRecoveryDataCommand(spec), lock, on: spec.host, seconds: timeout).facts.bool == true
-        for name in hosts where name != spec.host || !isInPlace {
-            fleet.events.log(
-                name, "data quarantined: \(try await fleet.quarantineData(lock, name, spec.backup == nil ? "recovered" : "restored"))")
+    private func startFirstMember(_ operation: OpenOperation) async throws(OperationError) {
+        let (name, hosts) = (spec.host, HostSteps(operation))
+        try await hosts.prepareFirstMember(name)
+        try await hosts.start(operation.voters)
+        try await hosts.waitUntilHealthy(name, seconds: 3_600)
+        // A full store refuses writes, and only clients can free its space.
+        let facts = await operation.probeMembers().members[name]?.facts
+        if let facts, facts.errors.contains(where: { $0.contains("NOSPACE") }) || facts.storeBytes >= operation.inventory.quotaBytes {
+            return operation.console.log(name, "the data fills the quota, so writes will fail; afterwards, see: covey status")
         }
-        try await fleet.execute(ActivateStagedDataCommand(spec), lock, on: spec.host)
-    }
-
-    // MARK: The ledger
-
-    private static func distributeLedger(
-        _ spec: ClusterRebuildSpec, _ old: Ledger?, _ fleet: Fleet, _ lock: Fleet.LockToken
-    ) async throws(OperationError) {
-        let view = await fleet.observe()
-        for name in lock.hosts {
-            guard let there = view.agents[name].flatMap({ Ledger(text: $0.ledger) }), there.token != spec.token else { continue }
-            let _: AgentPB.StepResponse = try await fleet.agents.call(
-                name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: lock.header(fleet.cluster, "discard")), isSafe: false)
-        }
-        let ledger: Ledger
-        if let there = Self.ledger(spec, view) { ledger = there } else { ledger = try first(spec, old, fleet) }
-        // Written first to the host that begins. From then on the operation is continued, never started anew.
-        try await fleet.writeLedger(lock, ledger, to: [spec.host])
-        try await fleet.writeLedger(lock, ledger, to: lock.hosts.filter { $0 != spec.host })
-    }
-
-    private static func first(_ spec: ClusterRebuildSpec, _ old: Ledger?, _ fleet: Fleet) throws(OperationError) -> Ledger {
-        let member = Ledger.Member(
-            name: spec.host, peerURL: spec.peerURL, wasStarted: true, id: hex16(spec.member.rawValue))
-        let now = Int64(Clock.wall() / 1_000_000_000)
-        var ledger = Ledger(
-            cluster: fleet.cluster, state: .active, token: spec.token, clusterID: hex16(spec.cluster.rawValue),
-            bootstrapped: now, generation: (old?.generation ?? 0) + 1, digest: fleet.inventory.digest,
-            members: [member])
-        ledger.isClosed = true
-        ledger.replaced = old?.replaced ?? []
-        if !spec.ended.isEmpty {
-            do throws(PKIError) {
-                ledger.replaced.append(
-                    try ClusterIncarnationRecord.signReplacement(
-                        spec.ended, by: spec.token, cluster: fleet.cluster, at: now, fleet.identity.toAgents))
-            } catch { throw OperationError(code: 4, text: "cannot sign the record that retires the old cluster: \(error)") }
-        }
-        ledger.adopt(fleet.inventory)
-        return ledger
-    }
-
-    // MARK: Members
-
-    private static func start(_ spec: ClusterRebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
-        let view = await fleet.observe()
-        let ledger = try requireLedger(spec, view)
-        // The other members have joined by now, so this one was started before.
-        guard ledger.members.count == 1 else { return }
-        let (name, agent) = (spec.host, view.agents[spec.host])
-        // The host may not have had a member before, and then it has no certificates.
-        if agent?.certificates.isEmpty != false || agent?.certificates.contains(where: { !$0.problem.isEmpty }) == true {
-            try await fleet.issueCertificates(lock, [name])
-        }
-        if agent?.activeRelease.isEmpty != false { try await fleet.releaseDistribution.stageAndActivate(lock, [name]) }
-        try await fleet.render(lock, [name])
-        try await fleet.control(lock, [name], [.unmask, .enable, .start])
-        let host = try fleet.host(name)
-        try await fleet.wait(seconds: timeout, "\(name) is not healthy", of: name) {
-            await fleet.members([host])[name]?.isHealthy == true
-        }
-        let proven = try await fleet.bootstrapper.verify(ledger, [name])
-        guard proven.memberIDs == [name: hex16(spec.member.rawValue)] else {
-            throw OperationError(code: 4, text: "\(name) is not the only member, or has an unexpected member ID: \(proven.memberIDs)")
+        if operation.record.membership?.members.count == 1, operation.record.membership?.isClosed == true {
+            try await Bootstrap(operation).testWrites([name])
         }
     }
 
-    /// Adds the other members one by one. If one of them fails, the others still join, and clients are served.
-    private static func addOthers(_ spec: ClusterRebuildSpec, _ ready: Set<String>, _ fleet: Fleet, _ lock: Fleet.LockToken) async {
-        for name in fleet.inventory.voters.map(\.name) where name != spec.host && lock.hosts.contains(name) {
-            do throws(OperationError) { try await add(name, isReady: ready.contains(name), spec, fleet, lock) } catch {
-                fleet.events.log(name, "did not rejoin: \(error.text)")
+    /// If one member fails to join, the others still do, and clients are served.
+    private func addOthers(_ operation: OpenOperation) async throws(OperationError) {
+        let (members, view) = (MembershipChanger(operation), await operation.observe(.hosts))
+        for name in operation.inventory.voters.map(\.name) where !operation.voters.contains(name) && view.agents[name] != nil {
+            do throws(OperationError) {
+                try await CertificateProvisioner(operation).provision([name])
+                try await ReleaseDistributor(operation).stageAndActivate([name])
+                try await members.add(name, tolerance: 0)
+            } catch {
+                if operation.runtime.isInterrupted { throw error }
+                operation.console.log(name, "did not rejoin: \(error.text)")
                 // A learner that never arrives would block the next one.
-                do throws(OperationError) { try await fleet.membership.removeLearners(lock) } catch { fleet.events.log(name, error.text) }
+                if operation.record.membership?.member(named: name) != nil { try await members.removeLearner(name) }
             }
         }
-        _ = await fleet.intermediateCAs.distribute(lock)
     }
 
-    private static func add(
-        _ name: String, isReady: Bool, _ spec: ClusterRebuildSpec, _ fleet: Fleet, _ lock: Fleet.LockToken
-    ) async throws(OperationError) {
-        let view = await fleet.observe()
-        let members = try requireLedger(spec, view).members.filter(\.wasStarted).map(\.name)
-        if members.contains(name) { return }
-        var desired = ChangePlan.DesiredState(inventory: fleet.inventory, voters: (members + [name]).sorted())
-        desired.acceptsAnyCount = true
-        let plan: ChangePlan
-        do throws(ChangePlan.Refusal) { plan = try ChangePlan.decide(desired, fleet.observedState(view)) } catch {
-            throw OperationError(code: 4, text: "\(error)")
+    private func logOutcome(_ operation: OpenOperation) async {
+        let count = operation.voters.count
+        let first = await operation.probeMembers(isDetailed: true).members[spec.host]
+        let revision = first?.facts.map { " at revision \($0.revision)" } ?? ""
+        operation.console.log(
+            "\(operation.inventory.name) is serving\(revision): \(count) \(count == 1 ? "voter" : "voters"), can lose \((count - 1) / 2). "
+                + "Existing watches must be restarted")
+        if first?.isHealthy == true, first?.isAuthenticationEnabled == false {
+            operation.console.log("authentication is off, as it was in the restored data")
         }
-        try await fleet.membership.perform(plan, lock, attestedDead: [], ready: isReady ? [name] : [], isLast: false)
-    }
-
-    private static func logOutcome(_ ledger: Ledger, _ fleet: Fleet) async {
-        let count = ledger.members.count
-        let views = await fleet.members(fleet.inventory.hosts.filter(ledger.has))
-        let revision = views.values.compactMap(\.facts?.revision).max().map { " at revision \($0)" } ?? ""
-        fleet.events.log(
-            "\(fleet.cluster) is serving\(revision): \(count) \(count == 1 ? "voter" : "voters"), can lose "
-                + "\((count - 1) / 2). Existing watches must be restarted")
-        let missing = fleet.inventory.voters.filter { !ledger.has($0) }.map(\.name)
+        let missing = operation.inventory.voters.map(\.name).filter { !operation.voters.contains($0) }
         guard !missing.isEmpty else { return }
-        fleet.events.log(
-            "not rejoined: \(missing.joined(separator: ", ")); when they are reachable again, with or without their old "
-                + "data, run: covey apply -f "
-                + fleet.file.path
-        )
+        operation.console.log(
+            "not rejoined: \(missing.joined(separator: ", ")); when they are reachable again, with or without their old data, run: "
+                + Remedy.apply.command(file: operation.coordinator.file))
     }
 
-    // MARK: The way back
+    // MARK: Kubernetes
 
-    /// As long as the new data is not in place, it can be set aside and the old servers started again.
-    func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
-        guard let newCluster else { return }
-        let view = await fleet.observe()
-        guard Self.ledger(newCluster, view) == nil else {
-            throw OperationError(
-                code: 3, text: "the new data is already active, which cannot be undone automatically; to continue: covey op resume")
+    /// No API server may write to the cluster, or serve from its cache, while the data is replaced.
+    private func stopAPIServers(_ names: [String], _ operation: OpenOperation) async throws(OperationError) {
+        for name in names { try await operation.execute(StopAPIServerCommand(), on: name) }
+        for name in names {
+            // A pod has half a minute to end, and with open watches the API server needs all of it.
+            try await operation.wait(
+                seconds: 120, "the API server on \(name), whose manifest was moved aside (check the kubelet there), has not stopped"
+            ) {
+                // A host that does not respond is asked again.
+                (try? await operation.agents.apiServerState(name))?.isListening == false
+            }
         }
-        if lock.hosts.contains(newCluster.host) { try await fleet.execute(DiscardStagedDataCommand(newCluster), lock, on: newCluster.host) }
-        let members = view.ledger?.members.map(\.name) ?? []
-        let names = lock.hosts.filter { members.contains($0) }
-        if !names.isEmpty {
-            try await fleet.control(lock, names, [.unmask, .enable, .start])
-            fleet.events.log("restarted the members on \(names.joined(separator: ", ")) with their previous data")
+    }
+
+    /// One at a time, so that only one fills its caches from the members.
+    private func startAPIServers(_ names: [String], _ operation: OpenOperation) async throws(OperationError) {
+        for name in names {
+            try await operation.execute(StartAPIServerCommand(), on: name)
+            var state: APIServerState?
+            do throws(OperationError) {
+                try await operation.wait(seconds: 300, "the API server on \(name) is not ready") {
+                    // A host that does not respond is asked again.
+                    state = try? await operation.agents.apiServerState(name)
+                    return state?.isReady == true
+                }
+            } catch {
+                let details = state?.details.reported ?? "agent unreachable"
+                throw OperationError(code: error.code, text: "\(error.text): \(details). On \(name): crictl ps -a --name kube-apiserver")
+            }
         }
-        let apiServers = newCluster.apiServers.filter(lock.hosts.contains)
-        for name in apiServers { try await fleet.execute(StartAPIServerCommand(), lock, on: name) }
-        if !apiServers.isEmpty { fleet.events.log("restarted the API servers on \(apiServers.joined(separator: ", "))") }
+    }
+
+    // MARK: Aborting
+
+    package func abortImpact(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> Impact {
+        guard let open = view.record?.openOperation, view.ledger?.token == spec.token else { return Impact() }
+        // Once the first member has its data, `covey apply` can do the rest.
+        if view.dataOwner(on: spec.host) == .currentMember { return Impact() }
+        let remedies = [Remedy.resume(operation: open.id), .recover]
+        throw OperationError(
+            code: 3, text: "the old timeline has ended, which cannot be undone. Next: \(remedies.text(file: coordinator.file))",
+            remedies: remedies)
+    }
+
+    package func abort(_ operation: OpenOperation) async throws(OperationError) {
+        guard operation.record.membership?.token != spec.token else { return }
+        let view = await operation.observe(.hosts)
+        let names = operation.voters.filter { view.dataOwner(on: $0) == .currentMember }
+        try await HostSteps(operation).start(names)
+        if !names.isEmpty { operation.console.log("restarted the members on \(names.joined(separator: ", ")) with their previous data") }
+        let apiServers = spec.apiServers.filter { view.agents[$0] != nil }
+        for name in apiServers { try await operation.execute(StartAPIServerCommand(), on: name) }
+        if !apiServers.isEmpty { operation.console.log("restarted the API servers on \(apiServers.joined(separator: ", "))") }
+        if view.agents[spec.host] != nil { try await operation.execute(DiscardStagedDataCommand(spec), on: spec.host) }
     }
 }
 
-/// New hosts get their certificates and the program while the first one is still busy with the data.
-private final class PreparedHosts: Sendable {
-    private let ready = Mutex<Set<String>>([])
-    var names: Set<String> { ready.withLock { $0 } }
+extension AgentPool {
+    /// Nil if the host has no API server.
+    package func apiServerState(_ host: String) async throws(OperationError) -> APIServerState? {
+        APIServerState(try await query(APIServerStateRequest(), of: host))
+    }
+}
 
-    func prepare(_ hosts: [String], _ fleet: Fleet, _ lock: Fleet.LockToken) async {
-        _ = await hosts.concurrentMap { [self] name in
-            do throws(OperationError) {
-                try await fleet.issueCertificates(lock, [name])
-                try await fleet.releaseDistribution.stageAndActivate(lock, [name])
-                _ = ready.withLock { $0.insert(name) }
-            } catch {
-                // It is tried again when the host's turn comes, and the reason is told then.
-            }
+extension Coordinator {
+    /// The first member of a new timeline on `host`, with the IDs that its server will compute. `view`'s unreachable hosts are given up.
+    package func newTimeline(on name: String, _ view: ClusterView, bump: Int64) throws(OperationError) -> ClusterRebuildSpec {
+        guard let host = inventory.hosts.first(where: { $0.name == name }) else {
+            throw OperationError(
+                code: 3, text: "\(name) is not a host in \(file). Add it, or: \(Remedy.pull.command(file: file))", remedies: [.pull])
         }
+        let token = Bootstrap.newToken(inventory.name, environment.runtime)
+        let initial = InitialMembers(token: token, members: [(host.name, [host.peerURL])])
+        var spec = ClusterRebuildSpec(
+            host: name, peerURL: host.peerURL, token: token, member: initial.members[0].id, cluster: initial.cluster,
+            ended: view.ledger?.token ?? "",
+            bump: bump, lost: view.unreachable.keys.sorted())
+        spec.distrusted = agents.excluded.sorted()
+        return spec
     }
 }

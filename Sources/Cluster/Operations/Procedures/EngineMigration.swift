@@ -1,106 +1,167 @@
-// `covey migrate`: changes a cluster's members from etcd to Covey, or back, one by one (`EngineMigrator`). The inventory names the
-// engine, so the file is changed with it. An operation that stopped is continued or reverted according to what the hosts have
-// recorded.
+// `covey migrate`: changes the members from etcd to Covey, or back, one by one. Each keeps its host, identity, log, addresses and
+// certificates; its data is converted in place while its unit is masked, and compared with the others' before the next one is touched.
 
-import AgentAPI
-import Crypto
 import Inventory
-import Linux
 import Planner
-import Primitives
-import Protobuf
 
 package struct EngineMigration: Procedure {
     package static let kind = "migrate"
+    package let arguments: [String]
+    /// covey or etcd.
+    private var engine: String { arguments.values(of: "to").first ?? "covey" }
+    private var otherEngine: String { engine == "covey" ? "etcd" : "covey" }
 
-    /// `covey` or `etcd`.
-    private let engine: String
-    private let overrides: SafetyCheckOverrides
+    package init(to engine: String, _ overrides: SafetyCheckOverrides) {
+        arguments = ["--to=\(engine)", HostSteps.editedArgument] + overrides.arguments
+    }
+    package init(recorded arguments: [String]) { self.arguments = arguments }
 
-    package init(to engine: String, _ overrides: SafetyCheckOverrides) { (self.engine, self.overrides) = (engine, overrides) }
-
-    package init(recorded arguments: [String]) {
-        let engine = arguments.first { $0.hasPrefix("--to=") }.map { String($0.dropFirst(5)) }
-        self.init(to: engine ?? "covey", SafetyCheckOverrides(recorded: arguments))
+    /// The members that do not match the inventory, or were left halfway.
+    package static func pendingMembers(_ view: ClusterView, _ inventory: Inventory) -> Set<String> {
+        Set(
+            (view.ledger?.voters ?? []).map(\.name).filter { name in
+                guard let agent = view.agents[name] else { return true }
+                return agent.engine != inventory.engine.name || agent.inventoryDigest != inventory.digest.hex
+                    || agent.unit?.isMasked == true
+                    || view.members[name]?.isHealthy != true
+            })
     }
 
-    package var arguments: [String] { ["--to=\(engine)"] + overrides.arguments }
-    package var requiresAllAgents: Bool { true }
-
-    package func check(_ fleet: Fleet, isResuming: Bool) async throws(OperationError) {
-        let view = await fleet.observe()
-        let ledger = try view.activeLedger()
-        try fleet.refuseOldInventory(view)
-        // With engine covey it is the way back that is asked about: no member is a pod then.
-        try Self.former(fleet).inventory.refuseToStop(ledger.members.map(\.name))
-        // With both engines in the cluster, versions differ by intent.
-        let isMixed = Set(ledger.members.compactMap { view.agents[$0.name]?.engine }).count > 1
-        var checks: [SafetyCheck] = [.quorum, .members, .hash, .caughtUp, .alarm, .disk, .certificates, .clock, .version, .backup]
-        if isResuming || isMixed { checks.removeAll { $0 == .version } }
-        let context = SafetyCheckContext(inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, checks: checks)
-        try await fleet.runSafetyChecks(context, overrides, view)
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        let voters = try coordinator.checking { try view.activeMembership() }.voters.map(\.name)
+        try view.record?.inventory.inventory.refuseToStop(voters)
+        // The target of a stopped migration may have been switched back for one member's rollback.
+        let target =
+            isResuming
+            ? try coordinator.checking { try (view.record?.target ?? coordinator.document).withEngine(engine) }
+            : try coordinator.edited(view) { try $0.withEngine(engine) }
+        // With both engines in the cluster, the versions differ by intent.
+        let isMixed = isResuming || Set(voters.compactMap { view.agents[$0]?.engine }).count > 1
+        let checks = SafetyCheck.change.filter { !isMixed || $0 != .version }
+        var proposal = Proposal(
+            impact: try await coordinator.checkRestart(
+                view, inventory: target.inventory, checks: checks, arguments: arguments, isResuming: isResuming), target: target)
+        proposal.requiresAllHosts = true
+        return proposal
     }
 
-    package func steps(_ fleet: Fleet, _ lock: Fleet.LockToken, isResuming: Bool) async throws(OperationError) -> [ProcedureStep] {
-        [
-            .selfReporting { [engine] fleet, lock throws(OperationError) in
-                try fleet.saveEngineToInventory()
-                do throws(OperationError) { try await fleet.engines.roll(lock) } catch {
-                    // The operation was refused or undone, and no earlier one has changed a member, so the file is restored, too.
-                    let hasEnded = error.code == 3 && !isResuming || error.wasRolledBack
-                    let engines = hasEnded ? await fleet.observe().agents.values.map(\.engine) : [engine]
-                    if !engines.contains(engine) { try Self.former(fleet).saveEngineToInventory() }
-                    throw error
-                }
-                try await Self.publish(fleet, lock)
-            }
+    package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
+        try await migrating(among: Set(operation.voters), operation, mayRevert: true) + [
+            .unlisted { try await HostSteps(operation).publish() }
         ]
     }
 
-    /// Members that this operation has stopped or changed get their old engine back.
-    package func rollBack(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
-        let touched = Set(await fleet.restarts.completedHosts(lock, "stop+mask"))
-        let old = try Self.former(fleet)
-        if !touched.isEmpty { try await old.engines.roll(lock, among: touched) }
-        // Members that an earlier operation has changed stay as they are, and so does the file.
-        guard await fleet.observe().agents.values.allSatisfy({ $0.engine != engine }) else { return }
-        try old.saveEngineToInventory()
-        try await Self.publish(old, lock)
+    /// Members that this operation has stopped or converted get their old engine back.
+    package func abort(_ operation: OpenOperation) async throws(OperationError) {
+        try await retarget(otherEngine, operation)
+        try await operation.run(try await migrating(among: Set(operation.hosts(past: "convert")), operation, mayRevert: false))
     }
 
-    /// The inventory with the other engine.
-    private static func former(_ fleet: Fleet) throws(OperationError) -> Fleet {
-        let (file, text) = try fleet.file.with(engine: fleet.inventory.engine.name == "covey" ? "etcd" : "covey", fleet.text)
-        return try Fleet(fleet, file, text)
+    private func retarget(_ engine: String, _ operation: OpenOperation) async throws(OperationError) {
+        let target = try operation.coordinator.checking { try operation.record.target.withEngine(engine) }
+        try await operation.commit { $0.target = target }
     }
 
-    /// Hosts without a member also get the new inventory and ledger.
-    private static func publish(_ fleet: Fleet, _ lock: Fleet.LockToken) async throws(OperationError) {
-        let view = await fleet.observe()
-        var ledger = try view.activeLedger()
-        let digest = fleet.inventory.digest
-        guard ledger.members.allSatisfy({ view.agents[$0.name]?.engine == fleet.inventory.engine.name }),
-            ledger.digest != digest || view.agents.values.contains(where: { $0.inventoryDigest != digest.hex })
-        else { return }
-        ledger.adopt(fleet.inventory)
-        try await fleet.publish(ledger, lock)
+    private func migrating(among names: Set<String>, _ operation: OpenOperation, mayRevert: Bool) async throws(OperationError) -> [Phase] {
+        let view = await operation.observe()
+        let (wanted, behind) = (operation.inventory.engine.name, Self.pendingMembers(view, operation.inventory).intersection(names))
+        guard !behind.isEmpty else { return [.unlisted { operation.console.log("all members already run \(wanted)") }] }
+        let releases = try await ReleaseDistributor(operation).stage(operation.voters)
+        let order = try MemberRestarter(operation).order(behind, view)
+        return order.flatMap { name -> [Phase] in
+            let what =
+                order.count == 1
+                ? "serves" : name == view.leader ? "leader, after transferring leadership" : "healthy, data matches the other members"
+            let previous = view.agents[name].flatMap { $0.activeRelease.isEmpty ? nil : $0.activeRelease }
+            let change = Phase("\(name) from \(wanted == "covey" ? "etcd" : "covey") to \(wanted)", what) {
+                do throws(OperationError) {
+                    try await convert(name, into: releases[name], operation)
+                    try await compareData(operation)
+                } catch {
+                    guard mayRevert, error.cause == .crashLoop || error.cause == .refused else {
+                        throw OperationError(code: 4, text: error.text)
+                    }
+                    try await revert(name, into: previous, after: error, operation)
+                }
+            }
+            return [change]
+                + (name == order.last
+                    ? [] : [.unlisted { try await operation.runtime.pause(operation.environment.soak, before: "the next member") }])
+        }
     }
-}
 
-extension Fleet {
-    /// Writes the new engine into the inventory file, unless the file was changed since the operation began.
-    fileprivate func saveEngineToInventory() throws(OperationError) {
-        let (path, engine) = (file.path, inventory.engine.name)
-        do throws(SystemError) {
-            let there = try FileSystem.readWithMode(path)
-            let written = String(decoding: there.bytes, as: UTF8.self)
-            if written == text { return }
-            // A file that is no longer valid, or was changed, is left to its author.
-            guard let other = try? InventoryFile.parse(there.bytes, path), let changed = try? other.with(engine: engine, written).1,
-                changed == text
-            else { return events.log("! \(path) was modified during the migration: make sure that it specifies engine: \(engine)") }
-            try FileSystem.write(Array(changed.utf8), to: path, mode: there.mode & 0o777)
-            events.log("updated \(path) to engine: \(engine)")
-        } catch { throw OperationError(code: 3, text: "\(error)\nNothing was changed.") }
+    /// Always throws, because the migration did not happen.
+    private func revert(_ name: String, into release: String?, after failure: OperationError, _ operation: OpenOperation)
+        async throws(OperationError)
+    {
+        operation.console.log(name, "\(failure.text); reverting to \(otherEngine)")
+        do throws(OperationError) {
+            try await retarget(otherEngine, operation)
+            try await convert(name, into: release, operation)
+        } catch {
+            throw OperationError(code: 4, text: "\(name) does not start with \(otherEngine), either: \(error.text)")
+        }
+        let (again, back) = (Remedy.migrate(engine: engine), Remedy.migrate(engine: otherEngine))
+        throw OperationError(
+            text:
+                "\(failure.text)\n\(name) runs \(otherEngine) again. Members that were already migrated stay migrated; "
+                + "the cluster is serving with both engines.\nTo continue: "
+                + "\(again.command(file: operation.coordinator.file))   |   to revert all members: "
+                + back.command(file: operation.coordinator.file), cause: .rolledBack, remedies: [again, back])
+    }
+
+    private func convert(_ name: String, into release: String?, _ operation: OpenOperation) async throws(OperationError) {
+        let (hosts, restarter, engine) = (HostSteps(operation), MemberRestarter(operation), operation.inventory.engine.name)
+        try await restarter.prepareToStop(name)
+        try await operation.pass("convert \(name)")
+        try await hosts.stop([name])
+        // The conversion takes as long as reading the database. Repeating the request returns its result.
+        var reporter = WaitReporter(since: operation.runtime.monotonic)
+        let end = operation.runtime.deadline(.seconds(6 * 3_600))
+        while true {
+            do throws(OperationError) {
+                operation.console.log(
+                    name, try await operation.execute(ChangeEngineCommand(to: engine), on: name, seconds: 20).evidence.reported)
+                break
+            } catch {
+                guard error.cause == .unreachable, operation.runtime.monotonic < end, await operation.unit(of: name) != nil else {
+                    throw error
+                }
+                if let line = reporter.line("\(name) is converting its data to \(engine) format", at: operation.runtime.monotonic) {
+                    operation.console.log(line)
+                }
+                try await operation.runtime.pause(.milliseconds(200), before: "converting the data of \(name) to \(engine) format")
+            }
+        }
+        try await hosts.render([name])
+        try await ReleaseDistributor(operation).activate(release, on: name)
+        // The previous release belongs to the other engine, so `covey rollback` must not start it on this data.
+        try await operation.execute(RollbackTargetCommand(), on: name)
+        try await hosts.start([name])
+        try await restarter.waitUntilRejoined(name, after: 0)
+    }
+
+    /// Hashes are inconclusive if a member has compacted further, or if nothing was written since a compaction, until the next write.
+    private func compareData(_ operation: OpenOperation) async throws(OperationError) {
+        let names = operation.voters
+        guard names.count > 1 else { return }
+        let end = operation.runtime.deadline(.seconds(120))
+        while operation.runtime.monotonic < end {
+            let (revision, hashes) = await SafetyChecker(operation).hashes(of: names)
+            if hashes.count == names.count {
+                if Set(hashes.values.map(\.value)).count == 1 { return }
+                let compacted = Set(hashes.values.map(\.compacted))
+                if compacted.count == 1, compacted.allSatisfy({ $0 < revision }) {
+                    let list = names.map { "\($0) \(hashes[$0]?.value ?? "")" }.joined(separator: ", ")
+                    throw OperationError(text: "the data differs at revision \(revision): \(list)", cause: .crashLoop)
+                }
+            }
+            try await operation.runtime.pause(.seconds(1), before: "comparing the members' data")
+        }
+        throw OperationError(
+            code: 4,
+            text:
+                "could not compare the data of \(names.joined(separator: ", ")). Usually a member is unreachable, or nothing was "
+                + "written since the last compaction: write any key, then resume the operation")
     }
 }

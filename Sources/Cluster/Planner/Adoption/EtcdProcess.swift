@@ -97,8 +97,23 @@ package struct EtcdProcess: Sendable, Equatable {
 
     // MARK: Supervisor
 
+    /// The control groups that systemd manages: the unified hierarchy, or its named one.
+    private var controlGroupPaths: [Substring] {
+        controlGroups.compactMap { line in
+            let fields = line.split(separator: ":", maxSplits: 2, omittingEmptySubsequences: false)
+            return fields.count == 3 && ["", "name=systemd"].contains(fields[1]) ? fields[2] : nil
+        }
+    }
+
+    /// False below user.slice, where users choose the names of their own services and control groups.
+    package var runsInSystemUnit: Bool {
+        let parts = controlGroupPaths.flatMap { $0.split(separator: "/") }
+        return !parts.contains { $0 == "user.slice" || $0.hasPrefix("user@") }
+            && parts.contains { $0.hasSuffix(".service") || $0.contains("kubepods") }
+    }
+
     package var supervisor: Supervisor {
-        let paths = controlGroups.compactMap { $0.split(separator: ":", maxSplits: 2, omittingEmptySubsequences: false).last }
+        let paths = controlGroupPaths
         if paths.contains(where: { $0.contains("kubepods") }) { return .pod }
         for path in paths {
             guard let unit = path.split(separator: "/").last(where: { $0.hasSuffix(".service") || $0.hasSuffix(".scope") }) else {

@@ -58,24 +58,6 @@ package struct RenewalRules: Sendable, Equatable {
     private func life(_ notBefore: Int64, _ notAfter: Int64) -> Int64 { min(lifetime, notAfter - notBefore) }
 }
 
-/// Lets one host at a time renew its certificates, with a minute between hosts. The issuing agent enforces this.
-package struct RenewalThrottle: Sendable {
-    package static let reservationSeconds: Int64 = 60
-
-    private var host = ""
-    private var until: Int64 = 0
-
-    package init() {}
-
-    /// Reserves the next minute for the host and returns nil, or returns the host that holds the reservation.
-    package mutating func begin(_ asking: String, now: Int64) -> String? {
-        if now < until && host != asking && until - now <= Self.reservationSeconds { return host }
-        host = asking
-        until = now + Self.reservationSeconds
-        return nil
-    }
-}
-
 /// The directories that hold certificates. They are named `tls-TIME-SERIAL`, and one of them is in use.
 package enum TLSGenerations {
     package static let retentionSeconds: Int64 = 86_400

@@ -82,9 +82,13 @@ package struct CanaryMonitor: Sendable {
         if let slowSince, now - slowSince >= Self.slowMax {
             return .rollBack("\(slow.text) for \(now - slowSince) s, at least 1.5 times the latency of the other members")
         }
+        // A canary that is down and slow in turn reaches neither limit, and must not be observed forever.
+        if downSince != nil || slowSince != nil, let began, now - began - Self.slowMax - Self.downMax >= soak {
+            return .rollBack("\(canary) is still down or slow after \(now - began) s")
+        }
         if downSince != nil { return .shouldContinue("\(canary) is not serving") }
         if slowSince != nil { return .shouldContinue(slow.text) }
-        guard let began, now >= began + soak else { return .shouldContinue(nil) }
+        guard let began, now - began >= soak else { return .shouldContinue(nil) }
         return .passed(slow.text + (hashesSeen > 0 ? ", hashes equal \(hashesSeen) times" : ""))
     }
 
@@ -122,7 +126,7 @@ package struct CanaryMonitor: Sendable {
         let own = samples.compactMap { $0.members[member] }
         guard let first = own.first, let last = own.last, last.calls > first.calls, last.failures >= first.failures else { return (0, 0) }
         let count = last.failures - first.failures
-        return (count, Double(count) / Double(last.calls - first.calls))
+        return (count, min(1, Double(count) / Double(last.calls - first.calls)))
     }
 
     private func slowness() -> (isSlow: Bool, text: String) {

@@ -25,13 +25,13 @@ package struct ClientCertificateUsage: Sendable, Equatable {
     /// Nil if the JSON is not such a response.
     package init?(_ json: JSONValue) {
         guard let now = json["now"]?.int64, let since = json["completeSince"]?.int64, let all = json["clients"]?.array else { return nil }
-        (self.now, completeSince, requesterAddress) = (now, since, json["requester"]?.string ?? "")
+        (self.now, completeSince, requesterAddress) = (now.bounded, since.bounded, json["requester"]?.string ?? "")
         clients = all.compactMap { one in
             guard let ca = one["ca"]?.string, let subject = one["subject"]?.string, let address = one["address"]?.string
             else { return nil }
             return Client(
-                ca: ca, subject: subject, issuer: one["issuer"]?.string ?? "", notAfter: one["notAfter"]?.int64 ?? 0,
-                address: address, open: Int(clamping: one["open"]?.int64 ?? 0), last: one["last"]?.int64 ?? now)
+                ca: ca, subject: subject.reported, issuer: one["issuer"]?.string ?? "", notAfter: one["notAfter"]?.int64?.bounded ?? 0,
+                address: address.reported, open: Int(clamping: one["open"]?.int64 ?? 0), last: (one["last"]?.int64 ?? now).bounded)
         }
     }
 
@@ -45,7 +45,7 @@ package struct ClientCertificateUsage: Sendable, Equatable {
         var all = clients.filter { client in
             // Ignore the hosts and the caller: they already have new certificates, so their earlier ones do not matter.
             let isRequester = client.address == requesterAddress && DistinguishedName.common(client.subject) == "root" && client.open == 0
-            let isOwn = client.subject.contains("OU=covey host") || isRequester
+            let isOwn = client.subject.split(separator: ",").contains { $0.hasPrefix("OU=host:") } || isRequester
             return DistinguishedName.common(client.ca) == ca && !isOwn && (client.open > 0 || age(client) < quiet)
         }.map { CARotation.Client(name: DistinguishedName.common($0.subject), address: $0.address, age: age($0)) }
         if now - completeSince < quiet {
@@ -56,7 +56,7 @@ package struct ClientCertificateUsage: Sendable, Equatable {
     }
 }
 
-/// Reads names as certificates write them: `O=main,OU=covey host,CN=kv1`.
+/// Reads names as certificates write them: `O=main,OU=host:kv1,CN=kv1`.
 package enum DistinguishedName {
     /// The last common name in the distinguished name, or the whole name when it has none.
     package static func common(_ name: String) -> String {

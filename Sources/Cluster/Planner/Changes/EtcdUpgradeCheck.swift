@@ -44,7 +44,7 @@ package struct EtcdUpgradeCheck: Sendable, Equatable {
                     + "first, one minor version at a time: covey ctl downgrade enable \(level.major).\(level.minor - 1)"
                 return
             }
-            if next.minor > now.minor + 1 {
+            if next.minor - now.minor > 1 {
                 obstacle =
                     "\(host) runs etcd \(now), which cannot be upgraded directly to \(next.short).\nUpgrade to 3.\(now.minor + 1) first."
                 return

@@ -59,12 +59,12 @@ package struct LocalClusterPlan: Sendable, Equatable {
             if strays.isEmpty { return LocalClusterPlan(kind: .bootstrap, members: names) }
             throw Refusal(
                 what:
-                    "found data for \(strays.joined(separator: ", ")), but no ledger that identifies its cluster",
+                    "found data for \(strays.joined(separator: ", ")), but no ledger.json that identifies its cluster",
                 next: "restore ledger.json from a copy, or move the directory away to create a new cluster")
         }
         guard ledger.cluster == inventory.name else {
             throw Refusal(
-                what: "the ledger belongs to cluster \(ledger.cluster), but the inventory describes \(inventory.name)",
+                what: "ledger.json belongs to cluster \(ledger.cluster), but the inventory describes \(inventory.name)",
                 next: "use a different --state-dir")
         }
         if inventory.generation != 0 && inventory.generation < ledger.generation {
@@ -117,7 +117,7 @@ package struct LocalClusterPlan: Sendable, Equatable {
                     SkippedMember(name: name, reason: "its data is gone; it must be replaced, not started empty"))
             } else if state.token != ledger.token {
                 plan.leftOut.append(
-                    SkippedMember(name: name, reason: "its data belongs to another cluster, or to an earlier incarnation of this one"))
+                    SkippedMember(name: name, reason: "its data belongs to another cluster, or to an earlier timeline of this one"))
             } else {
                 plan.members.append(name)
             }

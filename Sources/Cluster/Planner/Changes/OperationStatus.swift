@@ -1,6 +1,7 @@
 // The progress that an operation publishes to the hosts for observers: its safety check results, its current step, and what it is waiting
 // for. Only the coordinator knows this; agents see individual steps.
 
+import AgentProtocol
 import JSON
 import Primitives
 import Protobuf

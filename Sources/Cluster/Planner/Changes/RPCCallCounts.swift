@@ -11,8 +11,8 @@ package struct RPCCallCounts: Sendable, Equatable {
     package init(page: String) {
         for line in page.split(separator: "\n") where line.hasPrefix(Self.family) {
             guard let text = line.split(separator: " ").last, let count = Double(text), count >= 0, count < 1e18 else { continue }
-            calls += UInt64(count)
-            if Self.faults.contains(where: { line.contains($0) }) { failures += UInt64(count) }
+            calls = (calls + UInt64(count)).bounded
+            if Self.faults.contains(where: { line.contains($0) }) { failures = (failures + UInt64(count)).bounded }
         }
     }
 }

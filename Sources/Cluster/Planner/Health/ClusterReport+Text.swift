@@ -80,6 +80,7 @@ extension ClusterReport {
         .object([
             .init("schemaVersion", .number(1)), .init("cluster", .string(name)), .init("clusterID", .string(clusterID)),
             .init("level", .string(level.name)), .init("summary", .string(summary)), .init("reasons", .array(reasons.map { .string($0) })),
+            .init("remedies", .array(remedies.map { .string($0.command(file: file)) })),
             .init("drift", .array(drift.map { .string($0) })), .init("notes", .array(notes.map { .string($0) })),
             .init("membersFrom", .string(source)),
             .init("observed", observed.map { .number(Int64($0 / 1_000_000_000)) } ?? .null),
@@ -97,7 +98,8 @@ extension ClusterReport {
             switch row.view?.health {
             case .healthy?: "healthy"
             case .unhealthy?: "unhealthy"
-            case .unreachable?: "unreachable"
+            case .down?: "down"
+            case .unknown?: "unreachable"
             case nil: "not asked"
             }
         var members: [JSONValue.Member] = [
@@ -106,7 +108,7 @@ extension ClusterReport {
             .init("endpoint", .string(row.host.clientURL)),
         ]
         switch row.view?.health {
-        case .unhealthy(let reason)?, .unreachable(let reason)?: members.append(.init("reason", .string(reason)))
+        case .unhealthy(let reason)?, .down(let reason)?, .unknown(let reason)?: members.append(.init("reason", .string(reason)))
         default: break
         }
         if let facts = row.view?.facts {

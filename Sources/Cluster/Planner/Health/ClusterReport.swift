@@ -38,6 +38,8 @@ package struct ClusterReport: Sendable, Equatable {
         package var host: Inventory.Host
         /// Whether the host is a member according to the ledger, or to the inventory if there is no ledger.
         package var isMember: Bool
+        /// Whether it counts towards the quorum. The membership decides that if it is known, and otherwise the member's own report.
+        package var isVoter = false
         /// What the member reports about itself; nil for spare hosts, which are not queried.
         package var view: MemberView?
         /// The remaining validity of the certificate for clients, in seconds; nil when it cannot be read.
@@ -67,7 +69,8 @@ package struct ClusterReport: Sendable, Equatable {
             switch view?.health {
             case .healthy?: "ok"
             case .unhealthy(let reason)?: reason
-            case .unreachable?: "down"
+            case .down?: "down"
+            case .unknown?: "unknown"
             case nil: "-"
             }
         }
@@ -79,6 +82,10 @@ package struct ClusterReport: Sendable, Equatable {
     package var level: HealthLevel
     /// Why the cluster is not healthy, one line each.
     package var reasons: [String] = []
+    /// The commands that the reasons recommend, the most urgent first.
+    package var remedies: [Remedy] = []
+    /// The path of the inventory, for the commands in the reasons.
+    var file = Remedy.defaultFile
     /// How the cluster differs from its inventory.
     package var drift: [String] = []
     /// Informational messages that do not affect the health level.
@@ -128,8 +135,6 @@ package struct ClusterReport: Sendable, Equatable {
         package var ages: [String: Int64] = [:]
         /// The file system with each member's data, by host.
         package var disks: [String: DiskCapacity] = [:]
-        /// No agent is reachable.
-        package var allAgentsUnreachable = false
         /// The command that makes the cluster match the inventory.
         package var applyCommand = "covey up"
         /// Informational notes from agents, such as the reconciler's status.
@@ -143,12 +148,19 @@ package struct ClusterReport: Sendable, Equatable {
         package var observed: UInt64?
         /// The generation of the inventory in effect; 0 if it has none or is unknown.
         package var generationInEffect: Int64 = 0
+        /// The number of voters in that inventory; 0 if it is unknown.
+        package var votersInEffect = 0
+        package var file = Remedy.defaultFile
+        /// No repair is recommended for these hosts.
+        var evicted: [String] = []
+        /// The remedies that the findings mention.
+        var remedies: [String: [Remedy]] = [:]
 
         package init(
             ledger: Ledger? = nil, source: String = "ledger", certificates: [String: Int64]? = nil, identities: [String: Int64] = [:],
             unreachableAgents: Set<String> = [], units: [String: String] = [:], releases: [String: Releases] = [:],
             syncTimes: [String: UInt64] = [:],
-            ages: [String: Int64] = [:], allAgentsUnreachable: Bool = false, applyCommand: String = "covey up", notes: [String] = [],
+            ages: [String: Int64] = [:], applyCommand: String = "covey up", notes: [String] = [],
             problems: [String: [String]] = [:], warnings: [String: [String]] = [:], differences: [String: [String]] = [:],
             ownSettings: [String: [String]] = [:],
             observed: UInt64? = nil
@@ -162,7 +174,6 @@ package struct ClusterReport: Sendable, Equatable {
             self.releases = releases
             self.syncTimes = syncTimes
             self.ages = ages
-            self.allAgentsUnreachable = allAgentsUnreachable
             self.applyCommand = applyCommand
             self.notes = notes
             self.findings = problems
@@ -189,19 +200,25 @@ package struct ClusterReport: Sendable, Equatable {
         rows = hosts.map { host in
             let view = views[host.name]
             return Row(
-                host: host, isMember: ledger.map { $0.has(host) } ?? (host.role == .voter), view: view,
+                host: host, isMember: ledger.map { $0.has(host) || $0.member(named: host.name) != nil } ?? (host.role == .voter),
+                view: view,
                 certificateSecondsLeft: evidence.certificates?[host.name] ?? evidence.publishedCertificates[host.name],
                 identitySecondsLeft: evidence.identities[host.name],
                 lag: views.lag(of: host.name), unit: evidence.units[host.name],
                 release: evidence.releases[host.name]?.runs, syncTime: evidence.syncTimes[host.name],
                 age: evidence.ages[host.name], disk: evidence.disks[host.name])
         }
+        for index in rows.indices {
+            let recorded = ledger?.state == .active ? ledger?.member(named: rows[index].host.name)?.wasStarted : nil
+            rows[index].isVoter =
+                rows[index].isMember && (recorded == true || rows[index].view?.facts.map { !$0.isLearner } ?? (recorded == nil))
+        }
         name = inventory.name
         generation = ledger?.generation ?? inventory.generation
         clusterID = ledger?.clusterID ?? ""
         observed = evidence.observed
         source = ledger == nil ? "inventory" : evidence.source
-        let voting = rows.filter { $0.isMember && $0.view?.facts?.isLearner != true }
+        let voting = rows.filter(\.isVoter)
         let healthy = voting.filter { $0.view?.isHealthy == true }
         votersHealthy = healthy.count
         voters = voting.count
@@ -212,8 +229,16 @@ package struct ClusterReport: Sendable, Equatable {
         term = views.values.compactMap { $0.facts?.term }.max() ?? 0
         revision = views.values.compactMap { $0.facts?.revision }.max() ?? 0
         level = .healthy
+        file = evidence.file
         assess(inventory)
-        for row in rows where row.isMember && !CARole.inUse(inventory).isEmpty {
+        if voters < evidence.votersInEffect {
+            worsen(
+                voters < 3 ? .atRisk : .degraded,
+                "the cluster has \(voters) of the \(evidence.votersInEffect) voters that its inventory specifies",
+                .apply)
+        }
+        for remedy in evidence.remedies.sorted(by: { $0.key < $1.key }).flatMap(\.value) { remedies.append(remedy) }
+        for row in rows where row.isMember && !evidence.evicted.contains(row.host.name) && !CARole.inUse(inventory).isEmpty {
             let isKnown = evidence.certificates != nil && !evidence.unreachableAgents.contains(row.host.name)
             if isKnown || evidence.publishedCertificates[row.host.name] != nil { assessCertificate(row, inventory) }
         }
@@ -244,15 +269,13 @@ package struct ClusterReport: Sendable, Equatable {
         }
         if !evidence.differences.isEmpty { drift.append("\(evidence.applyCommand) corrects this; --dry-run shows how") }
         guard let ledger else { return }
-        drift += Self.differences(inventory, ledger)
+        drift += Self.differences(inventory, ledger, ignoring: evidence.evicted)
         if inventory.digest != ledger.digest, inventory.generation < evidence.generationInEffect {
             drift.append(
                 "this inventory is older than the one in effect (generation \(inventory.generation), \(evidence.generationInEffect) is in "
-                    + "effect): fetch the newer file")
+                    + "effect); fetch it: \(Remedy.pull.command(file: file))")
         } else if inventory.digest != ledger.digest {
-            drift.append(
-                "the inventory has changed since it took effect (generation \(ledger.generation)); "
-                    + "\(evidence.applyCommand) applies it")
+            drift.append("this inventory differs from the one in effect; \(evidence.applyCommand) applies it")
         }
         if ledger.state == .pending {
             worsen(.unknown, "the bootstrap was interrupted; \(evidence.applyCommand) continues it")
@@ -267,7 +290,7 @@ package struct ClusterReport: Sendable, Equatable {
     /// Members that the inventory no longer has.
     package static func membersMissingFromInventory(_ inventory: Inventory, _ ledger: Ledger?) -> [Inventory.Host] {
         (ledger?.members ?? []).compactMap { member in
-            guard !inventory.hosts.contains(where: { $0.peerURL == member.peerURL }) else { return nil }
+            guard !inventory.hosts.contains(where: { $0.peerURL == member.peerURL || $0.name == member.name }) else { return nil }
             var host = member.host(clientPort: inventory.hosts.first?.clientPort ?? 2379)
             host.clientsUseTLS = !inventory.clientCA.isNone
             return host
@@ -275,57 +298,45 @@ package struct ClusterReport: Sendable, Equatable {
     }
 
     /// Describes how to change the inventory so that it matches the membership.
-    private static func differences(_ inventory: Inventory, _ ledger: Ledger) -> [String] {
+    private static func differences(_ inventory: Inventory, _ ledger: Ledger, ignoring evicted: [String]) -> [String] {
         var found: [String] = []
-        for host in inventory.hosts where ledger.has(host) != (host.role == .voter) {
+        for host in inventory.hosts where (ledger.has(host) || ledger.member(named: host.name) != nil) != (host.role == .voter) {
             found.append(
                 ledger.has(host)
                     ? "\(host.name) is a member, but the inventory calls it a spare; to keep it a member, write role: voter there"
                     : "\(host.name) is not a member, but the inventory calls it a voter; to keep it out, write role: spare there"
             )
         }
-        for host in membersMissingFromInventory(inventory, ledger) {
+        for host in membersMissingFromInventory(inventory, ledger) where !evicted.contains(host.name) {
             found.append(
                 "\(host.name) (\(host.peerURL)) is a member, but the inventory lacks it; add it there as a voter")
         }
         return found
     }
 
-    private mutating func worsen(_ to: HealthLevel, _ reason: String) {
+    mutating func worsen(_ to: HealthLevel, _ reason: String, _ remedies: Remedy...) {
         level = max(level, to)
-        reasons.append(reason)
+        reasons.append(reason + (remedies.isEmpty ? "" : ": \(remedies.text(file: file))"))
+        self.remedies += remedies.filter { !self.remedies.contains($0) }
     }
 
     private mutating func assess(_ inventory: Inventory) {
-        let voting = rows.filter { $0.isMember && $0.view?.facts?.isLearner != true }
-        let unreachable = rows.filter { if $0.isMember, case .unreachable? = $0.view?.health { true } else { false } }
-        if votersHealthy < quorum, isQuorumUnknown(voting) {
-            worsen(
-                .unknown,
-                "no member is reachable, so the cluster's state is unknown: check this machine's network and client certificate")
-        } else if votersHealthy < quorum {
-            worsen(.noQuorum, "\(votersHealthy) of \(voters) voters are healthy, \(quorum) are needed")
-            // A member that responds but has no leader is only waiting for the others.
-            let unreachable = voting.filter { $0.view?.facts == nil }.map(\.host.name)
-            let needed = quorum - (voters - unreachable.count)
-            reasons.append(
-                needed > 0
-                    ? "to restore quorum, bring back \(needed) of: \(unreachable.joined(separator: ", "))"
-                    : "\(voters - unreachable.count) of \(voters) are reachable but cannot elect a leader. Check the connections between "
-                        + "them: covey certs verify"
-            )
-        } else if leader == nil {
-            worsen(.noQuorum, "no healthy voter is the leader")
+        let voting = rows.filter(\.isVoter)
+        if votersHealthy < quorum {
+            assessMissingQuorum(voting)
         } else if votersHealthy < voters {
             let level: HealthLevel = tolerance == 0 && voters - quorum > 0 ? .atRisk : .degraded
             worsen(level, "\(voters - votersHealthy) of \(voters) voters are missing; \(tolerance) more may fail")
+        } else if leader == nil {
+            worsen(.degraded, "a leader election is in progress")
         } else if tolerance < min(inventory.minimumTolerance, voters - quorum) {
             worsen(.degraded, "\(tolerance) voters may fail, the policy requires \(inventory.minimumTolerance)")
         }
-        for row in unreachable {
-            guard case .unreachable(let reason)? = row.view?.health else { continue }
+        for row in rows where row.isMember {
+            if !row.isVoter, row.view?.isHealthy != true { worsen(.degraded, "\(row.host.name) has not finished joining") }
             let unit = row.unit.map { "; its unit is \($0)" } ?? ""
-            reasons.append("\(row.host.name) is unreachable: \(reason)\(unit)")
+            if case .down(let reason)? = row.view?.health { reasons.append("\(row.host.name) is down: \(reason)\(unit)") }
+            if case .unknown(let reason)? = row.view?.health { reasons.append("\(row.host.name) is unreachable: \(reason)\(unit)") }
         }
         for row in rows where row.isMember {
             if case .unhealthy(let reason)? = row.view?.health { reasons.append("\(row.host.name): \(reason)") }
@@ -334,15 +345,40 @@ package struct ClusterReport: Sendable, Equatable {
         let ids = Set(rows.filter(\.isMember).compactMap { $0.view?.facts?.clusterID })
         if ids.count > 1 { worsen(.unknown, "members belong to \(ids.count) different clusters") }
         if let id = ids.first, ids.count == 1, !clusterID.isEmpty, UInt64(clusterID, radix: 16) != id {
-            worsen(.unknown, "cluster ID mismatch: members report \(String(id, radix: 16)), the ledger has \(clusterID)")
+            worsen(.unknown, "cluster ID mismatch: members report \(String(id, radix: 16)), the cluster record has \(clusterID)")
         }
     }
 
-    /// No member responded, and those in an unknown state could form a quorum. A member is known to be down only if its host refuses
-    /// connections or its agent reports so.
-    private func isQuorumUnknown(_ voting: [Row]) -> Bool {
-        guard voting.allSatisfy({ $0.view?.facts == nil || $0.age != nil }) else { return false }
-        return voting.count(where: { $0.view?.isReachable != true && $0.view?.isRefused != true && $0.unit == nil }) >= quorum
+    /// NO-QUORUM is reported only if the reports rule out a working majority. One voter that serves contradicts that, and so do enough
+    /// voters in an unknown state.
+    private mutating func assessMissingQuorum(_ voting: [Row]) {
+        if voting.isMajority({ $0.view?.isLoginRefused == true }) {
+            return worsen(.unknown, "authentication is on, and Covey cannot log in to the members. \(MemberView.loginAdvice(name))")
+        }
+        let unknown = voting.filter { $0.view?.isUnknown ?? true && $0.unit == nil }
+        let missing = voting.filter { $0.view?.isReachable != true }.map(\.host.name)
+        let needed = quorum - (voters - missing.count)
+        let (advice, remedies): (String, [Remedy]) =
+            needed > 0
+            ? ("to restore quorum, bring back \(needed) of: \(missing.joined(separator: ", ")). If that is impossible", [.recover])
+            : (
+                "\(voters - missing.count) of \(voters) are reachable but do not serve. Check their errors below, and their connections",
+                [.verifyConnections, .recover]
+            )
+        if votersHealthy > 0 {
+            return worsen(.unknown, "only \(votersHealthy) of \(voters) voters are known to serve, so the fault tolerance is unknown")
+        } else if unknown.count == voters {
+            worsen(.unknown, "no member is reachable, so the cluster's state is unknown: check this machine's network and certificates")
+            return worsen(.unknown, "if all hosts are lost", .restore)
+        } else if unknown.count >= quorum {
+            worsen(
+                .unknown,
+                "no reachable voter serves, but \(unknown.map(\.host.name).joined(separator: ", ")) may have quorum among themselves")
+        } else {
+            worsen(.noQuorum, "\(votersHealthy) of \(voters) voters are healthy, \(quorum) are needed")
+        }
+        reasons.append("\(advice): \(remedies.text(file: file))")
+        self.remedies += remedies
     }
 
     /// If a member's agent is unreachable, its disk, files and certificates are unchecked, so the cluster is not reported healthy.
@@ -353,7 +389,7 @@ package struct ClusterReport: Sendable, Equatable {
         let who = unseen.count == 1 ? "the agent on \(unseen[0]) is" : "the agents on \(unseen.joined(separator: ", ")) are"
         worsen(
             .degraded,
-            "\(who) unreachable, so disks, files and certificates there are not monitored. On the host: systemctl status covey-agent")
+            "\(who) unreachable, so disks, files and certificates there are not monitored", .startAgent(host: unseen[0]))
     }
 
     private mutating func assess(_ row: Row, _ inventory: Inventory) {
@@ -367,7 +403,13 @@ package struct ClusterReport: Sendable, Equatable {
                         + "\(inventory.syncTimeRefused / 1_000_000) ms (2.5 x storage.maxFsyncP99)"
                 )
             }
-            for error in facts.errors { worsen(.atRisk, "\(host): \(error)") }
+            for error in facts.errors {
+                let repair =
+                    error.contains("NOSPACE")
+                    ? "Delete keys, compact and defragment, or raise spec.storage.quota and apply it"
+                    : "Rebuild the corrupt member, if there is one"
+                worsen(.atRisk, "\(host): \(error)" + (error.contains("alarm:") ? ". \(repair). Then: covey ctl alarm disarm" : ""))
+            }
             if facts.storeBytes > inventory.quotaBytes / 5 * 4 {
                 worsen(
                     .atRisk,
@@ -381,10 +423,10 @@ package struct ClusterReport: Sendable, Equatable {
     private mutating func assessCertificate(_ row: Row, _ inventory: Inventory) {
         let host = row.host.name
         switch row.certificateSecondsLeft {
-        case nil: worsen(.atRisk, "\(host): its certificate cannot be read")
-        case .some(let left) where left <= 0: worsen(.atRisk, "\(host): its certificate has expired")
+        case nil: worsen(.atRisk, "\(host): its certificate cannot be read", .repairCertificates(host: host))
+        case .some(let left) where left <= 0: worsen(.atRisk, "\(host): its certificate has expired", .repairCertificates(host: host))
         case .some(let left) where left < min(Self.certificateWarning, inventory.leafLifetime / GoDuration.second / 4):
-            worsen(.atRisk, "\(host): its certificate expires in \(Self.age(left))")
+            worsen(.atRisk, "\(host): its certificate expires in \(Self.age(left))", .renewCertificates(host: host))
         default: break
         }
     }

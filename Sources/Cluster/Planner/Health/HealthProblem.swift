@@ -1,6 +1,7 @@
 // Problems that a member does not report itself. The agent's host health checks detect them, and they appear in `covey status`, `covey
 // doctor`, the metrics and the journal.
 
+import AgentProtocol
 import Protobuf
 
 package enum HealthProblem: String, Sendable, CaseIterable {
@@ -35,15 +36,24 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         }
     }
 
-    /// Whether missing data is expected: an operation stops a member and quarantines its data before it updates the ledger.
+    /// Whether missing data is expected: an operation stops a member and quarantines its data before it updates the cluster record.
     package static func isDataQuarantined(by operation: AgentPB.Operation?, _ unit: AgentPB.UnitState?) -> Bool {
         operation?.state == "open" && (unit?.mainProcess ?? 0) == 0
+    }
+
+    /// Nil if the finding's text says what to check.
+    package func remedy(on host: String) -> Remedy? {
+        switch self {
+        case .disk, .unreadableFile: .checkDisk(host: host)
+        case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
+        case .restarts, .backups, .backup, .backupTarget, .backupsAreGood: nil
+        }
     }
 
     /// A generic message, for callers that know only the finding's name.
     package var text: String {
         switch self {
-        case .disk: "the disk with its data is full"
+        case .disk: "one of its disks is full"
         case .data: "its data is gone"
         case .damagedData: "parts of its data are damaged"
         case .foreignData: "its data belongs to another member"

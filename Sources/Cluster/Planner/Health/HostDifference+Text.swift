@@ -1,5 +1,6 @@
 // Formats drift between a host and the inventory for status output.
 
+import AgentProtocol
 import Protobuf
 
 extension AgentPB.HostDifference {

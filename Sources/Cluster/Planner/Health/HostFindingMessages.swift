@@ -1,6 +1,7 @@
 // An agent's findings about its own host, as full messages with remedies. Other hosts see only the names of the findings (`HostMetrics`).
 // `covey status` on the host reads the messages from the agent's status page, so both show the same text.
 
+import AgentProtocol
 import JSON
 import Protobuf
 

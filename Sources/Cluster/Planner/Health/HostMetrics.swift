@@ -1,6 +1,7 @@
 // Parses the metrics that every agent publishes about its host: fsync latency, health findings and drift. It is for callers without a
 // certificate that agents accept: `covey status` on a host, and agents that observe their cluster.
 
+import AgentProtocol
 import Protobuf
 
 package struct HostMetrics: Sendable, Equatable {
@@ -66,7 +67,11 @@ extension ClusterReport.Observations {
 
     /// Adds what the host's agent observed.
     package mutating func add(_ host: String, _ seen: AgentPB.ObserveResponse) {
-        for one in seen.problems { add(host, one.verdict, one.remedy.isEmpty ? one.evidence : "\(one.evidence): \(one.remedy)") }
+        for one in seen.problems {
+            let remedy = one.verdict == .pass ? nil : HealthProblem(rawValue: one.name)?.remedy(on: host)
+            if let remedy { remedies[host, default: []].append(remedy) }
+            add(host, one.verdict, one.evidence + (remedy.map { ": \($0.command(file: file))" } ?? ""))
+        }
         if !seen.differences.isEmpty {
             differences[host] = seen.differences.map { $0.sentence + ($0.remedy.isEmpty ? "" : "; \($0.remedy)") }
         }

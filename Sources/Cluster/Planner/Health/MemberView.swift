@@ -1,36 +1,25 @@
-// What one member reports about itself at one moment.
+// What is known about one member at one moment.
 
-import Inventory
-import JSON
-import Primitives
+import AgentProtocol
 
 package struct MemberView: Sendable, Equatable {
     package enum Health: Sendable, Equatable {
         case healthy
-        /// The member is reachable and reports why it cannot serve.
+        /// The member responds, but does not serve.
         case unhealthy(String)
-        case unreachable(String)
+        /// The member is known not to run.
+        case down(String)
+        /// There is no report. The member may well be serving.
+        case unknown(String)
 
-        /// The state in words.
         package var text: String {
             switch self {
             case .healthy: "healthy"
             case .unhealthy(let reason): "unhealthy: \(reason)"
-            case .unreachable(let reason): "unreachable: \(reason)"
+            case .down(let reason): "down: \(reason)"
+            case .unknown(let reason): "unknown: \(reason)"
             }
         }
-    }
-
-    package var health: Health
-    /// Nil if the member is unreachable.
-    package var facts: Facts?
-    /// The connection was refused: the host is up, but nothing listens on the port.
-    package var isRefused = false
-
-    package init(health: Health, facts: Facts? = nil, isRefused: Bool = false) {
-        self.health = health
-        self.facts = facts
-        self.isRefused = isRefused
     }
 
     package struct Facts: Sendable, Equatable {
@@ -47,44 +36,79 @@ package struct MemberView: Sendable, Equatable {
         package var isLearner: Bool
         package var errors: [String]
 
-        package var isOutOfSpace: Bool { errors.contains { $0.contains("NOSPACE") } }
         package var isLeader: Bool { leaderID != 0 && leaderID == memberID }
     }
 
-    package var isHealthy: Bool { health == .healthy }
-    package var isReachable: Bool { if case .unreachable = health { false } else { true } }
-}
+    /// The start of the reason that an agent reports if it cannot log in to its member.
+    package static let loginRefused = "the member does not accept this client as the user root"
 
-extension MemberView.Facts {
-    /// Numbers of 64 bits are strings in the gateway's JSON, and zero values are left out.
-    package init?(_ json: JSONValue) {
-        guard let header = json["header"] else { return nil }
-        func number(_ value: JSONValue?) -> UInt64 { value?.string.flatMap { UInt64($0) } ?? value?.uint64 ?? 0 }
-        memberID = number(header["member_id"])
-        clusterID = number(header["cluster_id"])
-        revision = Int64(clamping: number(header["revision"]))
-        leaderID = number(json["leader"])
-        version = json["version"]?.string ?? ""
-        term = number(json["raftTerm"])
-        raftIndex = number(json["raftIndex"])
-        appliedIndex = number(json["raftAppliedIndex"])
-        storeBytes = Int64(clamping: number(json["dbSize"]))
-        storeBytesInUse = Int64(clamping: number(json["dbSizeInUse"]))
-        isLearner = json["isLearner"]?.bool ?? false
-        errors = json["errors"]?.array?.compactMap(\.string) ?? []
+    package static func loginAdvice(_ cluster: String) -> String {
+        "Write USER:PASSWORD of a user with the role root to /etc/covey/backup/\(cluster).login on each host (owner covey, mode 0600). "
+            + "If no such password is known, restore other data"
     }
-}
 
-extension MemberView {
+    package var isLoginRefused: Bool { if case .unknown(let reason) = health { reason.hasPrefix(Self.loginRefused) } else { false } }
+
+    /// A learner accepts no login, so without client certificates it may not even report its status.
+    package var isLearnerWithoutLogin: Bool { facts == nil && health.text.hasSuffix("not supported for learner") }
+
+    package var health: Health
+    /// Nil if the member did not report its status.
+    package var facts: Facts?
+    // These are nil if unknown, or if the probe was not detailed.
+    package var members: [AgentPB.ListedMember]?
+    package var peers: Set<UInt64>?
+    package var alarms: [String]?
+    package var isAuthenticationEnabled = false
+
     /// The lag, in entries, above which a member counts as behind. It exceeds the skew between two status responses, and is small enough to
     /// catch up immediately.
     package static let lagMax: UInt64 = 250
+
+    package init(health: Health, facts: Facts? = nil) { (self.health, self.facts) = (health, facts) }
+
+    package init(_ report: AgentPB.MemberReport) {
+        let reason = report.reason.reported
+        switch report.state {
+        case .healthy where report.memberId != 0: health = .healthy
+        case .unhealthy: health = .unhealthy(reason)
+        case .down: health = .down(reason)
+        default: health = .unknown(reason)
+        }
+        guard report.memberId != 0 else { return }
+        facts = Facts(
+            memberID: report.memberId, clusterID: report.clusterId, leaderID: report.leaderId, version: report.version.reported,
+            term: report.term.bounded, raftIndex: report.raftIndex.bounded, appliedIndex: report.appliedIndex.bounded,
+            revision: max(0, min(report.revision, 1 << 62)), storeBytes: report.storeBytes.bounded,
+            storeBytesInUse: report.storeBytesInUse.bounded,
+            isLearner: report.isLearner, errors: report.errors.map(\.reported))
+        members = report.members.isEmpty ? nil : report.members.sorted { $0.id < $1.id }
+        peers = report.knowsPeers ? Set(report.peers) : nil
+        alarms = report.knowsAlarms ? report.alarms.map(\.reported) : nil
+        isAuthenticationEnabled = report.isAuthenticationEnabled
+    }
+
+    package var isHealthy: Bool { health == .healthy }
+
+    package var isReachable: Bool {
+        switch health {
+        case .healthy, .unhealthy: true
+        case .down, .unknown: false
+        }
+    }
+
+    package var isUnknown: Bool { if case .unknown = health { true } else { false } }
 }
 
 extension [String: MemberView] {
-    /// The length of the longest log that any member reported.
-    package var longestLog: UInt64 { values.compactMap { $0.facts?.raftIndex }.max() ?? 0 }
+    /// The log length to measure lag against. With three or more reports it is the second longest, which no single host can inflate.
+    package var longestLog: UInt64 {
+        let lengths = values.compactMap { $0.facts?.raftIndex }.sorted(by: >)
+        return lengths.count > 2 ? lengths[1] : lengths.first ?? 0
+    }
 
-    /// How many entries this member has not applied; nil when it reports nothing about itself.
-    package func lag(of name: String) -> UInt64? { self[name]?.facts.map { longestLog - Swift.min(longestLog, $0.appliedIndex) } }
+    /// How many entries this member has not applied; nil if it did not report its status.
+    package func lag(of name: String) -> UInt64? {
+        self[name]?.facts.map { longestLog - Swift.min(longestLog, $0.appliedIndex) }
+    }
 }

@@ -30,9 +30,9 @@ package struct TopClients: Sendable {
         guard let time = page["nanoseconds"]?.int64, time > 0 else { return }
         func rate(_ client: JSONValue, _ name: String) -> Double { Double(client[name]?.int64 ?? 0) * 1e9 / Double(time) }
         for client in page["clients"]?.array ?? [] {
-            let key = Key(name: client["name"]?.string ?? "", host: client["address"]?.string ?? "")
+            let key = Key(name: client["name"]?.string?.reported ?? "", host: client["address"]?.string?.reported ?? "")
             var sum = clients[key] ?? Client(name: key.name, host: key.host)
-            sum.connections += client["connections"]?.int64 ?? 0
+            sum.connections = (sum.connections + (client["connections"]?.int64?.bounded ?? 0)).bounded
             sum.calls += rate(client, "calls")
             sum.receivedBytes += rate(client, "receivedBytes")
             sum.sentBytes += rate(client, "sentBytes")

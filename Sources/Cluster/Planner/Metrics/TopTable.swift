@@ -42,7 +42,7 @@ package struct TopTable: Sendable {
                     Self.time(memberRates.syncTime),
                 ]
                 cells += [
-                    Self.rate(memberRates.slowRequests), "\(Int((memberRates.processorShare * 100).rounded()))%",
+                    Self.rate(memberRates.slowRequests), "\(Self.whole(memberRates.processorShare * 100))%",
                     Self.size(memberRates.memoryBytes),
                 ]
                 cells += [Self.size(memberRates.storeBytes), String(Int64(memberRates.keys)), String(Int64(memberRates.watchers))]
@@ -114,18 +114,21 @@ package struct TopTable: Sendable {
     }
 
     private static func rate(_ value: Double) -> String {
-        value >= 10 || value < 0.05 ? String(Int64(value.rounded())) : "\((value * 10).rounded() / 10)"
+        value >= 10 || value < 0.05 ? String(whole(value)) : "\((value * 10).rounded() / 10)"
     }
 
     private static func time(_ seconds: Double?) -> String {
         guard let seconds else { return "-" }
         let milliseconds = seconds * 1000
-        return milliseconds < 10 ? "\((milliseconds * 10).rounded() / 10) ms" : "\(Int64(milliseconds.rounded())) ms"
+        return milliseconds < 10 ? "\((milliseconds * 10).rounded() / 10) ms" : "\(whole(milliseconds)) ms"
     }
 
     private static let busyShown = 10
 
     private static func growth(_ bytes: Double) -> String { bytes == 0 ? "-" : (bytes < 0 ? "-" : "+") + size(abs(bytes)) }
 
-    private static func size(_ bytes: Double) -> String { ByteSizeFormatter.format(UInt64(max(0, bytes))) }
+    private static func size(_ bytes: Double) -> String { ByteSizeFormatter.format(UInt64(whole(bytes))) }
+
+    /// Rounds a number that a member reported, which may be negative, huge or NaN.
+    private static func whole(_ value: Double) -> Int64 { value > 0 ? Int64(min(value, 1e18).rounded()) : 0 }
 }

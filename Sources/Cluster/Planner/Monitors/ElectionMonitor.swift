@@ -3,6 +3,7 @@
 //
 // Elections while an operation holds the cluster lock do not count, because operations move the leader and bootstrap clusters.
 
+import AgentProtocol
 import Protobuf
 
 package struct ElectionMonitor: Sendable {
@@ -41,7 +42,8 @@ package struct ElectionMonitor: Sendable {
 
     /// Seconds since the last unplanned election that any agent saw; nil if none saw one. `term`: the members' current term. If it is
     /// higher than the agents know, there was an election after their last poll.
-    package static func secondsSince(term: UInt64, _ agents: [AgentPB.ObserveResponse], now: Int64) -> Int64? {
+    package static func secondsSince(term: UInt64, _ agents: [AgentPB.ObserveResponse], operation: AgentPB.Operation?, now: Int64) -> Int64?
+    {
         // Clamp negative ages, which would lie in the future.
         let reports = agents.compactMap(\.elections).map { one in
             AgentPB.ElectionHistory(
@@ -52,7 +54,7 @@ package struct ElectionMonitor: Sendable {
         guard let newest = reports.max(by: { ($0.term, -$0.secondsSinceProbe) < ($1.term, -$1.secondsSinceProbe) }), term > newest.term
         else { return known }
         // Both times are rounded down to whole seconds, so the poll may have been a second earlier.
-        let wasHeld = agents.contains { wasLockHeld($0.operation, since: now - newest.secondsSinceProbe - 1) }
+        let wasHeld = wasLockHeld(operation, since: now - newest.secondsSinceProbe - 1)
         return wasHeld ? known : 0
     }
 }

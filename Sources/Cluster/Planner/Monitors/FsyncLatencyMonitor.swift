@@ -45,7 +45,7 @@ package struct FsyncLatencyMonitor: Sendable {
         var (lower, half) = (LatencyBuckets.Bucket(bound: 0, count: 0), 0.0)
         for bucket in buckets.all where bucket.count >= lower.count {
             waited += Double(bucket.count - lower.count) * max(0, lower.bound)
-            if lower.count * 2 < buckets.total { half = lower.bound }
+            if Double(lower.count) * 2 < Double(buckets.total) { half = lower.bound }
             lower = bucket
         }
         return nanoseconds(waited) > time / waitingShare ? nanoseconds(half) : nil

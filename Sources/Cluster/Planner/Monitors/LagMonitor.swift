@@ -1,6 +1,7 @@
 // Tracks which voters lagged recently. Each agent polls regularly, and a command queries all agents. The CAUGHTUP check refuses changes
 // while a member has only just caught up, because it may fall behind again.
 
+import AgentProtocol
 import Protobuf
 
 package struct LagMonitor: Sendable {

@@ -1,6 +1,7 @@
 // Reports why a command is waiting: after three seconds, again when the reason changes, and otherwise every 30 seconds. It also detects
 // that waiting is pointless because a server is in a crash loop.
 
+import AgentProtocol
 import Protobuf
 
 /// Decides when to print a line. Times are monotonic nanoseconds.
@@ -64,19 +65,4 @@ extension AgentPB.UnitState {
 
     /// `activating (auto-restart)`
     package var summary: String { "\(active)\(sub.isEmpty || sub == active ? "" : " (\(sub))")" }
-}
-
-extension AgentPB.Operation {
-    /// Seconds without a step after which an operation may be abandoned. Waiting for a member to catch up is not a step.
-    private static let idleSecondsMax: Int64 = 120
-
-    /// Advice for a caller that finds the cluster locked. It must not suggest aborting an operation that is still running.
-    package func advice(now: Int64) -> String {
-        let idle = max(0, now - changed)
-        let wait = "Wait for the operation to finish (covey op show \(id)), then try again."
-        guard idle >= Self.idleSecondsMax else { return wait }
-        return wait
-            + "\nIts last step was \(ClusterReport.age(idle)) ago. If it is no longer running, resume it: covey op resume \(id); "
-            + "or abort it: covey op abort \(id)"
-    }
 }

@@ -1,5 +1,6 @@
 // Operations that agents run on their own to reconcile the cluster with the inventory file, and their status.
 
+import AgentProtocol
 import Protobuf
 
 /// Names for the operations that agents carry out by themselves.

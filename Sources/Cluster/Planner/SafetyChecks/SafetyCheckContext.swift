@@ -1,5 +1,6 @@
 // Evaluates each safety check from the collected facts and the planned change.
 
+import AgentProtocol
 import CLI
 import Inventory
 import Protobuf
@@ -17,6 +18,8 @@ package struct SafetyCheckContext: Sendable, Equatable {
     /// The operation was begun before, so part of it may already be done.
     package var isResuming = false
     package var checks: [SafetyCheck] = SafetyCheck.change
+    /// A NOSPACE alarm does not block the change, which may be the larger quota that ends it.
+    package var ignoresFullStore = false
     /// The Raft term at an earlier observation. A higher term means that there was an election after the plan was made.
     package var termBefore: UInt64?
 
@@ -136,10 +139,14 @@ package struct SafetyCheckContext: Sendable, Equatable {
 
     private func quorum(_ facts: SafetyFacts) -> SafetyCheckResult {
         let healthy = sorted(facts).filter(\.seen.isHealthy)
-        let needed = ledger.members.count / 2 + 1
+        // An interrupted removal may have reached Raft, but not the record.
+        let voters = ledger.voters.count { voter in
+            !voter.isLeaving || healthy.contains { $0.seen.members?.contains { $0.id == voter.memberID } ?? true }
+        }
+        let needed = voters / 2 + 1
         var complaints: [String] = []
         if healthy.count < needed {
-            complaints.append("\(healthy.count) of \(ledger.members.count) voters are healthy, \(needed) are needed")
+            complaints.append("\(healthy.count) of \(voters) voters are healthy, \(needed) are needed")
         }
         let cutOff = facts.cutOff.filter { !leaving.contains($0) }
         if !cutOff.isEmpty {
@@ -162,55 +169,32 @@ package struct SafetyCheckContext: Sendable, Equatable {
     }
 
     private func members(_ facts: SafetyFacts) -> SafetyCheckResult {
-        var complaints: [String] = []
-        let url = { (name: String) in inventory.hosts.first { $0.name == name }?.peerURL }
-        let expected = Set(ledger.members.map(\.peerURL))
-        let mayCome = isResuming ? Set(joining.compactMap(url)) : []
-        let mayBeGone =
-            isResuming ? Set(ledger.members.filter { leaving.contains($0.name) }.map(\.peerURL)) : []
-        var first: (name: String, list: [SafetyFacts.ListedMember])?
-        for (name, seen) in sorted(facts) where seen.isHealthy {
-            guard let list = seen.members?.sorted(by: { $0.id < $1.id }) else {
-                complaints.append("\(name) does not report its members")
-                continue
+        let expected = ledger.members.map(\.memberID).sorted()
+        let complaints = sorted(facts).filter(\.seen.isHealthy).compactMap { name, seen -> String? in
+            guard let list = seen.members else { return "\(name) does not report its members" }
+            if let extra = list.first(where: { !expected.contains($0.id) }) {
+                return "member \(String(extra.id, radix: 16)) is not in the cluster record: it was added outside Covey"
             }
-            if let first, first.list != list {
-                complaints.append("\(first.name) and \(name) have different lists of members")
+            if let gone = ledger.members.first(where: { member in !list.contains { $0.id == member.memberID } }) {
+                return "\(gone.name) is in the cluster record but not a member: it was removed outside Covey"
             }
-            if first == nil { first = (name, list) }
-        }
-        for member in first?.list ?? [] {
-            let isExpected = expected.contains(member.peerURL)
-            let shown = "\(String(member.id, radix: 16)) at \(member.peerURL)"
-            if !isExpected && !mayCome.contains(member.peerURL) {
-                complaints.append("member \(shown) is not in the ledger: it was added outside Covey")
-            } else if member.name.isEmpty && !mayCome.contains(member.peerURL) {
-                complaints.append("member \(shown) was never started")
-            } else if member.isLearner && !mayCome.contains(member.peerURL) {
-                complaints.append("member \(shown) is a learner")
-            }
-        }
-        let there = Set(first?.list.map(\.peerURL) ?? [])
-        for member in ledger.members where first != nil && !there.contains(member.peerURL) {
-            if !mayBeGone.contains(member.peerURL) {
-                complaints.append("\(member.name) is in the ledger but not a member: it was removed outside Covey")
-            }
+            if let leaving = ledger.members.first(where: \.isLeaving) { return "the removal of \(leaving.name) is not complete" }
+            return list.first(where: \.isLearner).map { "member \(String($0.id, radix: 16)) is a learner" }
         }
         return verdict(
-            .members, complaints, good: "\(there.count) members; all member lists match the ledger",
-            "Check etcdctl member list. Remove manually added members (etcdctl member remove ID), or run covey op resume."
-        )
+            .members, Array(complaints.prefix(1)), good: "\(expected.count) members; all member lists match the cluster record",
+            "Make the membership match the inventory: covey apply")
     }
 
     /// The members whose data may differ without failing the check. These are the leaving members, provided that a healthy majority stays
     /// and includes the leader, from which new members get their data.
     private func mayDiffer(_ facts: SafetyFacts) -> [String] {
         let staying = sorted(facts).filter { $0.seen.isHealthy && !leaving.contains($0.name) }
-        let urls = ledger.members.filter { leaving.contains($0.name) }.map(\.peerURL)
+        let ids = ledger.members.filter { leaving.contains($0.name) }.map(\.memberID)
         let leaderLeaves = staying.contains { _, seen in
-            seen.leaderID == 0 || seen.members?.contains { $0.id == seen.leaderID && urls.contains($0.peerURL) } != false
+            seen.leaderID == 0 || ids.contains(seen.leaderID)
         }
-        return staying.count > ledger.members.count / 2 && !leaderLeaves ? leaving : []
+        return staying.count > ledger.voters.count / 2 && !leaderLeaves ? leaving : []
     }
 
     private func hash(_ facts: SafetyFacts) -> SafetyCheckResult {

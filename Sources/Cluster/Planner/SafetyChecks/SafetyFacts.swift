@@ -1,22 +1,9 @@
+import AgentProtocol
 import BackupModel
 import Protobuf
 
-/// The facts on which safety checks are evaluated. `SafetyFactsCollector` collects them, and `SafetyCheckContext` evaluates them.
+/// The facts on which safety checks are evaluated. `SafetyChecker` collects them, and `SafetyCheckContext` evaluates them.
 package struct SafetyFacts: Sendable, Equatable {
-    package struct ListedMember: Sendable, Equatable {
-        package var id: UInt64
-        package var name: String
-        package var peerURL: String
-        package var isLearner: Bool
-
-        package init(id: UInt64, name: String, peerURL: String, isLearner: Bool) {
-            self.id = id
-            self.name = name
-            self.peerURL = peerURL
-            self.isLearner = isLearner
-        }
-    }
-
     package struct Hash: Sendable, Equatable {
         package var value: String
         package var compacted: Int64
@@ -34,7 +21,7 @@ package struct SafetyFacts: Sendable, Equatable {
         package var version = ""
         package var lag: UInt64 = 0
         /// The member list as this voter reports it; nil when it reported none.
-        package var members: [ListedMember]?
+        package var members: [AgentPB.ListedMember]?
         package var hash: Hash?
         package var alarms: [String]?
         package var storeBytes: Int64 = 0
@@ -45,7 +32,7 @@ package struct SafetyFacts: Sendable, Equatable {
 
         package init(
             isHealthy: Bool = true, leaderID: UInt64 = 0, term: UInt64 = 0, version: String = "", lag: UInt64 = 0,
-            members: [ListedMember]? = nil,
+            members: [AgentPB.ListedMember]? = nil,
             hash: Hash? = nil, alarms: [String]? = nil, storeBytes: Int64 = 0, certificates: [String: Int64]? = nil,
             showsItsCertificate: Bool = true
         ) {
@@ -137,7 +124,7 @@ package struct SafetyFacts: Sendable, Equatable {
     /// The results of connecting from each host to every other.
     package struct Connectivity: Sendable, Equatable {
         package var tried = 0
-        /// One message per failed connection, such as `h3 does not reach h2 port 2378: ...`.
+        /// One message per failed connection, such as `h3 cannot reach h2 port 2378: ...`.
         package var failures: [String] = []
 
         package init(tried: Int = 0, closed: [String] = []) {

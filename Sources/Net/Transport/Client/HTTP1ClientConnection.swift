@@ -361,6 +361,7 @@ final class HTTP1ClientConnection: EventHandler {
     // MARK: Timeouts and closing
 
     func tick(_ now: UInt64) {
+        if state != .closed, tls?.isRevoked == true { return fail(.tls("the certificate of \(origin) has been revoked")) }
         switch state {
         case .closed: break
         case .resolving, .connecting, .handshaking:

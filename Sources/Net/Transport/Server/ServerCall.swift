@@ -50,9 +50,12 @@ package struct PeerIdentity: Sendable, Equatable {
     package var commonName: String?
     /// The issuer of the verified client certificate; nil without one.
     package var issuer: String?
-    /// Whether the certificate identifies a cluster host rather than a user.
-    package var isHost = false
+    /// The cluster host that the verified client certificate names; nil for other certificates.
+    package var hostName: String?
     package var isTLS: Bool
+
+    /// Whether the certificate belongs to one of the cluster's hosts.
+    package var isHost: Bool { hostName != nil }
 
     /// The address without the port.
     package var host: String { Self.host(of: address) }

@@ -168,7 +168,7 @@ final class ServerConnection: SocketOwner, ServerCallTransport {
     private func secured(_ other: TLSHandshakeResult) {
         peer.commonName = other.commonName
         peer.issuer = other.issuer
-        peer.isHost = other.isHost
+        peer.hostName = other.hostName
         if let observer = server.certificateObserver, let certificate = other.certificate {
             certificateNumber = observer.began(certificate, from: peer.address)
         }

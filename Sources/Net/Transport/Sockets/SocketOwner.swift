@@ -35,7 +35,7 @@ enum SocketEvent: Sendable {
 struct TLSHandshakeResult: Sendable {
     var commonName: String?
     var issuer: String?
-    var isHost: Bool
+    var hostName: String?
     var certificate: VerifiedClientCertificate?
     /// The protocol that both sides have agreed on (ALPN).
     var applicationProtocol: String?
@@ -43,7 +43,7 @@ struct TLSHandshakeResult: Sendable {
     init(_ tls: any TLSEngine) {
         commonName = tls.peerCommonName
         issuer = tls.peerIssuer
-        isHost = tls.peerIsHost
+        hostName = tls.peerHostName
         certificate = tls.verifiedCertificate
         applicationProtocol = tls.negotiatedProtocol
     }

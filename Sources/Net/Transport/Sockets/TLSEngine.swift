@@ -16,9 +16,9 @@ package protocol TLSEngine: AnyObject {
     var negotiatedProtocol: String? { get }
     var peerCommonName: String? { get }
     var peerIssuer: String? { get }
-    /// Whether the peer's certificate identifies a cluster host rather than a user.
-    var peerIsHost: Bool { get }
-    /// The certificate was revoked after the connection began.
+    /// The cluster host that the peer's verified certificate names; nil for other certificates.
+    var peerHostName: String? { get }
+    /// A certificate in the peer's chain was revoked after the connection began.
     var isRevoked: Bool { get }
     /// The peer's CA was trusted at the handshake, but no longer is.
     var isDistrusted: Bool { get }

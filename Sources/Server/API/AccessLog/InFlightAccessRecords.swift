@@ -130,7 +130,7 @@ private struct ClientIdentityCache {
             entries[former].isClosed = true
             if entries[former].inFlightCalls == 0 { free.append(former) }
         }
-        let text = AccessLogFormatter.caller(certificate: peer?.commonName, address: peer?.address ?? "")
+        let text = AccessLogFormatter.caller(certificate: peer?.commonName, host: peer?.hostName, address: peer?.address ?? "")
         let entry = Entry(connection: call.serial >> 32, text: text)
         if let place = free.popLast() {
             entries[place] = entry

@@ -46,8 +46,7 @@ extension StateMachine {
 extension Caller {
     init(_ context: CallContext) {
         self.init()
-        // A host certificate never identifies a user (except the agent's), so compromising an issuing host does not grant a user's rights.
-        commonName = context.peer.isHost && context.peer.commonName != Self.agentCommonName ? nil : context.peer.commonName
+        commonName = context.peer.commonName
         if context.hasNoMetadata { return }
         token = (context.metadata("token") ?? context.metadata("authorization")).map(Caller.withoutBearer)
         requiresLeader = context.metadata("hasleader") == Bytes("true".utf8)
@@ -56,9 +55,6 @@ extension Caller {
 
     /// The gRPC metadata keys that this file and `ClientVersionCounter` read.
     package static let metadataRead = ["token", "authorization", "hasleader", "grpcgateway-accept", "client-api-version"]
-
-    /// The certificate common name that a host's agent uses for health checks. Operators may create a user with this name.
-    private static let agentCommonName = "covey-health"
 
     package static func withoutBearer(_ value: Bytes) -> Bytes {
         value.starts(with: Array("Bearer ".utf8)) ? Bytes(value.dropFirst(7)) : value

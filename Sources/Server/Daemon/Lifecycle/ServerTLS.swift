@@ -31,7 +31,8 @@ struct ServerTLS {
                     key: configuration.peerTLS.clientKeyFile.isEmpty ? peer.keyFile : configuration.peerTLS.clientKeyFile,
                     insecureSkipVerify: configuration.peerTLS.isEmpty && configuration.peerTLS.selfSigned)
                 dialling.applicationProtocols = []
-                // The same allowlist applies to incoming and outgoing peer connections.
+                // The same allowlist and revocation list apply to incoming and outgoing peer connections.
+                dialling.revocationFile = peer.revocationFile
                 dialling.allowedCommonNames = peer.allowedCommonNames
                 dialling.allowedHosts = peer.allowedHosts
                 // Members found by DNS must prove that they belong to the domain, unless the cluster has its own CA.

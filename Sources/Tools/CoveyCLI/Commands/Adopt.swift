@@ -1,14 +1,15 @@
-// `covey adopt`: a running cluster of etcd that no agent knows comes under care as it is.
+// `covey adopt`: starts managing a running etcd cluster as it is.
 //
-//     look      members say who they are; each host tells what its server was started with
-//     draft     the inventory that describes it, what could not be found out, and what stands in the way (`AdoptionDraft`)
-//     --yes     hosts get agents and records (`AdoptionProcedure`); no member is stopped, started or changed
+//     inspect   read the member list, and the settings of the server on each host
+//     draft     generate the inventory, and report what is unknown or prevents adoption (`AdoptionDraft`)
+//     --yes     enroll agents and write their records (`AdoptionProcedure`); no member is stopped, started or changed
 //
-// Until --yes nothing is written but the inventory, here. It may be run again at any time.
+// Without --yes only the local inventory file is written. The command can be repeated at any time.
 
 import AgentAPI
 import CLI
 import Certificates
+import ClusterIO
 import CoveyClient
 import Crypto
 import Inventory
@@ -80,13 +81,13 @@ private struct AdoptCommand {
     }
 
     func run() throws -> Int32 {
-        let there = try FileSystem.exists(path) ? InventoryFile.read(path).inventory : nil
-        let name = there?.name ?? values.text("name")
-        guard isPlainName(name) else { throw OperationError(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
+        let existing = try FileSystem.exists(path) ? InventoryFile.read(path).inventory : nil
+        let name = existing?.name ?? values.text("name")
+        guard ValidatedName(name) != nil else { throw OperationError(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
         let draft = AdoptionDraft(name, try members())
         if draft.clientsUseTLS { try requireCredentials() }
-        let inventory = try there ?? writeDraft(draft)
-        show(draft, inventory, isOwn: there != nil)
+        let inventory = try existing ?? writeDraft(draft)
+        show(draft, inventory, isOwn: existing != nil)
         guard draft.refusals.isEmpty else {
             TerminalOutput.problem("the cluster cannot be adopted in its current state. Nothing was changed on any host.", of: "adopt")
             return 3
@@ -98,7 +99,7 @@ private struct AdoptCommand {
         return try adopt(draft)
     }
 
-    // MARK: Looking
+    // MARK: Inspecting
 
     private func members() throws -> [AdoptionDraft.Member] {
         let responses = BlockingQueue<Result<[ClusterMember], ClientError>>()
@@ -111,38 +112,46 @@ private struct AdoptCommand {
         let found = try responses.takeAll()?.first?.get() ?? []
         client.close()
         let ssh = SSHTransport(remoteShell: values.text("remote-shell"))
-        return found.map { member in
-            var seen = AdoptionDraft.Member(
-                name: member.name, peerURLs: member.peerURLs, clientURLs: member.clientURLs, isLearner: member.isLearner)
+        let members = found.map {
+            AdoptionDraft.Member(name: $0.name, peerURLs: $0.peerURLs, clientURLs: $0.clientURLs, isLearner: $0.isLearner)
+        }
+        // No command runs unless the whole member list is valid. The draft reports what is wrong with it.
+        let destinations = members.compactMap(\.destination)
+        return members.enumerated().map { index, member in
+            var member = member
+            guard destinations.count == members.count else {
+                member.problem = "not inspected, because the member list has an invalid name or peer URL"
+                return member
+            }
+            let (name, address, port) = destinations[index]
             do {
-                let host = Inventory.Host(name: member.name, address: seen.address, clientPort: 0, peerPort: 0)
-                let response = try ssh.run(host, ["adopt", "inspect"], .object([]))
+                let response = try ssh.run(name: name, address: address, ["adopt", "inspect"], .object([.init("peerPort", .number(port))]))
+                // Members may share a host and a port on different addresses. etcd's default name is "default".
                 let processes = (response["processes"]?.array ?? []).compactMap { EtcdProcess($0) }
-                // Several may share a host; without a name etcd is called default.
-                seen.process = processes.first { ($0.settings["name"] ?? "default") == member.name }
-                if seen.process == nil { seen.problem = "no etcd process with that name is running on \(seen.address)" }
-            } catch { seen.problem = (error as? OperationError)?.text ?? "\(error)" }
-            return seen
+                    .filter { ($0.settings["name"] ?? "default") == member.name }
+                if processes.count == 1 {
+                    member.process = processes[0]
+                } else {
+                    let count = "\(processes.count) etcd servers with that name listen on port \(port) of \(address), instead of one"
+                    member.problem = ([count] + (response["rejected"]?.array ?? []).compactMap(\.string)).joined(separator: "; ")
+                }
+            } catch { member.problem = (error as? OperationError)?.text ?? "\(error)" }
+            return member
         }
     }
 
     // MARK: Showing
 
-    /// As a file of the operator's, to be corrected and kept.
+    /// Writes the draft as the operator's inventory file, unless adoption is refused.
     private func writeDraft(_ draft: AdoptionDraft) throws -> Inventory {
         let inventory: Inventory
-        do throws(InventoryFile.Failure) { inventory = try InventoryFile.parse(Array(draft.text.utf8), path).inventory } catch {
+        do throws(InventoryDocument.Failure) { inventory = try InventoryDocument(parsing: draft.text, name: path).inventory } catch {
             let reasons = draft.refusals + error.lines
             throw OperationError(
                 code: 3,
                 text: "cannot generate a valid inventory for this cluster:\n" + reasons.map { "  \($0)\n" }.joined()
                     + "Nothing was changed.")
         }
-        // A draft has no hooks of its own, so these could only have been injected by a value that a host reported.
-        guard inventory.hooks.isEmpty else {
-            throw OperationError(code: 3, text: "values reported by the hosts would inject hooks into the inventory. Nothing was changed.")
-        }
-        // What is refused may never become one: nothing is left behind that looks like a cluster.
         if draft.refusals.isEmpty { try FileSystem.write(Array(draft.text.utf8), to: path, mode: 0o644) }
         return inventory
     }
@@ -173,7 +182,7 @@ private struct AdoptCommand {
         }
     }
 
-    // MARK: Doing
+    // MARK: Adopting
 
     private func adopt(_ draft: AdoptionDraft) throws -> Int32 {
         let file = try InventoryFile.read(path)
@@ -183,7 +192,8 @@ private struct AdoptCommand {
                 code: 3,
                 text: "cannot determine which service runs the member on \(unknown.name): set unit: NAME.service for that host in \(path)")
         }
-        let command = FleetCommand(name: "adopt", words: [], values: values, file: file)
+        let command = try ClusterCommand(name: "adopt", words: [], values: values, file: file).withUID(nil)
+        try command.directory.create()
         if !inventory.clientCA.isNone { try saveCredentials(command.directory) }
         let ssh = SSHTransport(remoteShell: values.text("remote-shell"))
         let data = [inventory.dataDirectory] + (inventory.walDirectory.map { [$0] } ?? [])
@@ -192,29 +202,30 @@ private struct AdoptCommand {
             _ = try ssh.run(
                 host, ["adopt", "prepare"],
                 .object([
-                    .init("cluster", .string(inventory.name)), .init("directory", .string(AdoptionDraft.directory(inventory.name))),
+                    .init("cluster", .string(inventory.name)), .init("peerPort", .number(host.peerPort)),
                     .init("files", .object(files.map { .init($0.key, .string($0.value)) })),
                     .init("data", .array(data.map { .string($0) })),
                 ]))
         }
         let enrolled = try EnrollCommand(
-            file: file, directory: command.directory, hosts: [], remoteShell: values.text("remote-shell"), release: ""
+            file: command.file, directory: command.directory, hosts: [], remoteShell: values.text("remote-shell"), release: ""
         )
         .run()
         guard enrolled == 0 else { return enrolled }
-        return command.run { _, fleet throws(OperationError) in
-            try await fleet.wait(seconds: 30, "not all agents are reachable") {
-                await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster).count == fleet.inventory.hosts.count
+        return command.run { _, session throws(OperationError) in
+            try await session.poll(seconds: 30, "not all agents are reachable") {
+                await session.reader.observe(.hosts, policy: .probe).unreachable.isEmpty
             }
-            try await fleet.run(AdoptionProcedure())
-            let isPod = fleet.inventory.voters.contains(where: \.isMonitoredOnly)
+            try await session.coordinator.run(AdoptionProcedure())
+            RecoveryKit.writeAfterBootstrap(command, session)
+            let isPod = session.inventory.voters.contains(where: \.isMonitoredOnly)
             let next = isPod ? "see docs/how-to/kubernetes.md" : "covey migrate --to covey"
-            fleet.events.log("cluster adopted; check it: covey status. To migrate it to Covey: \(next)")
+            session.console.log("cluster adopted; check it: covey status. To migrate it to Covey: \(next)")
             return 0
         }
     }
 
-    /// The operator is who has been the operator so far.
+    /// The operator keeps using the client certificate of the adopted cluster.
     private func saveCredentials(_ directory: StateDirectory) throws {
         try FileSystem.makeDirectories(directory.client)
         for (from, name, mode) in [

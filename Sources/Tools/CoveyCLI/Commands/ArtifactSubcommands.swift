@@ -1,6 +1,7 @@
-// `covey artifact`: manages signing keys and signatures of programs, and lists which programs are installed where.
+// `covey artifact`: manages signing keys and the signatures of binaries, and lists the releases on each host.
 
 import CLI
+import ClusterIO
 import Crypto
 import Glibc
 import Inventory
@@ -31,11 +32,11 @@ extension Subcommand {
                 """, options: [CommonOptions.file, Option("key", .list, "Files with the public keys to trust.")])
     ) { words, values throws(ReleaseError) in try ArtifactSubcommands.verify(words, values) }
 
-    static let listReleases = Subcommand.onFleet(
+    static let listReleases = Subcommand.onCluster(
         Command(
             "ls", CommonOptions.inventory, "list the releases installed on each host, and the one its member runs",
             options: CommonOptions.standard)
-    ) { command, fleet in await ArtifactSubcommands.list(fleet, asJSON: command.values.asJSON) }
+    ) { command, session in await ArtifactSubcommands.list(session, asJSON: command.values.asJSON) }
 
     /// A command that works without any host.
     private static func standalone(
@@ -86,14 +87,15 @@ private enum ArtifactSubcommands {
         let manifest = try ReleaseArtifact.describe(path)
         do throws(PKIError) {
             let key = try PrivateKey.load(values.text("key"), mustBePrivate: true)
+            // Throws for any other kind of key, whose signature no host would accept.
+            let signer = try Ed25519PublicKeyEncoding.text(key)
             let text = Array(manifest.text.utf8)
             let signature = try DetachedSignature.make(key, text)
-            // The signature is written last, so that a program with a signature is complete.
+            // The signature is written last, so that a signed binary is complete.
             try PKIFileSystem.remove(ReleaseArtifact.signaturePath(path))
             try PKIFileSystem.write(text, to: ReleaseArtifact.manifestPath(path), mode: 0o644)
             try PKIFileSystem.write(
                 Array(SignatureFile.text(signature).utf8), to: ReleaseArtifact.signaturePath(path), mode: 0o644)
-            let signer = try Ed25519PublicKeyEncoding.text(key)
             printManifest(manifest, signer: signer)
             TerminalOutput.error("signed: \(ReleaseArtifact.signaturePath(path)), with \(signer)\n")
         } catch { throw ReleaseError("\(error)") }
@@ -133,10 +135,10 @@ private enum ArtifactSubcommands {
 
     // MARK: Hosts
 
-    static func list(_ fleet: Fleet, asJSON: Bool) async -> Int32 {
-        let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
+    static func list(_ session: OperatorSession, asJSON: Bool) async -> Int32 {
+        let seen = await session.reader.observe(.hosts).agents
         var list = TableOutput(["HOST", "RELEASE", "VERSION", "SHA-256", "SIGNED BY", "STATE"])
-        for host in fleet.inventory.hosts {
+        for host in session.inventory.hosts {
             guard let agent = seen[host.name] else {
                 list.add([host.name, "-", "-", "-", "-", "unreachable"], nil)
                 continue
@@ -147,7 +149,7 @@ private enum ArtifactSubcommands {
                 if release.name == agent.activeRelease && release.name != agent.runningRelease {
                     state.append("active after the next restart")
                 }
-                if state.isEmpty { state.append(release.isUsed ? "rollback target, or used by another cluster" : "kept") }
+                if state.isEmpty { state.append(release.isUsed ? "rollback target" : "kept") }
                 if !release.problem.isEmpty { state.append(release.problem) }
                 list.add(
                     [
@@ -165,6 +167,6 @@ private enum ArtifactSubcommands {
             if agent.releases.isEmpty { list.add([host.name, "-", "-", "-", "-", "no releases installed"], nil) }
         }
         if asJSON { TerminalOutput.json(["releases": list.json]) } else { TerminalOutput.data(list.text) }
-        return seen.count == fleet.inventory.hosts.count ? 0 : 1
+        return session.inventory.hosts.allSatisfy { seen[$0.name] != nil } ? 0 : 1
     }
 }

@@ -1,10 +1,12 @@
 // `covey audit`: shows the audit logs of the hosts side by side. With --verify it checks their hash chains on this machine and
-// compares them with what this machine saw last time. It also reads a folder of files, on a host or copied from one.
+// compares them with the last verification. It also reads a directory of logs, on a host or copied from one.
 //
-// Exit codes: 0 all logs are intact, 1 a log is not intact or a host did not answer.
+// Exit codes: 0 all logs are intact, 1 a log is not intact or a host is unreachable.
 
 import AgentAPI
+import AgentProtocol
 import CLI
+import ClusterIO
 import Crypto
 import Inventory
 import JSON
@@ -15,7 +17,7 @@ import Primitives
 import Protobuf
 
 extension Subcommand {
-    static let audit = Subcommand.onFleet(
+    static let audit = Subcommand.onCluster(
         Command(
             "audit", CommonOptions.inventory,
             "show who did what to the cluster, from where, and with what result",
@@ -38,7 +40,7 @@ extension Subcommand {
             let directory = typed.values.text("dir")
             return directory.isEmpty ? nil : AuditCommand(typed.values).run(directory: directory)
         }
-    ) { command, fleet throws(OperationError) in try await AuditCommand(command.values).run(fleet) }
+    ) { command, session throws(OperationError) in try await AuditCommand(command.values).run(session) }
 }
 
 private struct AuditCommand {
@@ -65,7 +67,7 @@ private struct AuditCommand {
                 return 1
             }
             if !verifies {
-                show([(directory, try AuditLogReader.last(directory, last))])
+                show([(directory, try AuditLogReader.last(directory, last))], isLocal: true)
                 return 0
             }
             return printResults([HostResult(host: directory, chain: try AuditLogReader.check(directory, nil))])
@@ -77,19 +79,22 @@ private struct AuditCommand {
 
     // MARK: Hosts
 
-    func run(_ fleet: Fleet) async throws(OperationError) -> Int32 {
-        let names = host.isEmpty ? fleet.inventory.hosts.map(\.name) : [try fleet.host(host).name]
-        return verifies ? await verify(fleet, names) : await list(fleet, names)
+    func run(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+        guard host.isEmpty || session.agents.hosts.contains(host) else {
+            throw OperationError(code: 2, text: "\(host) is not a host in \(session.coordinator.file)")
+        }
+        let names = host.isEmpty ? session.agents.hosts : [host]
+        return verifies ? await verify(session, names) : await list(session, names)
     }
 
-    private func list(_ fleet: Fleet, _ names: [String]) async -> Int32 {
+    private func list(_ session: OperatorSession, _ names: [String]) async -> Int32 {
         var read: [(String, [UInt8])] = []
         var isComplete = true
         let last = UInt32(clamping: last)
         let responses = await names.concurrentMap { name -> Result<AgentPB.ReadAuditResponse, OperationError> in
             do throws(OperationError) {
-                let request = AgentPB.ReadAuditRequest(cluster: fleet.cluster, last: last)
-                return .success(try await fleet.agents.call(name, RPC.Agent.readAudit, request, seconds: 5))
+                let request = AgentPB.ReadAuditRequest(cluster: session.inventory.name, last: last)
+                return .success(try await session.agents.call(name, RPC.Agent.readAudit, request, seconds: 5))
             } catch { return .failure(error) }
         }
         for (name, response) in zip(names, responses) {
@@ -104,7 +109,8 @@ private struct AuditCommand {
         return isComplete ? 0 : 1
     }
 
-    private func show(_ logs: [(String, [UInt8])]) {
+    /// A record from an agent is listed under that host, whatever host it names.
+    private func show(_ logs: [(String, [UInt8])], isLocal: Bool = false) {
         var records: [(time: Int64, number: UInt64, host: String, json: JSONValue)] = []
         for (host, bytes) in logs {
             for line in bytes.split(separator: 0x0a) {
@@ -114,7 +120,8 @@ private struct AuditCommand {
                     continue
                 }
                 guard operation.isEmpty || json["op"]?.string == operation else { continue }
-                records.append((json["time"]?.int64 ?? 0, json["n"]?.uint64 ?? 0, json["host"]?.string ?? host, json))
+                records.append(
+                    ((json["time"]?.int64 ?? 0).bounded, json["n"]?.uint64 ?? 0, isLocal ? json["host"]?.string ?? host : host, json))
             }
         }
         records.sort { ($0.time, $0.host, $0.number) < ($1.time, $1.host, $1.number) }
@@ -125,11 +132,11 @@ private struct AuditCommand {
         }
         var rows = [["TIME", "HOST", "N", "WHO", "FROM", "OPERATION", "STEP", "", "RESULT"]]
         for record in records {
-            func text(_ name: String) -> String { record.json[name]?.string ?? "" }
+            func text(_ name: String) -> String { record.json[name]?.string?.reported ?? "" }
             let from = [text("identity"), text("from")].filter { !$0.isEmpty }.joined(separator: " ")
             rows.append([
                 UTCTime.stamp(record.time), record.host, String(record.number), text("who"), from, text("op"), text("step"),
-                text("phase"), text("result") + reason(record.json),
+                text("phase"), text("result") + reason(record.json).reported,
             ])
         }
         TerminalOutput.data(rows.count == 1 ? "no audit records\n" : TextTable.text(rows))
@@ -151,39 +158,39 @@ private struct AuditCommand {
         var remarks: [String] { chain.remarks + [note].compactMap(\.self) }
     }
 
-    private func verify(_ fleet: Fleet, _ names: [String]) async -> Int32 {
-        guard let directory = fleet.identity.directory else { unreachable("only operators verify audit logs") }
+    private func verify(_ session: OperatorSession, _ names: [String]) async -> Int32 {
+        guard let directory = session.identity.directory else { unreachable("only operators verify audit logs") }
         let memory: AuditCheckpoints
-        do throws(SystemError) { memory = try AuditCheckpoints(directory) } catch {
+        do { memory = try AuditCheckpoints(directory) } catch {
             TerminalOutput.problem("cannot read the last verified audit records: \(error)", of: "audit")
             return 1
         }
         var found: [HostResult] = []
         for name in names {
             do throws(OperationError) {
-                found.append(try await check(fleet, name, memory))
+                found.append(try await check(session, name, memory))
             } catch { found.append(HostResult(host: name, chain: AuditChain(), failure: error.text)) }
         }
         memory.update(found.filter { $0.failure == nil && $0.chain.broken == nil }.map { ($0.host, $0.chain) })
         return printResults(found)
     }
 
-    private func check(_ fleet: Fleet, _ host: String, _ memory: AuditCheckpoints) async throws(OperationError) -> HostResult {
-        let chain = try await read(fleet, host, memory.anchor(host))
+    private func check(_ session: OperatorSession, _ host: String, _ memory: AuditCheckpoints) async throws(OperationError) -> HostResult {
+        let chain = try await read(session, host, memory.anchor(host))
         guard chain.broken != nil, memory.wasEnrolledAgain(host) else { return HostResult(host: host, chain: chain) }
-        let anew = try await read(fleet, host, nil)
+        let anew = try await read(session, host, nil)
         guard anew.broken == nil, let before = memory.anchor(host) else { return HostResult(host: host, chain: chain) }
         return HostResult(
             host: host, chain: anew,
             note: "the log was restarted: the host was enrolled again, and \(before.record + 1) previously verified records are gone")
     }
 
-    private func read(_ fleet: Fleet, _ host: String, _ anchor: AuditChain.Anchor?) async throws(OperationError) -> AuditChain {
-        var chain = AuditChain(of: .init(host: host, cluster: fleet.cluster), anchor: anchor)
-        var request = AgentPB.ReadAuditRequest(cluster: fleet.cluster)
+    private func read(_ session: OperatorSession, _ host: String, _ anchor: AuditChain.Anchor?) async throws(OperationError) -> AuditChain {
+        var chain = AuditChain(of: .init(host: host, cluster: session.inventory.name), anchor: anchor)
+        var request = AgentPB.ReadAuditRequest(cluster: session.inventory.name)
         var segment: [UInt8] = []
         while true {
-            let response: AgentPB.ReadAuditResponse = try await fleet.agents.call(host, RPC.Agent.readAudit, request)
+            let response: AgentPB.ReadAuditResponse = try await session.agents.call(host, RPC.Agent.readAudit, request)
             segment += response.data
             if response.isEnd || response.nextSegment != response.segment {
                 if !(response.isEnd && response.data.isEmpty && segment.isEmpty) {
@@ -192,6 +199,9 @@ private struct AuditCommand {
                 segment = []
             }
             if response.isEnd { break }
+            guard (response.nextSegment, response.nextOffset) > (request.segment, request.offset), segment.count <= 256 << 20 else {
+                throw OperationError(text: "agent on \(host): its audit log does not end")
+            }
             request.segment = response.nextSegment
             request.offset = response.nextOffset
         }

@@ -1,43 +1,43 @@
-// `covey backup now`: asks the host whose turn it is for a full backup, and waits until the backup is verified or has failed.
+// `covey backup now`: requests a full backup from the elected backup host, and waits until it is verified or has failed.
 
 import AgentAPI
 import BackupModel
 import CLI
 import Certificates
+import ClusterIO
 import Crypto
+import Inventory
+import JSON
 import Linux
 import Operations
 import Planner
 import Primitives
 
 extension Subcommand {
-    static let backUpNow = Subcommand.onFleet(
+    static let backUpNow = Subcommand.onCluster(
         Command(
             "now", CommonOptions.inventory, "take a full backup, and wait until a test restore has verified it",
             options: CommonOptions.standard + [
                 Option("timeout", .duration, default: "1h0m0s", "How long to wait. The backup continues after the timeout.")
             ]
         )
-    ) { command, fleet throws(OperationError) in
-        let (taker, before) = try await fleet.backupHost()
-        let caSet = try command.encryptedCAs()
-        try await fleet.withLock(BackupNowCommand.name, []) { lock throws(OperationError) in
-            do throws(OperationError) {
-                if let caSet { for host in lock.hosts { try await fleet.execute(caSet, lock, on: host) } }
-                try await fleet.execute(BackupNowCommand(), lock, on: taker)
-            } catch {
-                // Nothing is left unfinished that somebody would have to continue.
-                throw OperationError(code: 3, text: error.text)
-            }
+    ) { command, session throws(OperationError) in
+        guard command.inventory.backup != nil else {
+            throw OperationError(code: 3, text: "the inventory has no backup target; add one to spec.backup.targets")
         }
-        fleet.events.log(taker, "taking a backup")
-        let tracker = BackupProgressTracker(before)
-        try await fleet.wait(
-            seconds: Int(command.values.duration("timeout") / GoDuration.second), "the backup is not verified", every: .milliseconds(500)
-        ) {
-            // An agent may briefly not answer; it is asked again.
-            guard let json = try? await fleet.query(BackupStatusQuery(), of: taker), let report = BackupReport(json) else { return false }
-            return tracker.update(report) { fleet.events.log(taker, $0) }
+        let view = await session.reader.observe(.hosts)
+        _ = try session.membership(view)
+        session.agents.exclude(view.unreachable.keys)
+        let (taker, before) = try await session.backupHost()
+        try await session.coordinator.run(BackupRequest(host: taker, archive: try command.encryptedCAs()), view: view)
+        session.console.log(taker, "taking a backup")
+        let tracker = BackupProgressTracker(before, requested: (view.agents[taker]?.wallClock ?? 0) / 1_000_000_000)
+        try await session.poll(seconds: command.values.duration("timeout") / GoDuration.second, "the backup is not verified") {
+            // An agent that does not respond is polled again.
+            guard let json = try? await session.agents.query(BackupStatusQuery(), of: taker), let report = BackupReport(json) else {
+                return false
+            }
+            return tracker.update(report) { session.console.log(taker, $0.reported) }
         }
         let failures = tracker.failures
         guard failures.isEmpty else { throw OperationError(text: failures.joined(separator: "\n")) }
@@ -45,32 +45,56 @@ extension Subcommand {
     }
 }
 
-extension FleetCommand {
-    /// The authorities, sealed to the recipients of backups; nil when this machine does not have them or there are no recipients.
-    /// Every later backup includes them.
+/// Holds the lock only while the request is sent. It is not resumed: `covey op resume` closes it.
+private struct BackupRequest: Procedure {
+    static let kind = BackupNowCommand.name
+
+    let host: String
+    var archive: StoreCAArchiveCommand?
+    var arguments: [String] { [host] }
+
+    func phases(_ operation: OpenOperation) -> [Phase] {
+        [
+            .unlisted {
+                do throws(OperationError) {
+                    if let archive { for name in operation.agents.hosts { try await operation.execute(archive, on: name) } }
+                    try await operation.execute(BackupNowCommand(), on: host)
+                } catch {
+                    // A refusal closes the operation, which is right because nothing is left half done.
+                    throw OperationError(code: 3, text: error.text)
+                }
+            }
+        ]
+    }
+}
+
+extension BackupRequest {
+    init(recorded arguments: [String]) { self.init(host: arguments.first ?? "") }
+}
+
+extension ClusterCommand {
+    /// The recovery kit, encrypted to the backup recipients, for inclusion in every later backup. Nil without CA keys or recipients.
     fileprivate func encryptedCAs() throws(OperationError) -> StoreCAArchiveCommand? {
         let recipients = (inventory.backup?.recipients ?? []).compactMap { AgeRecipient($0) }
         guard !recipients.isEmpty, ClusterCAs.areOnThisMachine(directory) else { return nil }
-        do throws(PKIError) {
-            return StoreCAArchiveCommand(encrypted: CAArchive.encrypted(try CAArchive.files(of: directory), to: recipients))
+        do {
+            return StoreCAArchiveCommand(encrypted: RecoveryKit.encrypted(try RecoveryKit.files(of: directory), to: recipients))
         } catch { throw OperationError(text: "\(error)") }
     }
 }
 
-extension Fleet {
-    /// The host whose turn it is, and the state of its backups.
+extension OperatorSession {
+    /// The elected backup host, and the state of its backups.
     fileprivate func backupHost() async throws(OperationError) -> (host: String, report: BackupReport) {
-        guard inventory.backup != nil else {
-            throw OperationError(code: 3, text: "the inventory has no backup target; add one to spec.backup.targets")
-        }
+
         var last = "no agent is reachable"
-        for host in inventory.hosts {
+        for host in agents.hosts {
             do throws(OperationError) {
-                guard let report = BackupReport(try await query(BackupStatusQuery(), of: host.name)) else {
+                guard let report = BackupReport(try await agents.query(BackupStatusQuery(), of: host)) else {
                     last = "no host is taking backups yet; if you have just added targets to the inventory, run: covey apply"
                     continue
                 }
-                if report.isTaking { return (host.name, report) }
+                if report.isTaking { return (host, report) }
                 last = "no host is taking backups right now; try again in a few seconds, or run: covey doctor"
             } catch { last = error.text }
         }
@@ -86,10 +110,12 @@ private final class BackupProgressTracker: Sendable {
     }
 
     private let before: BackupReport
+    /// By the backup host's clock, in seconds. A backup that was already under way does not count.
+    private let requested: Int64
     private let state = Mutex(State())
     var failures: [String] { state.withLock { $0.failures } }
 
-    init(_ before: BackupReport) { self.before = before }
+    init(_ before: BackupReport, requested: Int64) { (self.before, self.requested) = (before, requested) }
 
     /// True when every target has either a new verified backup or an error.
     func update(_ report: BackupReport, log: (String) -> Void) -> Bool {
@@ -101,9 +127,11 @@ private final class BackupProgressTracker: Sendable {
         var (open, failures) = (false, [String]())
         for target in report.targets {
             let old = before.targets.first { $0.name == target.name }
-            if let verified = target.verified, verified != old?.verified { continue }
+            if let verified = target.verified, verified != old?.verified, verified.taken.seconds >= requested { continue }
             if let problem = target.failure, target.failures != old?.failures {
                 failures.append("\(target.name): \(problem)")
+            } else if !report.isTaking {
+                failures.append("\(target.name): another host has taken over the backups; run the command again")
             } else {
                 open = true
             }

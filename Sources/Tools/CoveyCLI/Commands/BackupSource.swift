@@ -1,10 +1,10 @@
-// Where a command looks for backups: in the targets of an inventory, or in a target given on the command line, for the case that
-// nothing else is left.
+// Where a command finds backups: in the targets of an inventory, or at a location given on the command line.
 
 import Backup
 import BackupModel
 import BackupTargets
 import CLI
+import ClusterIO
 import Crypto
 import Inventory
 import Operations
@@ -18,7 +18,7 @@ struct BackupSource {
     /// The cluster whose backups are wanted; nil for all clusters.
     let cluster: String?
 
-    /// The settings for a place given on the command line; nil when a target's name or nothing was given.
+    /// The settings for a location given on the command line; nil when a target's name or nothing was given.
     static func explicitTarget(_ values: OptionValues) -> TargetSettings? {
         guard let place = TargetSettings.location(values.text("target")) else { return nil }
         var settings = TargetSettings(name: "given", place: place)
@@ -28,7 +28,7 @@ struct BackupSource {
         return settings
     }
 
-    /// `inventory` may be nil when a place is given on the command line.
+    /// `inventory` may be nil when a location is given on the command line.
     init(_ values: OptionValues, _ inventory: Inventory?) throws(UsageError) {
         self.values = values
         cluster = inventory?.name ?? (values.text("cluster").isEmpty ? nil : values.text("cluster"))
@@ -48,7 +48,7 @@ struct BackupSource {
         }
     }
 
-    /// Opens the first target that answers and has backups.
+    /// Opens the first target that is reachable and has backups.
     func open() throws -> (BackupArchive, BackupArchive.Contents) {
         var last: any Error = UsageError(description: "no backup target is configured")
         for settings in targets {
@@ -70,8 +70,7 @@ struct BackupSource {
         return path.isEmpty ? [] : try AgeIdentity.load(path)
     }
 
-    /// What the user asked for: a backup by name, or the cluster's state at a time or revision. `usually` decides when nothing was
-    /// asked for.
+    /// What the user asked for: a backup by name, or the cluster's state at a time or revision. `usually` supplies the default.
     func chain(
         _ contents: BackupArchive.Contents, _ word: String?, usually: (BackupArchive.Contents) throws -> RestoreChain
     ) throws -> RestoreChain {

@@ -5,6 +5,7 @@ import Backup
 import BackupModel
 import BackupTargets
 import CLI
+import ClusterIO
 import Crypto
 import Glibc
 import Inventory
@@ -140,11 +141,23 @@ private struct BackupCommand {
             guard let file = files.first(where: { $0.name == OperatorBundleFile.inventory }) else {
                 throw BackupUsageError(description: "\(chain.base.name.short) contains no inventory")
             }
-            let stored = String(decoding: file.bytes, as: UTF8.self)
-            let text = InventoryFile.disablingHooks(in: stored)
-            if text != stored {
-                TerminalOutput.error(
-                    "Lines that may define hooks are commented out, because hooks run on this machine. Review them first.\n")
+            let stored = try InventoryDocument(parsing: String(decoding: file.bytes, as: UTF8.self), name: "the backup's inventory")
+            var text = try stored.withoutHooks.text
+            // A host could have added its own key, to which the new CAs would then be encrypted.
+            if let own = identities.first?.recipient {
+                for other in stored.inventory.backup?.recipients ?? []
+                where !identities.contains(where: { $0.recipient == AgeRecipient(other) }) {
+                    text = text.replacing(other, with: own.description)
+                    TerminalOutput.error("spec.backup.encryptTo: \(other) was replaced by your key. Add it again if you know it.\n")
+                }
+                guard
+                    try InventoryDocument(parsing: text).inventory.backup?.recipients.allSatisfy({ key in
+                        identities.contains { $0.recipient == AgeRecipient(key) }
+                    }) != false
+                else { throw BackupUsageError(description: "the backup's inventory has disguised keys in spec.backup.encryptTo") }
+            }
+            if !stored.inventory.hooks.isEmpty {
+                TerminalOutput.error("spec.hooks was left out, because hooks would run on this machine.\n")
             }
             if command.values.asJSON { TerminalOutput.json(["inventory": .string(text)]) } else { TerminalOutput.data(text) }
             return 0

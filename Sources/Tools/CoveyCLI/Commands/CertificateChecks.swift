@@ -1,18 +1,20 @@
 // The part of `covey doctor` that checks certificates: those of members, of agents, and on the operator's machine.
 
+import AgentProtocol
 import Certificates
+import ClusterIO
+import Crypto
+import Inventory
 import Operations
 import Planner
 import Protobuf
 
-extension FleetCommand {
+extension ClusterCommand {
     func certificateChecks(
-        _ fleet: Fleet, _ host: String, _ agent: AgentPB.ObserveResponse, _ now: Int64
+        _ session: OperatorSession, _ host: String, _ agent: AgentPB.ObserveResponse, _ now: Int64
     ) -> [AgentPB.Check] {
         let rules = RenewalRules(inventory, host)
-        let renewsItself = CertificateKind.inUse(inventory).allSatisfy {
-            !$0.ca.settings(inventory).issuers.isEmpty || ExternalCertificate.directory($0, inventory) != nil
-        }
+        let renewsItself = inventory.renewsOnHosts
         var checks = agent.certificates.map { leaf in
             let age = rules.age(leaf.notBefore, leaf.notAfter, now: now)
             let failed = agent.isRenewalFailing
@@ -33,9 +35,9 @@ extension FleetCommand {
                     : externalDirectory(leaf).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
                         ?? "covey certs \(isRepair ? "repair" : "renew") \(host)")
         }
-        for role in IntermediateCAKind.allCases where role.issuerHosts(inventory).contains(host) {
+        for role in CARole.issuedByCovey(inventory) where inventory.renewsOnHosts {
             let held = agent.intermediates.first { $0.name == role.rawValue }
-            let isGood = fleet.intermediateCAs.isCurrent(held, role)
+            let isGood = held.map { session.isCurrent($0, role) } ?? false
             let lack = held.map {
                 $0.problem.isEmpty ? "the intermediate CA was signed by a different root CA" : "the intermediate CA \($0.problem)"
             }
@@ -51,40 +53,44 @@ extension FleetCommand {
     /// Checks the identity of an agent, whether its host has a member or is a spare.
     func identityCheck(_ host: String, _ agent: AgentPB.ObserveResponse, _ now: Int64) -> AgentPB.Check? {
         guard let own = agent.agentCertificate else { return nil }
-        let age = AgentIdentity.rules(inventory, host).age(own.notBefore, own.notAfter, now: now)
-        let failed = agent.isAgentRenewalFailing
-        let renewsItself = !IntermediateCAKind.agent.issuerHosts(inventory).isEmpty
-        let verdict: AgentPB.Check.Verdict =
-            !own.problem.isEmpty || age == .ending || age == .expired
-            ? .fail : age == .due && (!renewsItself || failed) ? .warn : .pass
         return AgentPB.Check(
-            name: "certs.agent", verdict: verdict,
-            evidence: (own.problem.isEmpty ? "valid for \(CertificateExpiryWarning.span(own.notAfter - now))" : own.problem)
-                + (failed ? "; renewal \(agent.agentRenewal)" : ""),
-            remedy: verdict == .pass ? "" : own.problem.isEmpty ? "covey certs renew \(host)" : AgentIdentity.reenrollAdvice(host))
+            name: "certs.agent", verdict: own.problem.isEmpty ? .pass : .fail,
+            evidence: own.problem.isEmpty ? "valid for \(CertificateExpiryWarning.span(own.notAfter - now))" : own.problem,
+            remedy: own.problem.isEmpty ? "" : Remedy.enroll(host: host).command(file: file.path))
     }
 
-    /// Checks the operator's own certificates and the authorities on this machine, because they expire as well.
-    func operatorChecks(_ fleet: Fleet, _ now: Int64) -> [AgentPB.Check] {
-        let own = operatorCertificates(fleet).map { own in
+    /// Checks the operator's own certificates and the CAs on this machine.
+    func operatorChecks(_ session: OperatorSession, _ now: Int64) -> [AgentPB.Check] {
+        let own = operatorCertificates(session).map { own in
             let left = own.leaf.notAfter - now
             return AgentPB.Check(
                 name: "certs.operator.\(own.name)", verdict: left > 0 ? .pass : .fail,
                 evidence: left > 0 ? "valid for \(CertificateExpiryWarning.span(left))" : "has expired",
                 remedy: left > 0 ? "" : "any command renews it: covey certs ls -f \(file.path)")
         }
-        let warning = AgentIdentity.lifetime
+        guard let caSet = session.identity.caSet else { return own }
+        let roles = CARole.issuedByCovey(inventory).map { CAKind($0) } + [.agent]
         return own
-            + IntermediateCAKind.allCases.compactMap { role in
-                guard let left = fleet.identity.caSet?.localCA(role).map({ $0.certificate.notAfter - now }) else { return nil }
+            + roles.map { role in
+                let name = "certs.ca.\(role.rawValue)"
                 let remedy =
-                    role == .agent
-                    ? "before it expires: move agent-ca.crt and agent-ca.key out of \(fleet.caSet.directory.pki), run "
-                        + "`covey agent release` on each host, then covey enroll HOST --release TOKEN"
-                    : "all its certificates expire with it: plan for a new cluster, or provide a longer-lived CA (mode: files)"
+                    CARotationProcedure.obstacle(role, inventory) == nil
+                    ? "covey certs rotate-ca \(role.rawValue) -f \(file.path)"
+                    : "all its certificates expire with it: replace the CA that spec.tls.\(role.rawValue)CA names"
+                guard let left = caSet.localCA(role).map({ $0.certificate.notAfter - now }) else {
+                    return AgentPB.Check(name: name, verdict: .warn, evidence: "its key is lost, so no host can be added", remedy: remedy)
+                }
+                let isExpiring = left <= 365 * 86_400
                 return AgentPB.Check(
-                    name: "certs.ca.\(role.rawValue)", verdict: left > warning ? .pass : .warn,
-                    evidence: "valid for \(CertificateExpiryWarning.span(left))", remedy: left > warning ? "" : remedy)
+                    name: name, verdict: isExpiring ? .warn : .pass, evidence: "valid for \(CertificateExpiryWarning.span(left))",
+                    remedy: isExpiring ? remedy : "")
             }
+    }
+}
+
+extension OperatorSession {
+    /// Whether a host's intermediate CA is usable. Only a machine with the CAs can also check that the current CA issued it.
+    func isCurrent(_ intermediate: AgentPB.CertificateState, _ role: CARole) -> Bool {
+        intermediate.problem.isEmpty && coordinator.environment.certificates?.isCurrent(intermediate, role) != false
     }
 }

@@ -1,84 +1,130 @@
-// `covey doctor`: lists everything that is wrong, and how to repair it.
+// `covey doctor`: lists everything that is wrong, and how to repair it. Hosts report findings; the remedies are chosen on this machine.
 
+import AgentProtocol
 import CLI
+import ClusterIO
+import Inventory
 import Linux
 import Operations
 import Planner
 import Protobuf
 
 extension Subcommand {
-    static let doctor = Subcommand.onFleet(
+    static let doctor = Subcommand.onInventory(
         Command("doctor", CommonOptions.inventory, "diagnose problems and show how to repair them", options: CommonOptions.standard)
-    ) { command, fleet in await command.doctor(fleet) }
+    ) { command in
+        let observer = ClusterObserver(command.file, command.directory)
+        guard observer.isLocalCluster else { return command.run { command, session in await command.diagnose(session) } }
+        return command.reportingFailureSync { () throws(OperationError) in try command.diagnoseLocalCluster(observer) }
+    }
 }
 
-extension FleetCommand {
-    fileprivate func doctor(_ fleet: Fleet) async -> Int32 {
-        let view = await fleet.observe()
-        var found = await checks(fleet, view.agents)
-        func add(
-            _ host: String, _ name: String, _ isGood: Bool, _ evidence: String, _ remedy: String, warn: Bool = false
-        ) {
-            let verdict: AgentPB.Check.Verdict = isGood ? .pass : warn ? .warn : .fail
-            found.append(
-                (host, AgentPB.Check(name: name, verdict: verdict, evidence: evidence, remedy: isGood ? "" : remedy)))
+extension AgentPB.Check {
+    /// A check that has the verdict `otherwise` and the remedy unless it `passes`.
+    fileprivate init(_ name: String, passes: Bool, _ evidence: String, remedy: String, otherwise: Verdict = .fail) {
+        self.init(name: name, verdict: passes ? .pass : otherwise, evidence: evidence, remedy: passes ? "" : remedy)
+    }
+}
+
+extension ClusterCommand {
+    private func text(_ remedies: Remedy...) -> String { remedies.text(file: file.path) }
+
+    fileprivate func diagnoseLocalCluster(_ observer: ClusterObserver) throws(OperationError) -> Int32 {
+        try observer.prepare()
+        let results = BlockingQueue<Result<ClusterReport, OperationError>>()
+        Task { results.push(await [observer].concurrentResults { try await $0.observeLocalCluster() }[0]) }
+        guard let report = try results.takeAll()?.first?.get() else { throw OperationError(text: "the members were not probed") }
+        TerminalOutput.error("\(inventory.name) is a local cluster of `covey up`. It has no agents, so only its members are checked.\n")
+        let members = report.rows.filter(\.isMember).map { row in
+            let (name, evidence) = (row.host.name, row.view?.health.text ?? "not probed")
+            let remedy = "read \(directory.log(name))"
+            return (name, AgentPB.Check("member.health", passes: row.view?.isHealthy == true, evidence, remedy: remedy))
         }
-        let now = Int64(Clock.wall() / 1_000_000_000)
+        return printOutcome([("*", healthCheck(report, remedy: "covey status \(file.path)"))] + members)
+    }
+
+    private func healthCheck(_ report: ClusterReport, remedy: String) -> AgentPB.Check {
+        AgentPB.Check(
+            "cluster.health", passes: report.level == .healthy, ([report.level.name] + report.reasons).joined(separator: "; "),
+            remedy: remedy, otherwise: report.level == .degraded ? .warn : .fail)
+    }
+
+    fileprivate func diagnose(_ session: OperatorSession) async -> Int32 {
+        let view = await session.reader.observe(.full)
+        let now = session.runtime.now
+        var found = await checks(session, view)
+        if view.ledger != nil {
+            let report = ClusterReport(inventory, view, file: file.path, now: session.runtime.wall)
+            found.append(("*", healthCheck(report, remedy: Array(report.remedies.prefix(2)).text(file: file.path))))
+        }
+        if let id = view.record?.openOperation?.id {
+            let remedy = text(.resume(operation: id), .abort(operation: id))
+            found.append(("*", .init("operation", passes: false, "\(id) is still open", remedy: remedy, otherwise: .warn)))
+        }
+        if let reason = view.record?.pauseReason, !reason.isEmpty {
+            found.append(("*", .init("paused", passes: false, reason, remedy: text(.unpause), otherwise: .warn)))
+        }
         for member in view.ledger?.members ?? [] {
-            let health = view.members[member.name]
-            add(
-                member.name, "member.health", health?.isHealthy == true, health.map { $0.health.text } ?? "not probed",
-                "on \(member.name): journalctl -u covey-server@\(inventory.name)")
-            guard let agent = view.agents[member.name] else { continue }
-            found += certificateChecks(fleet, member.name, agent, now).map { (member.name, $0) }
-            add(
-                member.name, "inventory", agent.inventoryDigest == inventory.digest.hex,
-                "digest \(agent.inventoryDigest.prefix(12))",
-                "covey apply -f \(file.path)", warn: true)
-            for one in agent.differences {
-                add(
-                    member.name, "host.differs", false, one.sentence, one.remedy.isEmpty ? "covey apply -f \(file.path)" : one.remedy,
-                    warn: true)
-            }
-            if agent.differences.isEmpty { add(member.name, "host.differs", true, "matches the inventory", "") }
-            // Whose data it is the agent was asked already.
-            found += agent.problems.filter { $0.name != HealthProblem.foreignData.rawValue }.map { (member.name, $0) }
-            let isMissed = !agent.hasData && !HealthProblem.isDataQuarantined(by: agent.operation, agent.unit)
-            if member.wasStarted && isMissed && agent.problems.isEmpty {
-                add(member.name, HealthProblem.data.rawValue, false, HealthProblem.data.text, "covey member rebuild \(member.name)")
+            found += memberChecks(member, view).map { (member.name, $0) }
+            if let agent = view.agents[member.name] {
+                found += certificateChecks(session, member.name, agent, now).map { (member.name, $0) }
             }
         }
-        found += operatorChecks(fleet, now).map { ("operator", $0) }
+        found += operatorChecks(session, now).map { ("operator", $0) }
         for (host, agent) in view.agents.sorted(by: { $0.key < $1.key }) {
             if let check = identityCheck(host, agent, now) { found.append((host, check)) }
-            if let operation = agent.operation, operation.state == "open" {
-                add(
-                    host, "operation", false, "\(operation.id) is still open", "covey op resume \(operation.id)",
-                    warn: true)
-            }
-            for release in agent.releases where release.isUsed {
-                add(
-                    host, "release \(release.name)", release.problem.isEmpty, release.problem,
-                    "covey restart \(host), with the correct binary")
-            }
-            add(
-                host, "release.running",
-                agent.activeRelease.isEmpty || agent.activeRelease == agent.runningRelease || agent.unit?.active != "active",
-                "the member runs \(agent.runningRelease), but will start with \(agent.activeRelease) next", "covey restart \(host)",
-                warn: true)
-            if let file = agent.file {
-                if !file.problem.isEmpty {
-                    add(host, "inventory.file", false, file.problem, "covey validate \(file.path), on \(host)")
-                } else if !file.isCoordinating && !file.isSettled {
-                    let remedy = file.needsOperator ? "follow the instructions in the message" : "covey status"
-                    add(host, "inventory.file", false, "\(file.path): \(file.message)", remedy, warn: true)
-                } else {
-                    add(host, "inventory.file", true, file.message, "")
-                }
-            }
-            add(host, "audit", agent.auditDamage.isEmpty, agent.auditDamage, "covey audit --verify -f \(file.path)")
-            if agent.isPaused { add(host, "paused", false, agent.pausedReason, "covey resume", warn: true) }
+            found += hostChecks(host, agent).map { (host, $0) }
         }
         return printOutcome(found)
+    }
+
+    private func memberChecks(_ member: Ledger.Member, _ view: ClusterView) -> [AgentPB.Check] {
+        let (name, health) = (member.name, view.members[member.name])
+        let journal = "on \(name): journalctl -u covey-server@\(inventory.name)"
+        var found = [
+            AgentPB.Check("member.health", passes: health?.isHealthy == true, health?.health.text ?? "not probed", remedy: journal)
+        ]
+        guard let agent = view.agents[name] else { return found }
+        let isOutdated = inventory.generation < view.record?.inventory.inventory.generation ?? 0
+        found.append(
+            .init(
+                "inventory", passes: agent.inventoryDigest == inventory.digest.hex, "digest \(agent.inventoryDigest.reported.prefix(12))",
+                remedy: text(isOutdated ? .pull : .apply), otherwise: .warn))
+        found += agent.differences.map {
+            .init(
+                "host.differs", passes: false, $0.sentence, remedy: text(.apply) + ($0.remedy.isEmpty ? "" : " --dry-run"), otherwise: .warn
+            )
+        }
+        if agent.differences.isEmpty { found.append(AgentPB.Check(name: "host.differs", evidence: "matches the inventory")) }
+        // The preflight checks have already reported whose data it is.
+        found += agent.problems.filter { $0.name != HealthProblem.foreignData.rawValue }.map { problem in
+            let remedy = problem.name == HealthProblem.restarts.rawValue ? journal : self.remedy(for: problem.name, on: name)
+            return .init(problem.name, passes: problem.verdict == .pass, problem.evidence, remedy: remedy, otherwise: problem.verdict)
+        }
+        if member.wasStarted, agent.isProvenEmpty, agent.problems.isEmpty, view.record?.openOperation == nil {
+            found.append(.init(HealthProblem.data.rawValue, passes: false, HealthProblem.data.text, remedy: text(.rebuild(host: name))))
+        }
+        return found
+    }
+
+    private func hostChecks(_ host: String, _ agent: AgentPB.ObserveResponse) -> [AgentPB.Check] {
+        let restart = text(.restart(host: host))
+        var found = agent.releases.filter(\.isUsed).map {
+            AgentPB.Check(
+                "release \($0.name.reported)", passes: $0.problem.isEmpty, $0.problem.reported,
+                remedy: "\(restart), with the correct binary")
+        }
+        let isCurrent = agent.activeRelease.isEmpty || agent.activeRelease == agent.runningRelease || agent.unit?.active != "active"
+        let releases = "the member runs \(agent.runningRelease), but will start with \(agent.activeRelease) next"
+        found.append(.init("release.running", passes: isCurrent, releases, remedy: restart, otherwise: .warn))
+        if let state = agent.file, !state.problem.isEmpty {
+            found.append(.init("inventory.file", passes: false, state.problem, remedy: "covey validate FILE, on \(host)"))
+        } else if let state = agent.file {
+            let (isFine, remedy) = (state.isCoordinating || state.isSettled, state.needsOperator ? text(.apply) : "covey status")
+            found.append(.init("inventory.file", passes: isFine, "\(state.path): \(state.message)", remedy: remedy, otherwise: .warn))
+        }
+        found.append(.init("record", passes: agent.recordProblem.isEmpty, agent.recordProblem, remedy: text(.checkDisk(host: host))))
+        found.append(.init("audit", passes: agent.auditDamage.isEmpty, agent.auditDamage, remedy: "covey audit --verify -f \(file.path)"))
+        return found
     }
 }

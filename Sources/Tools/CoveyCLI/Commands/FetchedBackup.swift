@@ -1,11 +1,12 @@
-// `covey restore` from a backup target, on a machine that may know nothing about the cluster. The backup and all later changes up
-// to the wanted point become a snapshot file. Where there are no authorities, those from the backup are used. Hosts whose agents
-// belong to nobody yet are enrolled. From then on it is an ordinary restore.
+// Prepares `covey restore` from a backup target, on a machine that may know nothing about the cluster. The backup and its later changes
+// become a snapshot file. Missing CAs are taken from the backup, and new hosts are enrolled. The rest is an ordinary restore.
 
 import AgentAPI
+import AgentProtocol
 import Backup
 import BackupModel
 import Certificates
+import ClusterIO
 import Crypto
 import Glibc
 import Inventory
@@ -14,6 +15,7 @@ import Linux
 import Operations
 import Planner
 import Primitives
+import Protobuf
 
 struct FetchedBackup: Sendable {
     /// A snapshot file beside the operator's identity. An operation that stopped midway continues with it.
@@ -22,31 +24,34 @@ struct FetchedBackup: Sendable {
     var title: String
     /// The backup contains everything that happened up to this time.
     var moment: BackupTimestamp
-    /// The token of the incarnation from which the backup comes; empty when unknown.
+    /// The token of the timeline from which the backup comes; empty when unknown.
     var token: String
 
     func remove() { FileSystem.removeBestEffort(path) }
 }
 
 struct BackupDownloader {
-    let command: FleetCommand
+    /// Replaced when the inventory file gets its UID.
+    private(set) var command: ClusterCommand
     private let events: ProgressLog
+    /// Whether a majority of the voters' hosts have agents of the backup's CA. Nothing else shows that the CA is not a forgery.
+    private var areCAsConfirmed = false
     private var directory: StateDirectory { command.directory }
 
-    init(_ command: FleetCommand) {
+    init(_ command: ClusterCommand) {
         self.command = command
         events = ProgressLog(command.inventory)
     }
 
     /// Whether the arguments ask for a backup in a target instead of a snapshot file.
-    static func isRequested(_ command: FleetCommand) -> Bool {
+    static func isRequested(_ command: ClusterCommand) -> Bool {
         // An argument that names an existing file means that file.
         if let word = command.words.first, word != "latest", FileSystem.isAccessible(word) { return false }
         return command.words.first == "latest" || ["target", "identity", "at", "revision"].contains(where: command.values.isSet)
     }
 
     /// `isForAll`: the whole cluster will be rebuilt from the backup, possibly on new hosts.
-    func run(isForAll: Bool) throws -> FetchedBackup {
+    mutating func run(isForAll: Bool) throws -> FetchedBackup {
         let source = try BackupSource(command.values, command.inventory)
         let identities = try source.identities()
         let (archive, contents) = try source.open()
@@ -56,11 +61,12 @@ struct BackupDownloader {
         }
         if case .suspect(let why) = chain.base.state { events.log("this backup is suspect: \(why)") }
         let files = try archive.operatorFiles(of: chain.base, with: identities)
+        let isSameCluster = try checkOrigin(files, of: chain.base.name.short, isForAll: isForAll)
         try FileSystem.makeDirectories(directory.root)
         let name = chain.base.name.short
         let path = "\(directory.root)/backup-\(name)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
-        // The hosts get their identity while the backup is on its way.
-        let enrollment = isForAll ? try beginEnrollment(files) : nil
+        // The hosts are enrolled during the download.
+        let enrollment = isForAll ? try beginEnrollment(isSameCluster ? files : nil) : nil
         let began = Clock.monotonic()
         let restored: BackupArchive.Restored
         do throws(ArchiveError) {
@@ -68,7 +74,7 @@ struct BackupDownloader {
                 if enrollment?.hasFailed == true { throw .cancelled }
             }
         } catch {
-            // When that has failed, it says why.
+            // A failed enrollment cancels the download, and is the error to report.
             try enrollment?.wait()
             throw error
         }
@@ -88,41 +94,132 @@ struct BackupDownloader {
             ?? ""
     }
 
-    // MARK: A machine that is no operator's yet
+    /// Refuses another cluster's backup unless --from-cluster names it, and gives a new inventory its UID. Returns whether the backup
+    /// belongs to the inventory's cluster.
+    private mutating func checkOrigin(_ files: [OperatorBundleFile], of backup: String, isForAll: Bool) throws -> Bool {
+        try directory.checkOwner(command.file)
+        let stored = files.first { $0.name == OperatorBundleFile.uid }.map { String(decoding: $0.bytes, as: UTF8.self) }
+        guard let origin = stored?.filter({ !$0.isWhitespace }).reported, !origin.isEmpty else {
+            throw OperationError(
+                code: 3,
+                text: "\(backup) does not name its cluster's UID. To restore it anyway, write it to a file: covey backup get --to FILE")
+        }
+        let named = command.values.text("from-cluster")
+        guard named.isEmpty || named == origin else {
+            throw OperationError(code: 3, text: "\(backup) is a backup of cluster \(origin), not \(named). Nothing was changed.")
+        }
+        if let own = command.inventory.uid, own != origin, named.isEmpty {
+            throw OperationError(
+                code: 3,
+                text: "\(backup) is a backup of cluster \(origin), but \(command.file.path) describes cluster \(own). Nothing was "
+                    + "changed.\nTo restore another cluster's data, add: --from-cluster \(origin)")
+        }
+        let isSameCluster = command.inventory.uid.map { $0 == origin } ?? named.isEmpty
+        guard isForAll else { return isSameCluster }
+        if !hasOperatorIdentity {
+            areCAsConfirmed = try checkAgents(
+                trusting: isSameCluster ? files.first { $0.name == OperatorBundleFile.caDirectory + "agent-ca.crt" } : nil)
+        }
+        if command.inventory.uid == nil { command = try command.withUID(isSameCluster ? origin : nil) }
+        return isSameCluster
+    }
 
-    /// An operator who was admitted by another one has no authorities and needs none.
+    // MARK: A machine without the cluster's state
+
+    static let reclaimAdvice =
+        "To manage a cluster that still runs: covey kit import FILE, or without a recovery kit: covey enroll --reclaim"
+
+    /// Returns whether most voters' agents confirm the CA. Other agents mean that a cluster may still be running, which a machine without
+    /// its state must not replace.
+    private func checkAgents(trusting ca: OperatorBundleFile?) throws -> Bool {
+        let path = "\(directory.root)/agent-ca-\(Hexadecimal.encode(SecureRandom.bytes(4))).crt"
+        defer { FileSystem.removeBestEffort(path) }
+        if let ca {
+            try FileSystem.makeDirectories(directory.root)
+            try FileSystem.write(try Certificate.chain(pem: ca.bytes, source: ca.name)[0].pem, to: path, mode: 0o644)
+        }
+        let hosts = command.inventory.hosts.filter { !command.values.list("exclude").contains($0.name) && hasAgent($0, issuedBy: nil) }
+        let confirming = hosts.filter { ca != nil && hasAgent($0, issuedBy: path) }
+        let isConfirmed = command.inventory.voters.isMajority(confirming.contains)
+        let foreign = hosts.filter { !isConfirmed || !confirming.contains($0) }.map(\.name)
+        guard !foreign.isEmpty else { return isConfirmed }
+        throw OperationError(
+            code: 3,
+            text: "the agents on \(foreign.joined(separator: ", ")) belong to a CA that this machine does not have. Nothing was changed.\n"
+                + "\(Self.reclaimAdvice)\nTo restore without these hosts, add: --exclude \(foreign.joined(separator: ","))")
+    }
+
+    /// An operator with granted certificates has no CA keys, and needs none.
     var hasOperatorIdentity: Bool {
         ClusterCAs.areOnThisMachine(directory) || FileSystem.mayExist(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
     }
 
-    private func restoreCAs(_ files: [OperatorBundleFile]) throws {
-        guard !hasOperatorIdentity else { return }
-        guard let archive = CAArchive(files) else {
+    /// `files` is nil for another cluster's backup, whose CAs must not be shared.
+    private func restoreCAs(_ files: [OperatorBundleFile]?) throws {
+        // An earlier attempt may have restored the client CA before its enrollment failed.
+        guard !hasOperatorIdentity, let files, try areCAsConfirmed || !PKIFileSystem.exists(directory.pki) else { return }
+        guard let archive = RecoveryKit(files) else {
             let why =
                 files.contains { $0.name == OperatorBundleFile.encryptedCAs }
                 ? "the CAs in the backup are encrypted to a different key" : "the backup contains no CAs"
             return events.log("\(why): new CAs will be created, and every client will need new certificates")
         }
-        try archive.install(in: directory, of: command.inventory.name)
-        events.log("restored the CAs of \(command.inventory.name) from the backup to \(directory.pki)")
+        // The CAs are stored only by `covey backup now`, so the members may have stopped trusting them since.
+        func chain(_ name: String) throws -> [Certificate]? {
+            try files.first { $0.name == name }.map { try Certificate.chain(pem: $0.bytes, source: name) }
+        }
+        if !areCAsConfirmed, let stored = try chain(OperatorBundleFile.caDirectory + "client-ca.crt")?.first,
+            let trusted = try chain(CARole.client.bundle), !trusted.contains(where: { $0.fingerprint == stored.fingerprint })
+        {
+            return events.log("the client CA in the backup was rotated away: a new one will be created, and clients need new certificates")
+        }
+        // Whoever can write a backup could otherwise become the operator of the new hosts.
+        try archive.install(in: directory, of: command.inventory, onlyClientCA: !areCAsConfirmed)
+        if areCAsConfirmed { return events.log("restored the CAs of \(command.inventory.name) from the backup to \(directory.pki)") }
+        events.log("restored the client CA from the backup, so clients keep their certificates; the agent and peer CAs will be new")
     }
 
-    /// Nil when this command enrolls nobody.
-    private func beginEnrollment(_ files: [OperatorBundleFile]) throws -> BackgroundWork? {
+    /// The CAs in a backup may be much older than its record, which knows the certificates that were issued and revoked since then.
+    /// If the CAs come from the same backup, they cannot vouch for it.
+    private func restoreCertificateIndexes(_ files: [OperatorBundleFile]?, verifying: Bool) throws {
+        guard try PKIFileSystem.exists(directory.pki), let file = files?.first(where: { $0.name == OperatorBundleFile.record }) else {
+            return
+        }
+        let record: ClusterRecord
+        do {
+            let signed = try AgentPB.SignedRecord(decoding: file.bytes)
+            if verifying {
+                ClusterCAs.renewOperator(directory, command.inventory)
+                let signatures = try CertificateSignatures(CallerIdentity.toAgents(directory))
+                _ = try RecordVerifier(uid: try directory.uid(of: command.file), scheme: signatures, known: nil).verify(signed)
+            }
+            record = try ClusterRecord(payload: signed.payload)
+        } catch { return events.log("! the cluster record in the backup is ignored, with its revocations: \(error)") }
+        let now = Int64(Clock.wall() / 1_000_000_000)
+        try IssuedCertificateIndex(directory.pki + "/issued").add(record.issued.filter(\.isSound), now: now)
+        try IssuedCertificateIndex(directory.pki + "/revoked").add(record.revoked.filter(\.isSound), now: now)
+    }
+
+    /// Nil when this command enrolls no host.
+    private func beginEnrollment(_ files: [OperatorBundleFile]?) throws -> BackgroundWork? {
         // For a cluster that this machine knows, hosts may be off and are then left out. New hosts must all be there.
         let isNew = !hasOperatorIdentity || command.values.isSet("to")
+        try directory.create()
+        let hadCAs = ClusterCAs.areOnThisMachine(directory)
         try restoreCAs(files)
-        return isNew ? BackgroundWork("enrollment") { try enroll() } : nil
+        try restoreCertificateIndexes(files, verifying: hadCAs)
+        return isNew ? BackgroundWork("enrollment") { [self] in try enroll() } : nil
     }
 
     private func enroll() throws {
-        // An operator who was admitted by another one cannot admit anybody.
+        // Enrollment needs the CA keys.
         guard ClusterCAs.areOnThisMachine(directory) || !hasOperatorIdentity else { return }
-        let outsiders = command.inventory.hosts.filter { !isEnrolled($0) }
+        let outsiders = command.inventory.hosts.filter { !command.values.list("exclude").contains($0.name) && !isEnrolled($0) }
         guard !outsiders.isEmpty else { return }
         let names = outsiders.map(\.name)
-        let enrollment = EnrollCommand(
+        var enrollment = EnrollCommand(
             file: command.file, directory: directory, hosts: names, remoteShell: command.values.text("remote-shell"), release: "")
+        enrollment.excluded = command.values.list("exclude")
         do throws(OperationError) { _ = try enrollment.run() } catch {
             throw OperationError(
                 code: error.code,
@@ -141,12 +238,15 @@ struct BackupDownloader {
 
     private static let agentNanoseconds: UInt64 = 30_000_000_000
 
-    /// The host's agent answers, and our authority issued its certificate.
     private func isEnrolled(_ host: Inventory.Host) -> Bool {
-        var probe = HandshakeProbe(trustedCA: directory.pki + "/agent-ca.crt", certificate: "", key: "", usesHTTP2: true)
-        probe.timeout = 1_000_000_000
-        // If this fails, the enrollment explains why.
-        return ClusterCAs.areOnThisMachine(directory)
-            && (try? probe.handshake(host.address, HostRecord.defaultPort, name: host.address, confirmed: false)) != nil
+        ClusterCAs.areOnThisMachine(directory) && hasAgent(host, issuedBy: directory.pki + "/agent-ca.crt")
+    }
+
+    /// Whether an agent on the host presents a certificate of the CA in this file; of any CA if it is nil.
+    private func hasAgent(_ host: Inventory.Host, issuedBy ca: String?) -> Bool {
+        var probe = HandshakeProbe(trustedCA: ca ?? "", certificate: "", key: "", usesHTTP2: true)
+        (probe.timeout, probe.verifies) = (1_000_000_000, ca != nil)
+        // A host that fails is enrolled, and the enrollment reports what is wrong or refuses a host that is in use.
+        return (try? probe.handshake(host.address, HostRecord.defaultPort, name: host.name, confirmed: false)) != nil
     }
 }

@@ -1,6 +1,7 @@
 // `covey validate`, `covey schema` and `covey init`: commands that only work with the text of inventories.
 
 import CLI
+import ClusterIO
 import Inventory
 import Operations
 
@@ -36,7 +37,7 @@ extension Subcommand {
             description: "Without addresses, it describes three members on this machine. With -o json, it is printed as JSON.",
             options: [Option("name", .text, default: "main", "The cluster's name.")])
     ) { typed in
-        let first = StarterInventory(name: typed.values.text("name"), addresses: typed.arguments)
+        let first = StarterInventory(name: typed.values.text("name"), addresses: typed.arguments, uid: ClusterCommand.newUID())
         do throws(InventoryFile.Failure) { _ = try InventoryFile.parse(Array(first.text.utf8), "inventory") } catch {
             TerminalOutput.problem(error.description)
             return 2

@@ -2,6 +2,7 @@
 
 import CLI
 import Certificates
+import ClusterIO
 import Crypto
 import Inventory
 import JSON
@@ -20,16 +21,20 @@ extension Subcommand {
                 Option("skip-check", .bool, "Skip kubeadm's preflight checks, for example if this machine cannot reach the members."),
             ])
     ) { command in
-        kubeadm(command.inventory, command.directory, command.values.text("output-dir"), asks: !command.values.bool("skip-check"))
+        command.reportingFailureSync { () throws(OperationError) in
+            // A name alone must not select the CA of a hosted cluster.
+            if ClusterCAs.areOnThisMachine(command.directory) { _ = try command.uid }
+            return kubeadm(command, endpoints: try command.memberEndpoints())
+        }
     }
 
     /// Writes the files that kubeadm expects for an external etcd. They belong in /etc/kubernetes/pki on every control plane node.
-    private static func kubeadm(_ inventory: Inventory, _ directory: StateDirectory, _ output: String, asks: Bool) -> Int32 {
-        // New authorities would not fit any existing cluster.
+    private static func kubeadm(_ command: ClusterCommand, endpoints: [String]) -> Int32 {
+        let (inventory, directory, output) = (command.inventory, command.directory, command.values.text("output-dir"))
         guard ClusterCAs.areOnThisMachine(directory) || isLocal(inventory, directory) else {
             TerminalOutput.problem(
-                "there is no cluster \(inventory.name) in \(directory.root). Run this on the machine that created the cluster, "
-                    + "with the same --state-dir, or create it first: covey \(inventory.supervisor == .processes ? "up" : "apply")",
+                "the CA keys of \(inventory.name) are not in \(directory.root). Run this on the machine that created the cluster, "
+                    + "with the same --state-dir",
                 of: "kubeadm")
             return 1
         }
@@ -46,8 +51,7 @@ extension Subcommand {
             TerminalOutput.problem("\(error)", of: "kubeadm")
             return 1
         }
-        let endpoints = inventory.voters.map(\.clientURL)
-        let refusals = asks ? KubeadmPreflight(endpoints: endpoints, certificates: output).refusals() : []
+        let refusals = command.values.bool("skip-check") ? [] : KubeadmPreflight(endpoints: endpoints, certificates: output).refusals()
         if TerminalOutput.isJSONMode.isSet {
             TerminalOutput.json([
                 "files": .string(output), "refusals": .array(refusals.map { .string($0) }),
@@ -94,7 +98,7 @@ extension Subcommand {
             validitySeconds: 365 * 86_400)
     }
 
-    /// The authorities to trust, and the API server's certificate.
+    /// The CAs to trust, and the API server's certificate.
     private typealias Issued = ([UInt8], Certificate)
 
     private static func issueFromClusterCA(_ inventory: Inventory, _ directory: StateDirectory, _ key: PrivateKey) throws(PKIError)
@@ -106,20 +110,22 @@ extension Subcommand {
                 inventory.clientCA.isNone
                 ? "has mode none: all Kubernetes data, including secrets, would be sent without encryption. If that is "
                     + "intended, set etcd.external.endpoints in kubeadm's configuration without any certificate files"
-                : "has mode external: obtain apiserver-etcd-client.crt and .key from your external CA"
+                : inventory.clientCA.externalDirectory == nil
+                    ? "has lost its key; replace it first: covey certs rotate-ca client"
+                    : "has mode external: obtain apiserver-etcd-client.crt and .key from your external CA"
             throw .library(what: "spec.tls.clientCA", reason: reason)
         }
         let leaf = try clients.issue(profile(now: caSet.now), for: key)
-        try caSet.recordIssued(leaf, .client, "kubeadm")
+        try caSet.recordIssued(leaf, .client, LocalCertificateIssuer.kubeadmOwner)
         return (caSet.bundle(.client), leaf)
     }
 
-    /// Whether the cluster was made by `covey up`.
+    /// Whether the cluster was created by `covey up`.
     private static func isLocal(_ inventory: Inventory, _ directory: StateDirectory) -> Bool {
         inventory.supervisor == .processes && FileSystem.mayExist(directory.ledger)
     }
 
-    /// A local cluster has no agents, so nobody could revoke what is issued.
+    /// A local cluster has no agents, so the certificate cannot be revoked, and is not indexed.
     private static func issueFromLocalCA(_ inventory: Inventory, _ directory: StateDirectory, _ key: PrivateKey) throws(PKIError) -> Issued
     {
         let certificates = LocalCertificates(directory, inventory, now: Int64(Clock.wall() / 1_000_000_000))

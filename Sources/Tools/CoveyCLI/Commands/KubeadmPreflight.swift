@@ -1,6 +1,7 @@
-// Makes the checks that kubeadm makes on an external etcd, in advance and with the same certificate: every endpoint answers and has
-// a version that kubeadm accepts.
+// Runs kubeadm's checks of an external etcd in advance, with the same certificate: every endpoint must respond and have a version that
+// kubeadm accepts.
 
+import ClusterIO
 import Compatibility
 import CoveyClient
 import Linux
@@ -11,7 +12,7 @@ struct KubeadmPreflight: Sendable {
     static let minimumVersion = ClusterVersion(3, 5, 24)
 
     let endpoints: [String]
-    /// The folder with ca.crt and apiserver-etcd-client.*.
+    /// The directory with ca.crt and apiserver-etcd-client.*.
     let certificates: String
 
     /// Everything that kubeadm would object to, one line for each endpoint; empty when it would accept the cluster.

@@ -3,6 +3,7 @@
 
 import AgentAPI
 import CLI
+import ClusterIO
 import CoveyClient
 import Crypto
 import Linux
@@ -27,7 +28,7 @@ extension Subcommand {
                     "Directory with this node's static pod manifests, for a stacked control plane.")
             ]),
         unusedOptions: CommonOptions.restoreOptionChecks + [
-            .conflicts("manifests", "file", "to", "confirm", "catch-up-timeout", "remote-shell", "dry-run")
+            .conflicts("manifests", "file", "to", "yes", "exclude", "from-cluster", "catch-up-timeout", "remote-shell", "dry-run")
         ],
         alone: { typed in
             let directory = typed.values.text("manifests")
@@ -101,7 +102,7 @@ private struct StackedControlPlane: Sendable {
         try FileSystem.readIfExists("\(directory)/\(name).yaml").map { StaticPod(String(decoding: $0, as: UTF8.self)) }
     }
 
-    /// Asks the members for their list; nil when none answers. kubeadm's server certificates also work for clients.
+    /// Asks the members for their list; nil if none responds. kubeadm's server certificates also work for clients.
     private func queryMembers(_ etcd: StaticPod) async -> ObservedMembers? {
         let endpoints = (etcd.flags["advertise-client-urls"] ?? "").split(separator: ",").map(String.init)
         guard !endpoints.isEmpty else { return nil }

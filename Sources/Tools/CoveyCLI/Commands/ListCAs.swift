@@ -1,43 +1,50 @@
-// `covey ca`: shows the cluster's authorities, and the hosts that issue certificates for them.
+// `covey ca ls` and `covey ca distribute`: list the cluster's CAs, and give the hosts their intermediate CAs.
 
 import AgentAPI
+import AgentProtocol
 import CLI
 import Certificates
+import ClusterIO
 import Crypto
+import Inventory
+import JSON
 import Operations
 import Planner
 import Protobuf
 
 extension Subcommand {
-    static let listCAs = Subcommand.onFleet(
+    static let listCAs = Subcommand.onCluster(
         Command(
             "ls", CommonOptions.inventory, "list the cluster's CAs and the hosts that hold intermediate CAs",
             options: CommonOptions.standard)
-    ) { command, fleet in
-        let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
-        let caSet = command.caRows(fleet, seen)
+    ) { command, session in
+        let caSet = command.caRows(session, await session.reader.observe(.hosts))
         if command.values.asJSON { TerminalOutput.json(["cas": caSet.json]) } else { TerminalOutput.data(caSet.text) }
         return 0
     }
 
-    static let distributeCAs = Subcommand.onFleet(
+    static let distributeCAs = Subcommand.onCluster(
         Command(
             "distribute", CommonOptions.inventory,
-            "install intermediate CAs on the hosts that the inventory names, and remove them from other hosts",
+            "install intermediate CAs on all hosts of the inventory, including the spares",
             description: """
                 Each host generates its own key, and the root CA signs it. The root CA keys never leave this machine.
-                Every `covey apply` that changes something also does this.
+                `covey apply` does this for the members. With it, agents can also bootstrap the cluster and add members unattended.
                 """, options: CommonOptions.standard)
-    ) { _, fleet throws(OperationError) in
-        guard fleet.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
-        let distribution = CADistribution()
-        try await fleet.run(distribution)
-        return distribution.isComplete ? 0 : 1
+    ) { command, session throws(OperationError) in
+        guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        guard command.inventory.renewsOnHosts, !CARole.issuedByCovey(command.inventory).isEmpty else {
+            throw OperationError(
+                code: 3,
+                text: "hosts hold intermediate CAs only with spec.tls.renewal: hosts, and a CA that Covey manages. Nothing was changed.")
+        }
+        try await session.coordinator.run(CADistribution())
+        return 0
     }
 }
 
-extension FleetCommand {
-    func caRows(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) -> TableOutput {
+extension ClusterCommand {
+    func caRows(_ session: OperatorSession, _ view: ClusterView) -> TableOutput {
         var list = TableOutput(["CERTIFICATE AUTHORITY", "EXPIRES", "RESIDUAL TIME", "KEY"])
         func add(_ certificate: Certificate, _ place: String) {
             let end = certificate.notAfter
@@ -50,28 +57,25 @@ extension FleetCommand {
                 ["  intermediate \(role) CA on \(host)", end.map(UTCTime.text) ?? "-", end.map(CertificateTimeFormat.left) ?? "-", place],
                 ["host": .string(host), "role": .string(role), "notAfter": end.map { .number($0) } ?? .null, "key": .string(place)])
         }
-        for role in IntermediateCAKind.allCases {
+        for role in CAKind.allCases {
             let files = CARole(rawValue: role.rawValue)?.settings(inventory).files
-            if let own = fleet.identity.caSet?.localCA(role) {
+            if let own = session.identity.caSet?.localCA(role) {
                 add(own.certificate, files.map { "external, \($0.key)" } ?? "on this machine")
             } else {
                 // The command reported unreadable files when it began.
-                for trusted in (try? Certificate.chain(pem: fleet.identity.caSet?.bundle(role) ?? [])) ?? [] {
+                for trusted in (try? Certificate.chain(pem: session.identity.caSet?.bundle(role) ?? [])) ?? [] {
                     add(trusted, "not on this machine")
                 }
             }
-            for host in inventory.hosts {
-                let held = seen[host.name]?.intermediates.first { $0.name == role.rawValue }
-                let isHolder = role.issuerHosts(inventory).contains(host.name)
-                if let held {
-                    add(
-                        host.name, role.rawValue, held.notAfter,
-                        isHolder
-                            ? fleet.intermediateCAs.isCurrent(held, role) ? "on \(host.name)" : "on \(host.name), signed by another CA"
-                            : "on \(host.name), which should not have it")
-                } else if isHolder {
-                    let why = seen[host.name] == nil ? "agent unreachable" : "run: covey ca distribute"
-                    add(host.name, role.rawValue, nil, "missing, \(why)")
+            guard let role = CARole(rawValue: role.rawValue) else { continue }
+            let isExpected = inventory.renewsOnHosts && CARole.issuedByCovey(inventory).contains(role)
+            for host in session.agents.hosts {
+                if let held = view.agents[host]?.intermediates.first(where: { $0.name == role.rawValue }) {
+                    let problem = held.problem.isEmpty ? "signed by another CA" : held.problem
+                    let note = !isExpected ? ", which should not have it" : session.isCurrent(held, role) ? "" : ", \(problem)"
+                    add(host, role.rawValue, held.notAfter, "on \(host)\(note)")
+                } else if isExpected, view.ledger?.member(named: host) != nil {
+                    add(host, role.rawValue, nil, "missing, \(view.agents[host] == nil ? "agent unreachable" : "run: covey ca distribute")")
                 }
             }
         }

@@ -1,9 +1,12 @@
 // `covey certs ls`: lists certificates with their remaining validity and who renews them, in the columns of `kubeadm certs
 // check-expiration`.
 
+import AgentProtocol
 import CLI
 import Certificates
+import ClusterIO
 import Crypto
+import Inventory
 import JSON
 import Linux
 import Operations
@@ -12,9 +15,9 @@ import Primitives
 import Protobuf
 
 extension Subcommand {
-    static let listCertificates = Subcommand.onFleet(
+    static let listCertificates = Subcommand.onCluster(
         Command("ls", CommonOptions.inventory, "list certificates and their expiry dates", options: CommonOptions.standard)
-    ) { command, fleet in await command.certificates(fleet) }
+    ) { command, session in await command.certificates(session) }
 }
 
 enum CertificateTimeFormat {
@@ -31,68 +34,65 @@ enum CertificateTimeFormat {
     }
 }
 
-extension FleetCommand {
-    fileprivate func certificates(_ fleet: Fleet) async -> Int32 {
-        let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
-        let ended = await fleet.agents.expiredAgentCertificates(inventory.hosts.map(\.name).filter { seen[$0] == nil })
-        let members = Fleet.Observation(agents: seen, members: [:]).ledger?.members.map(\.name) ?? []
+extension ClusterCommand {
+    private static let agentRenewal = "with its CA"
+
+    fileprivate func certificates(_ session: OperatorSession) async -> Int32 {
+        let view = await session.reader.observe(.hosts)
+        let (seen, members) = (view.agents, view.ledger?.members.map(\.name) ?? [])
         var rows = [["HOST", "CERTIFICATE", "EXPIRES", "RESIDUAL TIME", "CERTIFICATE AUTHORITY", "SERIAL", "RENEWAL"]]
         var problems: [String] = []
-        for host in inventory.hosts {
-            guard let agent = seen[host.name] else {
-                let end = ended[host.name]
-                rows.append([
-                    host.name, end == nil ? "(agent unreachable)" : AgentIdentity.name, end.map(UTCTime.text) ?? "-",
-                    end.map(CertificateTimeFormat.left) ?? "-", "-", "-", "-",
-                ])
-                if let end { problems.append("\(host.name): \(AgentIdentity.expiredMessage(host.name, end))") }
+        for host in session.agents.hosts {
+            guard let agent = seen[host] else {
+                rows.append([host, "(agent unreachable)", "-", "-", "-", "-", "-"])
                 continue
             }
             for leaf in agent.certificates {
                 rows.append([
-                    host.name, leaf.name, UTCTime.text(leaf.notAfter), CertificateTimeFormat.left(leaf.notAfter),
+                    host, leaf.name, UTCTime.text(leaf.notAfter), CertificateTimeFormat.left(leaf.notAfter),
                     CertificateTimeFormat.commonName(leaf.issuer), String(leaf.serial.prefix(16)),
                     externalDirectory(leaf).map { "external, in \($0)" } ?? (agent.renewal.isEmpty ? "-" : agent.renewal),
                 ])
                 // A host that is no longer a member should have no valid certificates.
-                guard !leaf.problem.isEmpty, members.contains(host.name) else { continue }
+                guard !leaf.problem.isEmpty, members.contains(host) else { continue }
                 let remedy =
-                    externalDirectory(leaf).map { CertificateExpiryWarning.remedy(leaf.name, $0, host.name) }
+                    externalDirectory(leaf).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
                     ?? "repair: covey certs repair"
-                problems.append("\(host.name): \(leaf.name) \(leaf.problem); \(remedy)")
+                problems.append("\(host): \(leaf.name) \(leaf.problem); \(remedy)")
             }
             if agent.certificates.contains(where: \.isExternal), agent.isRenewalFailing {
-                problems.append("\(host.name): the externally issued certificates were rejected; renewal \(agent.renewal)")
+                problems.append("\(host): the externally issued certificates were rejected; renewal \(agent.renewal)")
             }
             if let own = agent.agentCertificate {
                 rows.append([
-                    host.name, own.name, UTCTime.text(own.notAfter), CertificateTimeFormat.left(own.notAfter),
+                    host, own.name, UTCTime.text(own.notAfter), CertificateTimeFormat.left(own.notAfter),
                     CertificateTimeFormat.commonName(own.issuer),
-                    String(own.serial.prefix(16)), agent.agentRenewal,
+                    String(own.serial.prefix(16)), Self.agentRenewal,
                 ])
                 if !own.problem.isEmpty {
-                    problems.append("\(host.name): agent certificate \(own.problem); \(AgentIdentity.reenrollAdvice(host.name))")
+                    problems.append("\(host): agent certificate \(own.problem); \(Remedy.enroll(host: host).command(file: file.path))")
                 }
             }
         }
-        for own in operatorCertificates(fleet) {
+        for own in operatorCertificates(session) {
             rows.append([
                 "operator", own.name, UTCTime.text(own.leaf.notAfter), CertificateTimeFormat.left(own.leaf.notAfter),
                 CertificateTimeFormat.commonName(own.leaf.issuer),
                 String(Hexadecimal.encode(own.leaf.serial).prefix(16)),
-                fleet.identity.caSet == nil ? OperatorCertificateGrant.renewalAdvice : "automatically, after two thirds of its lifetime",
+                session.identity.caSet == nil ? OperatorCertificateGrant.renewalAdvice : "automatically, after two thirds of its lifetime",
             ])
         }
-        let caSet = caRows(fleet, seen)
+        let revoked = view.record?.revoked ?? []
+        let caSet = caRows(session, view)
         if values.asJSON {
             TerminalOutput.json([
                 "certificates": .array(certificateFacts(seen)), "cas": caSet.json,
-                "revoked": revokedFacts(fleet, seen),
+                "revoked": revokedFacts(revoked),
                 "problems": .array(problems.map { .string($0) }),
             ])
             return 0
         }
-        TerminalOutput.data(TextTable.text(rows) + "\n" + caSet.text + revokedRows(fleet, seen))
+        TerminalOutput.data(TextTable.text(rows) + "\n" + caSet.text + revokedRows(revoked))
         for problem in problems { TerminalOutput.data("\(problem)\n") }
         if let open = inventory.unencryptedTrafficWarning {
             TerminalOutput.data("No certificates are listed for traffic without TLS: \(open)\n")
@@ -108,21 +108,21 @@ extension FleetCommand {
                     .init("host", .string(host)), .init("certificate", .string(leaf.name)), .init("serial", .string(leaf.serial)),
                     .init("issuer", .string(leaf.issuer)), .init("notBefore", .number(leaf.notBefore)),
                     .init("notAfter", .number(leaf.notAfter)), .init("due", .number(leaf.due)), .init("problem", .string(leaf.problem)),
-                    .init("renewal", .string(leaf.name == AgentIdentity.name ? agent.agentRenewal : agent.renewal)),
+                    .init("renewal", .string(leaf.name == AgentIdentity.name ? Self.agentRenewal : agent.renewal)),
                 ])
             }
         }
     }
 
-    /// The folder into which others put the certificate; nil when it is issued here.
+    /// The directory of an externally issued certificate; nil if Covey issues it.
     func externalDirectory(_ leaf: AgentPB.CertificateState) -> String? {
         leaf.isExternal ? CertificateKind(rawValue: leaf.name).flatMap { ExternalCertificate.directory($0, inventory) } : nil
     }
 
-    func operatorCertificates(_ fleet: Fleet) -> [(name: String, leaf: Certificate)] {
-        let (agents, members) = (fleet.identity.toAgents, fleet.identity.toMembers)
+    func operatorCertificates(_ session: OperatorSession) -> [(name: String, leaf: Certificate)] {
+        let (agents, members) = (session.identity.toAgents, session.identity.toMembers)
         return [("agent", agents.certificate), ("client", members.certificate)].compactMap { name, path in
-            // Unreadable certificates were replaced when this command began.
+            // The session has checked the files. There is no client certificate without TLS, or if the client CA has no key.
             (try? Certificate.load(path).first).map { (name, $0) }
         }
     }

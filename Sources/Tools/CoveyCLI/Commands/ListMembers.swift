@@ -1,14 +1,15 @@
-// `covey member ls`: lists the members according to the ledger.
+// `covey member ls`: lists the members of the cluster record.
 
 import AgentAPI
 import CLI
+import ClusterIO
 import Operations
 
 extension Subcommand {
-    static let listMembers = Subcommand.onFleet(Command("ls", CommonOptions.inventory, "list members", options: CommonOptions.standard)) {
-        command, fleet throws(OperationError) in
-        let view = await fleet.observe()
-        let ledger = try view.activeLedger()
+    static let listMembers = Subcommand.onCluster(Command("ls", CommonOptions.inventory, "list members", options: CommonOptions.standard)) {
+        command, session throws(OperationError) in
+        let view = await session.reader.observe(.health)
+        let ledger = try session.membership(view)
         var list = TableOutput(["HOST", "ID", "PEER", "STATE", "ROLE"])
         for member in ledger.members {
             let seen = view.members[member.name]
@@ -17,7 +18,8 @@ extension Subcommand {
                 switch seen?.health {
                 case .healthy?: "ok"
                 case .unhealthy(let reason)?: reason
-                case .unreachable?, nil: "down"
+                case .down?: "down"
+                case .unknown?, nil: "unknown"
                 }
             list.add(
                 [member.name, member.id, member.peerURL, state, role],

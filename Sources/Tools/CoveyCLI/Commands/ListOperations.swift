@@ -1,27 +1,27 @@
-// `covey op ls` and `covey op show`: show recent operations, and the steps of one of them on each host.
+// `covey op ls` and `covey op show`: show the operation in the verified cluster record, and its steps on each host.
 
 import AgentAPI
+import AgentProtocol
 import CLI
+import ClusterIO
 import JSON
 import Operations
 import Planner
 import Protobuf
 
 extension Subcommand {
-    static let listOperations = Subcommand.onFleet(
-        Command("ls", CommonOptions.inventory, "show the last operation recorded on each host", options: CommonOptions.standard)
-    ) { command, fleet throws(OperationError) in
-        let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
-        guard !seen.isEmpty else {
+    static let listOperations = Subcommand.onCluster(
+        Command("ls", CommonOptions.inventory, "show the current or last operation", options: CommonOptions.standard)
+    ) { command, session throws(OperationError) in
+        let view = await session.reader.observe(.hosts)
+        guard !view.agents.isEmpty else {
             throw OperationError(text: "no agent is reachable, so operations cannot be listed; check this machine's network")
         }
+        try session.coordinator.checking { try view.checkRecordIsKnown() }
         var list = TableOutput(["OPERATION", "KIND", "STATE", "EPOCH", "OWNER", "HOSTS"])
-        let all = seen.compactMap { host, seen in seen.operation.map { (host, $0) } }
-        for id in Set(all.map(\.1.id)).sorted() {
-            let same = all.filter { $0.1.id == id }
-            guard let newest = same.map(\.1).max(by: { $0.epoch < $1.epoch }) else { continue }
-            let state = same.contains { $0.1.state == "open" } ? "open" : newest.state
-            let hosts = same.map(\.0).sorted()
+        if let newest = view.operation {
+            let (id, state) = (newest.id, newest.state)
+            let hosts = view.records.filter { $0.value.operation?.id == id }.keys.sorted()
             list.add(
                 [id, newest.kind, state, String(newest.epoch), newest.owner, hosts.joined(separator: ",")],
                 [
@@ -38,44 +38,39 @@ extension Subcommand {
         return 0
     }
 
-    static let showOperation = Subcommand.onFleet(
+    static let showOperation = Subcommand.onCluster(
         Command("show", "[ID]", "show the steps of an operation, host by host", options: CommonOptions.standard)
     ) {
-        command, fleet throws(OperationError) in
-        let operation = try await fleet.lastOperation(command.words.first)
-        let responses = await fleet.inventory.hosts.concurrentMap { host -> (String, AgentPB.ReadJournalResponse?) in
-            let request = AgentPB.ReadJournalRequest(cluster: fleet.cluster, limit: 200)
-            // Hosts that do not answer are left out.
-            return (host.name, try? await fleet.agents.call(host.name, RPC.Agent.readJournal, request, seconds: 4))
+        command, session throws(OperationError) in
+        let view = await session.reader.observe(.hosts)
+        try session.coordinator.checking { try view.checkRecordIsKnown() }
+        guard let operation = view.operation else { throw OperationError(code: 3, text: "no operation was recorded") }
+        if let id = command.words.first, id != operation.id {
+            throw OperationError(code: 3, text: "\(id) is not the cluster's current or last operation; see: covey audit --op \(id)")
         }
-        command.show(operation, responses, fleet)
+        let responses = await session.agents.hosts.concurrentMap { host -> (String, AgentPB.ReadJournalResponse?) in
+            guard view.agents[host] != nil else { return (host, nil) }
+            let request = AgentPB.ReadJournalRequest(cluster: session.inventory.name, limit: 200)
+            // A host that fails is shown as unreachable.
+            return (host, try? await session.agents.call(host, RPC.Agent.readJournal, request, seconds: 4))
+        }
+        command.show(operation, responses)
         return 0
     }
 }
 
-extension Fleet {
-    /// `id`: nil for the newest operation that any agent knows.
-    func lastOperation(_ id: String?) async throws(OperationError) -> AgentPB.Operation {
-        let seen = await agents.observe(inventory.hosts.map(\.name), cluster)
-        let all = seen.values.compactMap(\.operation).filter { id == nil || $0.id == id }
-        guard let newest = all.max(by: { $0.epoch < $1.epoch }) else {
-            throw OperationError(code: 3, text: "no agent has a record of operation \(id ?? "")")
-        }
-        return newest
-    }
-}
-
-extension FleetCommand {
-    fileprivate func show(_ operation: AgentPB.Operation, _ responses: [(String, AgentPB.ReadJournalResponse?)], _ fleet: Fleet) {
+extension ClusterCommand {
+    fileprivate func show(_ operation: AgentPB.Operation, _ responses: [(String, AgentPB.ReadJournalResponse?)]) {
         if !values.asJSON {
             TerminalOutput.data(
                 "\(operation.id)  \(operation.kind) \(operation.arguments.joined(separator: " "))  \(operation.state)  "
                     + "epoch \(operation.epoch)  \(operation.owner)\n")
+            if !operation.outcome.isEmpty { TerminalOutput.data("outcome: \(operation.outcome.reported)\n") }
             if let progress = operation.parsedStatus {
                 let waits =
                     progress.checks.filter { $0.state == .waits }.map(\.details) + (progress.waiting.isEmpty ? [] : [progress.waiting])
-                if !progress.step.isEmpty { TerminalOutput.data("step \(progress.step)\n") }
-                for why in waits { TerminalOutput.data("waiting: \(why)\n") }
+                if !progress.step.isEmpty { TerminalOutput.data("step \(progress.step.reported)\n") }
+                for why in waits { TerminalOutput.data("waiting: \(why.reported)\n") }
             }
         }
         var steps: [JSONValue] = []
@@ -84,10 +79,10 @@ extension FleetCommand {
                 TerminalOutput.data("\(host): unreachable\n")
                 continue
             }
-            if !response.damage.isEmpty { TerminalOutput.data("\(host): DAMAGED: \(response.damage)\n") }
+            if !response.damage.isEmpty { TerminalOutput.data("\(host): DAMAGED: \(response.damage.reported)\n") }
             for record in response.records {
                 guard let json = try? JSONValue(parsing: record), json["op"]?.string == operation.id else { continue }
-                let texts = ["step", "phase", "evidence"].map { json[$0]?.string ?? "" }
+                let texts = ["step", "phase", "evidence"].map { json[$0]?.string?.reported ?? "" }
                 let time = json["time"]?.int64 ?? 0
                 if values.asJSON {
                     steps.append(
@@ -96,7 +91,7 @@ extension FleetCommand {
                             .init("phase", .string(texts[1])), .init("evidence", .string(texts[2])),
                         ]))
                 } else {
-                    let shown = UTCTime.clock(UInt64(clamping: time) * 1_000_000_000).prefix(8)
+                    let shown = UTCTime.clock(UInt64(clamping: min(time, 1 << 33)) * 1_000_000_000).prefix(8)
                     TerminalOutput.data("\(host)  \(shown)  \(texts.joined(separator: "  "))\n")
                 }
             }

@@ -1,46 +1,51 @@
-// `covey member add`, `remove` and `replace`: change the voters beyond what the inventory says, or before it says so.
+// `covey member add`, `remove`, `replace` and `rebuild`. They are `covey apply` with an edit, which is also made to the inventory file.
 
 import AgentAPI
 import CLI
+import ClusterIO
 import Operations
+import Planner
 
 extension Subcommand {
-    static let addMembers = Subcommand.onFleet(
+    static let addMembers = Subcommand.onCluster(
         Command(
             "add", "HOST...", "add members, first as learners and then, when they have caught up, as voters",
             options: CommonOptions.standard + CommonOptions.membership)
-    ) { command, fleet throws(OperationError) in try await command.changeMembers(fleet, adding: command.words) }
+    ) { command, session throws(OperationError) in try await command.apply(session, adding: try command.hostArguments()) }
 
-    static let removeMembers = Subcommand.onFleet(
+    static let removeMembers = Subcommand.onCluster(
         Command(
             "remove", "HOST...", "remove members. Their data is quarantined, not deleted",
             options: CommonOptions.standard + CommonOptions.memberRemoval)
-    ) { command, fleet throws(OperationError) in try await command.changeMembers(fleet, removing: command.words) }
+    ) { command, session throws(OperationError) in try await command.apply(session, removing: try command.hostArguments()) }
 
-    static let replaceMember = Subcommand.onFleet(
+    static let replaceMember = Subcommand.onCluster(
         Command(
             "replace", "OLD NEW", "replace a member, alive or dead, with another host",
             options: CommonOptions.standard + CommonOptions.membership)
-    ) { command, fleet throws(OperationError) in
+    ) { command, session throws(OperationError) in
         let words = command.words
         guard words.count == 2 else { throw OperationError(code: 2, text: "specify two hosts: OLD NEW") }
-        return try await command.changeMembers(fleet, adding: [words[1]], removing: [words[0]])
+        guard words[0] != words[1] else {
+            throw OperationError(
+                code: 2, text: "to replace a member on the same host: \(Remedy.rebuild(host: words[0]).command(file: command.file.path))")
+        }
+        return try await command.apply(session, adding: [words[1]], removing: [words[0]])
     }
+
+    static let rebuildMember = Subcommand.onCluster(
+        Command(
+            "rebuild", "HOST...", "resync members from the others, after their hosts were reinstalled or their data was corrupted",
+            description: """
+                The old member is removed, its data is quarantined, and a new member is added with the same name and address.
+                Until it has caught up, the cluster has one voter fewer; the plan shows how many failures it can tolerate meanwhile.
+                """, options: CommonOptions.standard + CommonOptions.membership)
+    ) { command, session throws(OperationError) in try await command.apply(session, rebuilding: try command.hostArguments()) }
 }
 
-extension FleetCommand {
-    func changeMembers(_ fleet: Fleet, adding: [String] = [], removing: [String] = []) async throws(OperationError) -> Int32 {
-        guard !adding.isEmpty || !removing.isEmpty else { throw OperationError(code: 2, text: "specify at least one host") }
-        for name in adding + removing { _ = try fleet.host(name) }
-        let ledger = try await fleet.observe().activeLedger()
-        let current = ledger.members.map(\.name)
-        let voters = (current.filter { !removing.contains($0) } + adding.filter { !current.contains($0) }).sorted()
-        let code = try await applyChange(ApplyProcedure(try desiredState(voters), "members", voters), fleet)
-        if code == 0 && !values.bool("dry-run") && voters != inventory.voters.map(\.name).sorted() {
-            fleet.events.log(
-                "update \(file.path) to match: set role voter for \(voters.joined(separator: ", ")), and role spare for the other hosts"
-            )
-        }
-        return code
+extension ClusterCommand {
+    fileprivate func hostArguments() throws(OperationError) -> [String] {
+        guard !words.isEmpty else { throw OperationError(code: 2, text: "specify at least one host") }
+        return words
     }
 }

@@ -2,12 +2,13 @@
 
 import AgentAPI
 import CLI
+import ClusterIO
 import Inventory
 import Operations
 import Planner
 
 extension Subcommand {
-    static let migrate = Subcommand.onFleet(
+    static let migrate = Subcommand.onCluster(
         Command(
             "migrate", CommonOptions.inventory, "migrate a cluster's members from etcd to Covey, or back",
             description: """
@@ -21,20 +22,18 @@ extension Subcommand {
             options: CommonOptions.standard + CommonOptions.overrides + [
                 Option("to", .text, "Engine to migrate to: covey or etcd.", choices: ["covey", "etcd"]),
                 Option("dry-run", .bool, "Show what would be done on each host, and change nothing."),
-                CommonOptions.soak,
+                CommonOptions.soak, CommonOptions.yes,
             ])
-    ) { command, fleet throws(OperationError) in
+    ) { command, session throws(OperationError) in
         let engine = command.values.text("to")
         guard engine == "covey" || engine == "etcd" else {
             throw OperationError(code: 2, text: "specify the engine to migrate to: --to covey, or --to etcd")
         }
-        let (file, text) = try command.file.with(engine: engine, fleet.text)
-        let wanted = try Fleet(fleet, file, text)
-        let plan = try await MigrationPlan(wanted, from: fleet)
+        let plan = try await MigrationPlan(to: engine, session, await session.reader.observe(.full))
         TerminalOutput.data(plan.text)
         guard !plan.isDone, !command.values.bool("dry-run") else { return 0 }
-        try await wanted.run(EngineMigration(to: engine, try command.overrides()))
-        wanted.events.log("to revert: covey migrate --to \(engine == "covey" ? "etcd" : "covey")")
+        try await session.coordinator.run(EngineMigration(to: engine, try command.overrides()))
+        session.console.log("to revert: covey migrate --to \(engine == "covey" ? "etcd" : "covey")")
         return 0
     }
 }
@@ -44,28 +43,27 @@ private struct MigrationPlan {
     private(set) var text = ""
     private(set) var isDone = false
 
-    init(_ fleet: Fleet, from before: Fleet) async throws(OperationError) {
-        let view = await fleet.observe()
-        let ledger = try view.activeLedger()
-        let engine = fleet.inventory.engine.name
-        let behind = EngineMigrator.pendingMembers(ledger, view, fleet.inventory)
+    init(to engine: String, _ session: OperatorSession, _ view: ClusterView) async throws(OperationError) {
+        let (coordinator, ledger) = (session.coordinator, try session.membership(view))
+        let wanted = try coordinator.checking { try coordinator.document.withEngine(engine).inventory }
+        let behind = EngineMigration.pendingMembers(view, wanted)
         if behind.isEmpty {
             isDone = true
             text = "Nothing to do: every member runs \(engine).\n"
             return
         }
-        try before.inventory.refuseToStop(ledger.members.map(\.name))
-        try Self.requireNoOtherChange(fleet, ledger, view)
-        let fit = try await Self.fit(fleet, ledger)
+        try session.inventory.refuseToStop(ledger.members.map(\.name))
+        try Self.requireNoOtherChange(coordinator, view)
+        let fit = try await Self.fit(wanted, session, ledger)
         if let obstacle = fit.obstacle { throw OperationError(code: 3, text: "ENGINE: \(obstacle)\nNothing was changed.") }
         var list = TableOutput(["HOST", "NOW", "THEN", "ACTION"])
-        let hosts = fleet.inventory.hosts.filter(ledger.has)
+        let hosts = session.inventory.hosts.filter(ledger.has)
         let leader = hosts.first { view.members[$0.name]?.facts?.isLeader == true }?.name
         for host in hosts.filter({ $0.name != leader }) + hosts.filter({ $0.name == leader }) {
             let version = view.members[host.name]?.facts?.version ?? "down"
             let now = "\(view.agents[host.name]?.engine ?? "not known") \(version)"
             let size = ByteSizeFormatter.format(UInt64(clamping: view.members[host.name]?.facts?.storeBytes ?? 0))
-            let what = "stop, convert \(size) of data in \(fleet.inventory.dataDirectory), start as the same member"
+            let what = "stop, convert \(size) of data in \(session.inventory.dataDirectory), start as the same member"
             let transfer = host.name == leader && hosts.count > 1 ? "transfer leadership, " : ""
             list.add([host.name, now, engine, behind.contains(host.name) ? transfer + what : "nothing"], nil)
         }
@@ -77,26 +75,31 @@ private struct MigrationPlan {
         for note in fit.notes { text += "After the migration, \(note)\n" }
     }
 
-    /// Refuses when the inventory changes more than the engine, so that `covey apply` can show those changes first.
-    private static func requireNoOtherChange(_ fleet: Fleet, _ ledger: Ledger, _ view: Fleet.Observation) throws(OperationError) {
-        let other = fleet.inventory.engine.name == "covey" ? "etcd" : "covey"
-        let known = [fleet.inventory.digest.hex, try fleet.file.with(engine: other, fleet.text).0.inventory.digest.hex]
-        let strange = ledger.members.map(\.name).filter { name in
-            view.agents[name].map { !known.contains($0.inventoryDigest) } == true
+    /// Refuses if the inventory changes more than the engine, so that `covey apply` can show those changes first.
+    private static func requireNoOtherChange(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) {
+        guard let current = view.record?.inventory.inventory else { return }
+        let digest = try coordinator.checking {
+            try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content)
+            return try coordinator.document.withEngine(current.engine.name).inventory.digest
         }
-        guard let first = strange.first else { return }
+        guard digest != current.digest else { return }
         throw OperationError(
             code: 3,
-            text: "\(fleet.file.path) changes more than the engine: it differs from the inventory on \(first).\nFirst apply the "
-                + "other changes with the current engine: covey apply. Nothing was changed.")
+            text: "\(coordinator.file) changes more than the engine: it differs from the inventory in effect.\nFirst apply the other "
+                + "changes with the current engine: \(Remedy.apply.command(file: coordinator.file)). Nothing was changed.")
     }
 
-    private static func fit(_ fleet: Fleet, _ ledger: Ledger) async throws(OperationError) -> EngineMigrationCheck {
-        let cluster = await fleet.engines.clusterVersion()
-        guard fleet.inventory.engine.binary != nil else { return .toCovey(cluster) }
-        guard let path = fleet.inventory.installedBinary else { return EngineMigrationCheck() }
+    private static func fit(_ wanted: Inventory, _ session: OperatorSession, _ ledger: Ledger) async throws(OperationError)
+        -> EngineMigrationCheck
+    {
+        let names = ledger.members.map(\.name)
+        let cluster = await session.agents.clusterVersion(names)
+        guard wanted.engine.binary != nil else { return .toCovey(cluster) }
+        guard let path = wanted.installedBinary else { return EngineMigrationCheck() }
         var etcdVersions: [String: String] = [:]
-        for member in ledger.members { etcdVersions[member.name] = try await fleet.describe(member.name).facts.engineVersion }
+        for name in names {
+            etcdVersions[name] = try await session.agents.describe(name, binary: path, session.runtime).facts.engineVersion
+        }
         return .toEtcd(cluster, etcdVersions, path: path)
     }
 }

@@ -3,6 +3,7 @@
 
 import CLI
 import Certificates
+import ClusterIO
 import Crypto
 import Digest
 import Inventory
@@ -34,7 +35,7 @@ extension Subcommand {
     ) { command, path in try command.accept(path) }
 
     private static func withOneArgument(
-        _ definition: Command, _ request: String, _ act: @escaping @Sendable (FleetCommand, String) throws -> Void
+        _ definition: Command, _ request: String, _ act: @escaping @Sendable (ClusterCommand, String) throws -> Void
     ) -> Subcommand {
         onInventory(definition) { command in
             do {
@@ -51,7 +52,7 @@ extension Subcommand {
 
 private struct OperatorUsageError: Error, CustomStringConvertible { var description: String }
 
-extension FleetCommand {
+extension ClusterCommand {
     fileprivate func request(_ name: String) throws {
         guard isPlainName(name), name != OperatorCertificateGrant.root else {
             throw OperatorUsageError(description: "\"\(name)\" is not a valid name: use letters, digits and dashes, and not root")
@@ -76,6 +77,7 @@ extension FleetCommand {
         guard request.name != OperatorCertificateGrant.root, seconds > 0 else {
             throw OperatorUsageError(description: "the operator's name must not be root, and the lifetime must be positive")
         }
+        _ = try uid
         let caSet = try ClusterCAs(directory, inventory)
         let grant = try OperatorCertificateGrant(request, by: caSet, seconds: seconds)
         TerminalOutput.document(grant.json)
@@ -92,12 +94,18 @@ extension FleetCommand {
         guard let grant = OperatorCertificateGrant(try read(path)), grant.cluster == inventory.name else {
             throw OperatorUsageError(description: "\(path) is not an operator grant for cluster \(inventory.name)")
         }
-        try grant.accept(directory)
+        guard let uid = try Certificate.chain(pem: Array(grant.agent.utf8), source: path)[0].clusterUID else {
+            throw OperatorUsageError(description: "the certificate in \(path) names no cluster UID")
+        }
+        // This refuses the inventory of another cluster with the same name.
+        let pinned = try withUID(uid).directory
+        try pinned.create()
+        try grant.accept(pinned)
         TerminalOutput.error(
             "You are now \(OperatorCertificateGrant.commonName(grant.name)) of \(inventory.name). To begin: covey status\n")
     }
 
-    /// A short text that two people can compare.
+    /// A short fingerprint that two people can compare.
     private static func fingerprint(_ request: OperatorCSR) -> String {
         String(Hexadecimal.encode(SHA256Digest.hash(Array((request.agent + request.client).utf8))).prefix(16))
     }

@@ -1,36 +1,39 @@
-// `covey operator ls` and `revoke`: list the operators who were admitted, and revoke their access.
+// `covey operator ls` and `revoke`: list the operators who were granted access, and revoke their access.
 
 import AgentAPI
+import AgentProtocol
 import CLI
 import Certificates
+import ClusterIO
 import Crypto
+import Inventory
 import JSON
 import Operations
 import Planner
 import Protobuf
 
 extension Subcommand {
-    static let listOperators = Subcommand.onFleet(
+    static let listOperators = Subcommand.onCluster(
         Command("ls", "", "list operators and the expiry dates of their certificates", options: CommonOptions.standard)
     ) {
-        command, fleet throws(OperationError) in try await command.listOperators(fleet)
+        command, session throws(OperationError) in try await command.listOperators(session)
     }
 
-    static let revokeOperator = Subcommand.onFleet(
+    static let revokeOperator = Subcommand.onCluster(
         Command("revoke", "NAME", "revoke an operator's access to agents and members", options: CommonOptions.standard)
-    ) { command, fleet throws(OperationError) in try await command.revokeOperator(fleet) }
+    ) { command, session throws(OperationError) in try await command.revokeOperator(session) }
 }
 
-extension FleetCommand {
+extension ClusterCommand {
     private func issued(by caSet: ClusterCAs) throws(OperationError) -> [AgentPB.IssuedCertificate] {
         do throws(PKIError) { return try caSet.issuedIndex.all(now: caSet.now) } catch { throw OperationError(text: "\(error)") }
     }
-    fileprivate func listOperators(_ fleet: Fleet) async throws(OperationError) -> Int32 {
-        guard let caSet = fleet.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
-        let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
-        let revoked = Dictionary(fleet.revocations.known(seen).map { ($0.serial, $0.revoked) }, uniquingKeysWith: { first, _ in first })
+    fileprivate func listOperators(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+        guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        let record = await session.reader.observe(.hosts).record
+        let revoked = Dictionary((record?.revoked ?? []).map { ($0.serial, $0.revoked) }, uniquingKeysWith: { first, _ in first })
         let all = try issued(by: caSet).filter {
-            $0.owner.hasPrefix(OperatorCertificateGrant.ownerPrefix) && $0.ca == IntermediateCAKind.agent.rawValue
+            $0.owner.hasPrefix(OperatorCertificateGrant.ownerPrefix) && $0.ca == CAKind.agent.rawValue
         }
         var list = TableOutput(["OPERATOR", "UNTIL", "SERIAL", "STATE"])
         for one in all {
@@ -50,37 +53,40 @@ extension FleetCommand {
         return 0
     }
 
-    fileprivate func revokeOperator(_ fleet: Fleet) async throws(OperationError) -> Int32 {
+    fileprivate func revokeOperator(_ session: OperatorSession) async throws(OperationError) -> Int32 {
         guard let name = words.first, words.count == 1 else {
             throw OperationError(code: 2, text: "specify an operator; see: covey operator ls")
         }
-        guard let caSet = fleet.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
         guard name != OperatorCertificateGrant.root else {
             throw OperationError(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
         }
         let theirs = try issued(by: caSet).filter { $0.owner == OperatorCertificateGrant.owner(name) }
         guard !theirs.isEmpty else { throw OperationError(code: 2, text: "there is no operator called \(name): covey operator ls") }
-        // Recorded before any host is asked, because the book also reaches hosts that are away now.
-        do throws(PKIError) { try caSet.revoked.add(theirs.map { $0.revoked(at: caSet.now) }, now: caSet.now) } catch {
-            throw OperationError(text: "\(error)")
+        // If the update below fails, the next operation from this machine commits the revocation.
+        let now = caSet.now
+        do { try caSet.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch { throw OperationError(error) }
+        let view = await session.reader.observe(.hosts)
+        // The operator must not be able to prevent the revocation by keeping an operation open.
+        let update = RecordUpdate(["operator", "revoke", name], isEmergency: true) { $0.revoke(theirs, now: now) }
+        try await session.coordinator.run(update, view: view)
+        if let open = view.record?.openOperation {
+            session.console.log("! this ended the open operation \(open.id) of \(open.owner); check the cluster: covey status")
         }
-        var missing: [String: String] = [:]
-        try await fleet.withLock("operator", ["revoke", name]) { lock async throws(OperationError) in
-            missing = await fleet.revocations.distribute(lock)
+        let after = await session.reader.observe(.hosts)
+        let missing = session.agents.hosts.filter { host in
+            !theirs.allSatisfy { one in after.records[host]?.revoked.contains { $0.serial == one.serial } == true }
         }
-        for host in inventory.hosts.map(\.name) where missing[host] != nil {
-            fleet.events.log(
-                host,
-                "still accepts \(name): \(missing[host] ?? ""); when the host is reachable again, run: covey ca distribute -f "
-                    + "\(file.path)")
+        for host in missing {
+            let reason = after.unreachable[host] ?? "it has an older cluster record"
+            session.console.log(host, "still accepts \(name): \(reason); it learns of the revocation from the other agents when it is back")
         }
-        if missing.isEmpty { fleet.events.log("revoked \(name) on all hosts") }
+        if missing.isEmpty { session.console.log("revoked \(name) on all hosts") }
         return missing.isEmpty ? 0 : 1
     }
 
     /// The revoked certificates, shown below the list; empty when there are none.
-    func revokedRows(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) -> String {
-        let all = fleet.revocations.known(seen)
+    func revokedRows(_ all: [AgentPB.IssuedCertificate]) -> String {
         guard !all.isEmpty else { return "" }
         var rows = [["REVOKED CERTIFICATE OF", "FOR", "SERIAL", "REVOKED", "EXPIRES"]]
         for one in all.sorted(by: { ($0.revoked, $0.owner, $0.serial) < ($1.revoked, $1.owner, $1.serial) }) {
@@ -91,9 +97,9 @@ extension FleetCommand {
         return "\n" + TextTable.text(rows)
     }
 
-    func revokedFacts(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) -> JSONValue {
+    func revokedFacts(_ all: [AgentPB.IssuedCertificate]) -> JSONValue {
         .array(
-            fleet.revocations.known(seen).sorted { ($0.revoked, $0.serial) < ($1.revoked, $1.serial) }.map { one in
+            all.sorted { ($0.revoked, $0.serial) < ($1.revoked, $1.serial) }.map { one in
                 .object([
                     .init("owner", .string(one.owner)), .init("ca", .string(one.ca)), .init("serial", .string(one.serial)),
                     .init("revoked", .number(one.revoked)), .init("notAfter", .number(one.notAfter)),

@@ -1,26 +1,31 @@
-// `covey pause` and `covey resume`: refuse or allow operations, on every host that answers.
+// `covey pause` and `covey resume`: refuse or allow operations, through the cluster record.
 
 import AgentAPI
 import CLI
+import ClusterIO
+import Inventory
 import Operations
+import Planner
 
 extension Subcommand {
-    static let pause = Subcommand.onFleet(
+    static let pause = Subcommand.onCluster(
         Command(
             "pause", CommonOptions.inventory, "refuse all operations until `covey resume`",
             options: CommonOptions.standard + [Option("reason", .text, "The reason that is shown when an operation is refused.")])
-    ) { command, fleet throws(OperationError) in
-        try await fleet.withLock("pause", []) { lock throws(OperationError) in
-            try await fleet.control(lock, lock.hosts, [.pause], reason: command.values.text("reason"))
-        }
+    ) { command, session throws(OperationError) in
+        let given = command.values.text("reason")
+        let reason = given.isEmpty ? "by \(session.identity.owner)" : given
+        try await session.coordinator.run(RecordUpdate(["pause"]) { $0.pauseReason = reason })
+        session.console.log("operations are paused; to allow them again: \(Remedy.unpause.command(file: command.file.path))")
         return 0
     }
 
-    static let resume = Subcommand.onFleet(
+    static let resume = Subcommand.onCluster(
         Command("resume", CommonOptions.inventory, "allow operations again", options: CommonOptions.standard)
     ) {
-        _, fleet throws(OperationError) in
-        try await fleet.withLock("resume", []) { lock throws(OperationError) in try await fleet.control(lock, lock.hosts, [.resume]) }
+        _, session throws(OperationError) in
+        try await session.coordinator.run(RecordUpdate(["resume"]) { $0.pauseReason = "" })
+        session.console.log("operations are allowed again")
         return 0
     }
 }

@@ -2,6 +2,7 @@
 
 import CLI
 import Certificates
+import ClusterIO
 import Crypto
 import Inventory
 import Linux
@@ -25,7 +26,7 @@ extension Subcommand {
 
 private struct PlanCommand {
     let file: InventoryFile
-    let directory: StateDirectory
+    let stateDirectory: String
     let explain: String
     let asJSON: Bool
 
@@ -33,7 +34,7 @@ private struct PlanCommand {
         self.asJSON = asJSON
         self.file = file
         self.explain = explain
-        directory = StateDirectory(stateDirectory, cluster: file.inventory.name)
+        self.stateDirectory = stateDirectory
     }
 
     func run() -> Int32 {
@@ -51,10 +52,12 @@ private struct PlanCommand {
                 "\(file.path) describes a multi-host cluster; to see its plan: covey apply --dry-run -f \(file.path)", of: "plan")
             return 3
         }
-        do throws(CommandFailure) {
+        do throws(OperationError) {
+            let directory = try StateDirectory(stateDirectory, of: file.inventory)
+            try directory.checkOwner(file)
             let ledger = FileSystem.mayExist(directory.ledger) ? try Ledger.load(directory.ledger) : nil
             if FileSystem.mayExist(directory.ledger) && ledger == nil {
-                throw CommandFailure(
+                throw OperationError(
                     code: 3, text: "\(directory.ledger) is not a valid membership ledger; restore it from a copy")
             }
             let members = try UpCommand.localState(file.inventory, directory)
@@ -66,7 +69,7 @@ private struct PlanCommand {
                     TerminalOutput.data(plan.text(file.inventory, ledger))
                 }
                 return 0
-            } catch { throw CommandFailure(code: 3, text: "\(error.what).\n\(error.next)") }
+            } catch { throw OperationError(code: 3, text: "\(error.what).\n\(error.next)") }
         } catch {
             TerminalOutput.problem(error.text, of: "plan")
             return error.code

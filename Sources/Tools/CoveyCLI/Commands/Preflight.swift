@@ -1,64 +1,95 @@
-// `covey preflight`: checks whether the hosts can run members. The code that prints checks is here, too.
+// `covey preflight`: checks whether the hosts can run members. `covey doctor` includes these checks.
 
 import AgentAPI
+import AgentProtocol
 import CLI
+import ClusterIO
 import JSON
 import Operations
 import Planner
 import Protobuf
 
 extension Subcommand {
-    static let preflight = Subcommand.onFleet(
+    static let preflight = Subcommand.onCluster(
         Command(
             "preflight", CommonOptions.inventory, "check whether the hosts can run members", options: CommonOptions.standard)
-    ) { command, fleet in
-        let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
-        let found = await command.checks(fleet, seen)
+    ) { command, session in
+        let view = await session.reader.observe(.hosts)
+        let found = await command.checks(session, view)
+        let reachable = command.inventory.hosts.filter { view.agents[$0.name] != nil }
         return command.printOutcome(
-            found
-                + ConnectivityProber.connectivityChecks(
-                    await fleet.handshakes.probePorts(fleet.inventory.hosts.filter { seen[$0.name] != nil })))
+            found + connectivityChecks(await ConnectivityProber(session.agents, command.inventory).probePorts(reachable)))
+    }
+
+    private static func connectivityChecks(_ results: [ConnectivityProber.Result]) -> [(host: String, check: AgentPB.Check)] {
+        let kinds = [
+            (
+                ConnectivityProber.agentRole, "agents.handshake",
+                "check name resolution on each host, then covey certs ls; if necessary, covey enroll"
+            ),
+            (
+                ConnectivityProber.portRole, "ports.reach",
+                "open the client and peer ports between all hosts, in both directions (firewall, routes)"
+            ),
+        ]
+        return Set(results.map(\.from)).sorted().flatMap { from in
+            kinds.map { role, name, remedy in
+                let own = results.filter { $0.from == from && $0.target.role == role }
+                let failures = own.filter { !$0.handshake.failure.isEmpty }.map {
+                    "\($0.target.host) port \($0.target.port): \($0.handshake.failure)"
+                }
+                guard !failures.isEmpty else { return (from, AgentPB.Check(name: name, evidence: "\(own.count) of \(own.count)")) }
+                return (from, AgentPB.Check(name: name, verdict: .fail, evidence: failures.joined(separator: "; "), remedy: remedy))
+            }
+        }
     }
 }
 
-extension FleetCommand {
-    /// `seen`: the hosts whose agents have just answered. The others are not waited for again.
-    func checks(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) async -> [(host: String, check: AgentPB.Check)] {
-        let unreachable = inventory.hosts.map(\.name).filter { seen[$0] == nil }
-        async let ended = fleet.agents.expiredAgentCertificates(unreachable)
+extension ClusterCommand {
+    /// Hosts that are unreachable in `view` are not waited for again.
+    func checks(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
+        let seen = view.agents
         let inventory = inventory
         let responses = await inventory.hosts.concurrentMap { host -> Result<AgentPB.DescribeResponse, OperationError> in
-            guard seen[host.name] != nil else { return .failure(OperationError(text: "the agent on \(host.name) is unreachable")) }
+            guard seen[host.name] != nil else {
+                return .failure(
+                    OperationError(text: "the agent on \(host.name) is unreachable (\(view.unreachable[host.name] ?? "it was evicted"))"))
+            }
             let request = AgentPB.DescribeRequest(
                 cluster: inventory.name, ports: [host.clientPort, host.peerPort].map { UInt64($0) },
                 address: inventory.listenAddress ?? host.address, dataDirectory: inventory.dataDirectory,
                 measureDisk: true, binary: inventory.installedBinary ?? "")
             do throws(OperationError) {
-                return .success(try await fleet.agents.call(host.name, RPC.Agent.describe, request, seconds: 30))
+                return .success(try await session.agents.call(host.name, RPC.Agent.describe, request, seconds: 30))
             } catch { return .failure(error) }
         }
         var found: [(host: String, check: AgentPB.Check)] = []
         for (host, response) in zip(inventory.hosts, responses) {
             switch response {
-            case .success(let response): found += response.checks.map { (host.name, applyingFsyncLimits($0, response.syncTime)) }
+            case .success(let response):
+                found += response.checks.map { reported in
+                    var check = AgentPB.Check(name: reported.name.reported, evidence: reported.evidence.reported)
+                    if reported.verdict != .pass {
+                        (check.verdict, check.remedy) = (reported.verdict == .warn ? .warn : .fail, remedy(for: check.name, on: host.name))
+                    }
+                    return (host.name, applyingFsyncLimits(check, response.sanitized.syncTime))
+                }
             case .failure(let error):
                 let remedy =
                     "check that the host is up, then run there: systemctl status covey-agent; if it was never enrolled: "
-                    + "covey enroll \(host.name)"
+                    + Remedy.enroll(host: host.name).command(file: file.path)
                 found.append((host.name, AgentPB.Check(name: "agent", verdict: .fail, evidence: error.text, remedy: remedy)))
             }
         }
-        for (host, end) in await ended.sorted(by: { $0.key < $1.key }) {
-            let evidence = "the agent certificate expired on \(UTCTime.text(end))"
-            let check = AgentPB.Check(name: "certs.agent", verdict: .fail, evidence: evidence, remedy: AgentIdentity.reenrollAdvice(host))
-            found.append((host, check))
-        }
+
         for (host, seen) in seen.sorted(by: { $0.key < $1.key }) where seen.syncTime > 0 {
             let time = "\(seen.syncTime / 1_000_000).\(seen.syncTime / 100_000 % 10) ms"
             let own = AgentPB.Check(name: Self.memberSyncs, evidence: "member's WAL fsync latency: p99 \(time) in the last minute")
             found.append((host, applyingFsyncLimits(own, seen.syncTime)))
         }
-        do throws(OperationError) { if !seen.isEmpty { try await fleet.bootstrapper.compareHosts(seen.keys.sorted()) } } catch {
+        do throws(OperationError) {
+            if !seen.isEmpty { try await SafetyChecker(session.coordinator).compareHosts(seen.keys.sorted(), inventory) }
+        } catch {
             found.append(("*", AgentPB.Check(name: "hosts.compatible", verdict: .fail, evidence: error.text)))
         }
         return found
@@ -66,7 +97,7 @@ extension FleetCommand {
 
     private static let memberSyncs = "disk.member"
 
-    /// The inventory decides how slow a disk may be, as it does for the gate DISK.
+    /// The inventory decides how slow a disk may be, as it does for the DISK safety check.
     private func applyingFsyncLimits(_ check: AgentPB.Check, _ syncTime: UInt64) -> AgentPB.Check {
         guard check.name == "disk.fdatasync" || check.name == Self.memberSyncs, syncTime > 0 else { return check }
         let most = UInt64(clamping: inventory.syncTimeMax)

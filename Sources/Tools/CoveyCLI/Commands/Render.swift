@@ -1,6 +1,7 @@
-// `covey render`: prints the files of every host, or writes them into one folder per host. It can also render the shared units.
+// `covey render`: prints the files of every host, or writes them into one directory per host. It can also render the shared units.
 
 import CLI
+import ClusterIO
 import Crypto
 import Inventory
 import JSON
@@ -27,7 +28,7 @@ extension Subcommand {
 
 private struct RenderCommand {
     let file: InventoryFile
-    /// The folder to write to; empty to print the files instead.
+    /// The directory to write to; empty to print the files instead.
     let directory: String
     /// With a token, the files are for the members of a new cluster; without one, for those of an existing cluster.
     let newToken: String
@@ -43,7 +44,7 @@ private struct RenderCommand {
         return Self.put(files, under: directory)
     }
 
-    /// Writes the units, users and folders that do not depend on a cluster.
+    /// Writes the units, users and directories that do not depend on a cluster.
     static func shared(directory: String) -> Int32 {
         let catalog = RenderedFile(path: "catalog/covey.catalog", text: JournalMessage.catalog)
         return put((UnitFiles.all + [catalog]).map { ("", RenderedFile(path: "/" + $0.path, text: $0.text)) }, under: directory)

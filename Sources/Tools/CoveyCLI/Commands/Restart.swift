@@ -2,16 +2,17 @@
 
 import AgentAPI
 import CLI
+import ClusterIO
 import Operations
 
 extension Subcommand {
-    static let restart = Subcommand.onFleet(
+    static let restart = Subcommand.onCluster(
         Command(
             "restart", "[HOST]", "restart the members one by one, the leader last",
-            options: CommonOptions.standard + CommonOptions.overrides + [CommonOptions.soak])
-    ) { command, fleet throws(OperationError) in
-        if let name = command.words.first { _ = try fleet.host(name) }
-        try await fleet.run(RollingRestart(only: command.words.first, try command.overrides()))
+            options: CommonOptions.standard + CommonOptions.overrides + [CommonOptions.soak, CommonOptions.yes])
+    ) { command, session throws(OperationError) in
+
+        try await session.coordinator.run(RollingRestart(only: command.words.first, try command.overrides()))
         return 0
     }
 }

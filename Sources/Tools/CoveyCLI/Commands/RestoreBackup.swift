@@ -1,7 +1,8 @@
-// `covey restore`: continues a cluster from a backup, on its old hosts or on new ones. Data that is left on them is set aside.
+// `covey restore`: continues a cluster from a backup, on its old hosts or on new ones. Their old data is quarantined.
 
 import AgentAPI
 import CLI
+import ClusterIO
 import CoveyClient
 import Crypto
 import Formats
@@ -16,7 +17,9 @@ extension CommonOptions {
     /// The options for restoring a whole cluster.
     static let restoring =
         standard + [
-            confirm, catchUpTimeout, Option("to", .text, "The inventory of the hosts to restore to, if it is not --file."),
+            yes, exclude, catchUpTimeout,
+            Option("from-cluster", .text, "The UID of the cluster that the backup belongs to, if it is not the inventory's."),
+            Option("to", .text, "The inventory of the hosts to restore to, if it is not --file."),
             Option("dry-run", .bool, "Only show what would be lost or restored."),
             Option(
                 "remote-shell", .text,
@@ -24,7 +27,7 @@ extension CommonOptions {
             backupIdentity,
         ] + backupPointInTime + backupLocation
     static let restoreOptionChecks: [UnusedOptionCheck] = [
-        .conflicts("to", "file"), .conflicts("dry-run", "confirm", "catch-up-timeout", "remote-shell"), .conflicts("at", "revision"),
+        .conflicts("to", "file"), .conflicts("dry-run", "yes", "catch-up-timeout", "remote-shell"), .conflicts("at", "revision"),
     ]
 }
 
@@ -34,11 +37,11 @@ extension Subcommand {
             "restore", "[BACKUP]", "restore the cluster from a backup, on the same hosts or on new ones",
             description: """
                 BACKUP is a snapshot file written by `covey ctl snapshot save` or by the tools of etcd 3.4 to 3.7. The command shows
-                what will be lost and prompts for the cluster's name. Old data is quarantined, old members can never rejoin, and the
+                what will be lost and asks for confirmation. Old data is quarantined, old members can never rejoin, and the
                 revision is bumped.
                 With --identity, --target, --at or --revision, the backup comes from a backup target instead: by default the latest
-                one, plus all later changes. On a machine without the cluster's state, the CAs are also restored from the backup, and
-                the hosts are enrolled over ssh.
+                one, plus all later changes. On a machine without the cluster's state, the client CA is also restored from the backup,
+                and the hosts are enrolled over ssh.
                 With --key or --prefix, the cluster keeps running and only those keys are restored, unless they have been modified
                 since.
                 """,
@@ -48,8 +51,8 @@ extension Subcommand {
                 Option("overwrite", .bool, "With --key or --prefix: also overwrite what was changed since the backup."),
             ]),
         unusedOptions: CommonOptions.restoreOptionChecks + [
-            .conflicts("key", "prefix", "confirm", "catch-up-timeout", "to", "remote-shell"),
-            .conflicts("prefix", "confirm", "catch-up-timeout", "to", "remote-shell"),
+            .conflicts("key", "prefix", "yes", "exclude", "catch-up-timeout", "to", "remote-shell"),
+            .conflicts("prefix", "yes", "exclude", "catch-up-timeout", "to", "remote-shell"),
         ])
 
     static func restoring(_ definition: Command, unusedOptions: [UnusedOptionCheck], alone: @escaping StandaloneHandler = { _ in nil })
@@ -58,22 +61,28 @@ extension Subcommand {
         Subcommand.onInventory(definition, unusedOptions: unusedOptions, alone: alone) { restore($0) }
     }
 
-    private static func restore(_ command: FleetCommand) -> Int32 {
+    private static func restore(_ command: ClusterCommand) -> Int32 {
+        let began = Clock.monotonic()
+        var downloader = BackupDownloader(command)
         guard BackupDownloader.isRequested(command) else {
-            return command.run { command, fleet throws(OperationError) in
-                try await RestoreBackupCommand(command: command, fleet: fleet, fetched: nil).run()
+            guard !command.values.isSet("from-cluster") else {
+                return command.report(OperationError(code: 2, text: "--from-cluster has no effect with a snapshot file, which has no UID"))
+            }
+            guard downloader.hasOperatorIdentity else {
+                let text = "this machine has no certificate for cluster \(command.inventory.name). Nothing was changed.\n"
+                return command.report(
+                    OperationError(code: 3, text: text + "\(BackupDownloader.reclaimAdvice)\nFor new hosts: covey enroll"))
+            }
+            return command.run { command, session throws(OperationError) in
+                try await RestoreBackupCommand(command: command, session: session, fetched: nil, began: began).run()
             }
         }
         let isForAll = !["dry-run", "key", "prefix"].contains(where: command.values.isSet)
         let backup: FetchedBackup
-        do { backup = try BackupDownloader(command).run(isForAll: isForAll) } catch {
-            let failure = error as? OperationError
-            TerminalOutput.problem(failure?.text ?? "\(error)", of: command.name)
-            return failure?.code ?? 1
-        }
+        do { backup = try downloader.run(isForAll: isForAll) } catch { return command.report(OperationError(error)) }
         let code: Int32
-        if command.values.bool("dry-run") && !BackupDownloader(command).hasOperatorIdentity {
-            // No host can be asked from here yet.
+        if command.values.bool("dry-run") && !downloader.hasOperatorIdentity {
+            // This machine cannot query the hosts yet.
             if TerminalOutput.isJSONMode.isSet {
                 TerminalOutput.json([
                     "cluster": .string(command.inventory.name), "backup": .string(backup.title), "moment": .string("\(backup.moment)"),
@@ -82,8 +91,8 @@ extension Subcommand {
             TerminalOutput.data("\(command.inventory.name) would be restored from \(backup.title), as it was at \(backup.moment)\n")
             code = 0
         } else {
-            code = command.run { command, fleet throws(OperationError) in
-                try await RestoreBackupCommand(command: command, fleet: fleet, fetched: backup).run()
+            code = downloader.command.run { command, session throws(OperationError) in
+                try await RestoreBackupCommand(command: command, session: session, fetched: backup, began: began).run()
             }
         }
         // An operation that stopped midway still needs the file to continue.
@@ -93,11 +102,13 @@ extension Subcommand {
 }
 
 private struct RestoreBackupCommand {
-    let command: FleetCommand
-    let fleet: Fleet
+    let command: ClusterCommand
+    let session: OperatorSession
     /// Nil when the user gave a snapshot file.
     let fetched: FetchedBackup?
-    private var cluster: String { fleet.cluster }
+    /// The monotonic time at which the command was started.
+    let began: UInt64
+    private var cluster: String { session.inventory.name }
 
     func run() async throws(OperationError) -> Int32 {
         guard let path = fetched?.path ?? command.words.first else {
@@ -115,23 +126,24 @@ private struct RestoreBackupCommand {
 
     private func restore(_ path: String) async throws(OperationError) -> Int32 {
         let backup = try SnapshotFileInfo(path)
-        let view = await fleet.observe()
-        let members = view.ledger?.members.filter(\.wasStarted).map(\.name) ?? []
-        // Hosts that are no longer in the inventory cannot be stopped from here.
-        let hosts = fleet.inventory.hosts.map(\.name)
-        let absent = hosts.filter { view.agents[$0] == nil } + members.filter { !hosts.contains($0) }
-        guard let host = fleet.inventory.voters.first(where: { view.agents[$0.name] != nil }) else {
+        try session.exclude(command.values.list("exclude"))
+        let view = try await session.observeForRecovery()
+        let absent = view.unreachable.keys.sorted()
+        guard let host = session.inventory.voters.first(where: { view.agents[$0.name] != nil }) else {
             throw OperationError(
                 code: 3,
                 text: "no voter's agent is reachable, so there is no host to restore to. Enroll new hosts first: covey enroll -f "
-                    + fleet.file.path)
+                    + "\(session.coordinator.file)\n\(BackupDownloader.reclaimAdvice)")
         }
-        let seen = await lastRevision(view, members.isEmpty ? nil : await fleet.recoveryProbe.assess(view))
-        guard let bump = RevisionBump.bump(restored: backup.revision, seen: seen ?? 0) else { throw .noRevisionsLeft(seen ?? 0) }
-        let apiServers = isForKubernetes ? try await fleet.apiServers.hosts(hosts.filter { view.agents[$0] != nil }) : []
+        let seen = await RecoveryPlanner(session.coordinator).lastRevision(view)
+        let bump = try RecoveryPlanner.bump(restored: backup.revision, seen: seen ?? 0)
+        var apiServers: [String] = []
+        for name in view.agents.keys.sorted() where isForKubernetes {
+            if try await session.agents.apiServerState(name) != nil { apiServers.append(name) }
+        }
         let text =
             lossSummary(backup, path, seen, view, host.name) + (isForKubernetes ? kubernetesNotice(apiServers) : "")
-            + UnreachableHostsNotice.confirmationText(absent.filter(members.contains))
+            + UnreachableHostsNotice.confirmationText(view)
         guard !command.values.bool("dry-run") else {
             if TerminalOutput.isJSONMode.isSet {
                 TerminalOutput.json([
@@ -143,14 +155,13 @@ private struct RestoreBackupCommand {
             TerminalOutput.data(text)
             return 0
         }
-        try command.confirm(text)
-        var newCluster = ClusterRebuildSpec(
-            host, cluster, ended: view.ledger?.token ?? fetched?.token ?? "",
-            backup: .init(path: path, sha256: backup.sha256, bytes: backup.bytes), bump: bump, lost: absent)
-        newCluster.apiServers = apiServers
-        try await fleet.run(ClusterRestore(newCluster))
-        fleet.events.log(
-            "\(cluster) was restored \(ProgressLog.seconds(Clock.monotonic() - command.startedAt)) after the command was started")
+        session.console.show(text)
+        var spec = try session.coordinator.newTimeline(on: host.name, view, bump: bump)
+        (spec.backup, spec.apiServers) = (.init(path: path, sha256: backup.sha256, bytes: backup.bytes), apiServers)
+        if view.record == nil { spec.ended = fetched?.token ?? "" }
+        try await session.coordinator.run(DisasterRecovery(spec), view: view)
+        session.console.log(
+            "\(cluster) was restored \(ProgressLog.seconds(Clock.monotonic() - began)) after the command was started")
         return 0
     }
 
@@ -185,13 +196,12 @@ private struct RestoreBackupCommand {
         guard !keys.pairs.isEmpty else {
             throw OperationError(code: 3, text: "\(path) has no key \(isPrefix ? "that begins with " : "")\(key)")
         }
-        let healthy = await fleet.members(fleet.inventory.hosts).filter { $0.value.isHealthy }.keys.sorted()
-        let client = try fleet.memberClient(healthy)
+        let client = try await healthyMembersClient()
         defer { client.close() }
         let (overwrites, isDryRun) = (command.values.bool("overwrite"), command.values.bool("dry-run"))
         var counts: [KeyRestore.Outcome: Int] = [:]
         for pair in keys.pairs {
-            try fleet.checkInterruption(before: String(decoding: pair.key, as: UTF8.self))
+            try session.runtime.checkInterruption(before: String(decoding: pair.key, as: UTF8.self))
             do throws(ClientError) {
                 let outcome = try await keys.put(pair, client, overwrites: overwrites, isDryRun: isDryRun)
                 counts[outcome, default: 0] += 1
@@ -217,13 +227,17 @@ private struct RestoreBackupCommand {
         return 0
     }
 
-    /// The highest revision that any remaining host knows.
-    private func lastRevision(_ view: Fleet.Observation, _ assessment: RecoveryAssessment?) async -> Int64? {
-        let revisions = view.members.values.compactMap(\.facts?.revision)
-        return (revisions + (assessment?.ranked.compactMap { $0.offlineState?.revisionMax } ?? [])).max()
+    private func healthyMembersClient() async throws(OperationError) -> Client {
+        let (hosts, credentials) = (try command.memberHosts(), session.identity.toMembers)
+        let views = await [String: MemberView].observe(hosts, credentials)
+        let endpoints = hosts.filter { views[$0.name]?.isHealthy == true }.map(\.clientURL)
+        guard !endpoints.isEmpty else { throw OperationError(text: "no member is available to send the request to") }
+        var configuration = ClientConfiguration(endpoints: endpoints, timeout: .seconds(10))
+        configuration.tls = credentials.tls
+        do throws(ClientError) { return try Client(configuration) } catch { throw OperationError(error) }
     }
 
-    private func lossSummary(_ backup: SnapshotFileInfo, _ path: String, _ seen: Int64?, _ view: Fleet.Observation, _ host: String)
+    private func lossSummary(_ backup: SnapshotFileInfo, _ path: String, _ seen: Int64?, _ view: ClusterView, _ host: String)
         -> String
     {
         let age = fetched.map { "its data is as of \($0.moment)" } ?? "the file was written at \(UTCTime.stamp(backup.written)) UTC"
@@ -241,7 +255,7 @@ private struct RestoreBackupCommand {
                     ? "LOST: everything written after the backup. No reachable host can report how much that is."
                     : "No reachable host has newer data.")
         }
-        let serving = view.members.filter { $0.value.isHealthy }.keys.sorted()
+        let serving = view.members.filter { ($0.value.isHealthy || $0.value.isLoginRefused) && view.agents[$0.key] != nil }.keys.sorted()
         if !serving.isEmpty {
             lines.append(
                 "The cluster is currently serving: \(serving.joined(separator: ", ")) will be stopped, and their data quarantined.")
@@ -271,7 +285,7 @@ struct SnapshotFileInfo {
         guard let binary = MemberProcess.ownBinary() else {
             throw OperationError(text: "cannot find the covey binary through /proc/self/exe")
         }
-        // Runs in a process of its own, as everywhere, because the file may come from anybody.
+        // The file is untrusted, so it is parsed in a separate process.
         let response = OfflineToolRunner(binary: binary, isUnit: false).run(["snapshot", "status", path, "-w", "json"])
         // The output is not JSON when the command failed.
         guard response.succeeded, let json = try? JSONValue(parsing: response.output), let revision = json["revision"]?.int64,

@@ -1,25 +1,27 @@
-// `covey certs rotate-ca` and `covey certs clients`: replace an authority, and show which clients still need the old one.
-// `CARotationProcedure` does the work.
+// `covey certs rotate-ca` and `covey certs clients`: replace a CA, and show which clients still need the old one.
 
 import AgentAPI
 import CLI
 import Certificates
+import ClusterIO
 import Inventory
 import JSON
 import Operations
 import Planner
+import Primitives
 
 extension Subcommand {
-    static let rotateCA = Subcommand.onFleet(
+    static let rotateCA = Subcommand.onCluster(
         Command(
             "rotate-ca", "peer|client|agent", "rotate the peer, client or agent CA",
             description: """
                 Works in three stages: all hosts trust both CAs, every certificate is reissued by the new CA, and the old CA is
-                removed from trust. No server is restarted. If the command is interrupted, run it again to resume.
+                removed from trust. Only members that run etcd are restarted. If it is interrupted: covey op resume.
                 The last stage waits for external clients that still use certificates from the old CA. The command then lists them
                 and exits with code 4 (see also: covey certs clients). Run it again when they have new certificates.
                 """,
             options: CommonOptions.standard + [
+                CommonOptions.yes,
                 Option(
                     "quiet-period", .duration, default: "24h0m0s",
                     "Remove the old CA from trust only after no client has used its certificates for this long."),
@@ -30,62 +32,50 @@ extension Subcommand {
                     "compromised", .bool,
                     "The old key may have been stolen: do not wait for clients, and do not cross-sign the new CA with the old one."),
             ])
-    ) { command, fleet throws(OperationError) in
-        guard let role = command.words.first.flatMap({ IntermediateCAKind(rawValue: $0) }), command.words.count == 1 else {
+    ) { command, session throws(OperationError) in
+        guard let role = command.words.first.flatMap({ CAKind(rawValue: $0) }), command.words.count == 1 else {
             throw OperationError(code: 2, text: "specify a CA: peer, client or agent")
         }
-        return try await command.rotate(role, fleet)
+        return try await command.rotate(role, session)
     }
 
-    static let listClients = Subcommand.onFleet(
+    static let listClients = Subcommand.onCluster(
         Command(
             "clients", CommonOptions.inventory, "show which clients use certificates from which CA",
             description: "Exit codes: 0 all members responded, 1 at least one did not. For Prometheus: covey_client_certificates.",
             options: CommonOptions.standard + [
                 Option("ca", .text, "Only clients with certificates from this CA, named as in `covey ca ls`.")
             ])
-    ) { command, fleet in await command.listClients(fleet) }
+    ) { command, session throws(OperationError) in try await command.listClients(session) }
 }
 
-extension FleetCommand {
-    fileprivate func rotate(_ role: IntermediateCAKind, _ fleet: Fleet) async throws(OperationError) -> Int32 {
-        guard fleet.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
-        if let settings = CARole(rawValue: role.rawValue)?.settings(inventory), settings.isNone {
-            throw OperationError(
-                code: 3, text: "spec.tls.\(role.rawValue)CA has mode none: there is no CA to rotate. Nothing was changed.")
-        }
-        if let settings = CARole(rawValue: role.rawValue)?.settings(inventory), settings.files != nil || settings.externalDirectory != nil {
-            throw OperationError(
-                code: 3,
-                text:
-                    "spec.tls.\(role.rawValue)CA has mode \(settings.externalDirectory == nil ? "files" : "external"): this CA is managed "
-                    + "externally. Nothing was changed. To rotate it, put both CAs into the bundle, reissue the certificates, "
-                    + "then remove the old CA from the bundle")
-        }
-        let names = try fleet.caStore(role).names
-        // A rotation that is under way is continued, and no other one begins after it.
-        let from = names.previous ?? names.current
-        let parameters = CARotationProcedure.Parameters(
-            role: role, from: from, quiet: values.duration("quiet-period") / GoDuration.second, waived: Set(values.list("waive")),
+extension ClusterCommand {
+    fileprivate func rotate(_ role: CAKind, _ session: OperatorSession) async throws(OperationError) -> Int32 {
+        guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        if let obstacle = CARotationProcedure.obstacle(role, inventory) { throw OperationError(code: 3, text: obstacle) }
+        let rotation = try CARotationProcedure(
+            role, in: directory, quietPeriod: values.duration("quiet-period") / GoDuration.second, waived: Set(values.list("waive")),
             isCompromised: values.bool("compromised"))
-        let rotation = CARotationProcedure(parameters)
-        try await fleet.run(rotation)
-        let waiting = rotation.waiting
-        guard !waiting.isEmpty else {
-            TerminalOutput.data("\(try fleet.caStore(role).names.current) has replaced \(from).\n")
+        try await session.coordinator.run(rotation)
+        let names = try CARotationProcedure.store(role, in: directory).names
+        guard names.previous != nil else {
+            TerminalOutput.data("\(names.current) has replaced \(rotation.from).\n")
+            TerminalOutput.error(
+                "Earlier recovery kits lack the new CA. Store a new one: \(Remedy.exportRecoveryKit.command(file: file.path))\n")
+            if inventory.backup != nil { TerminalOutput.error("Add it to the backups: covey backup now\n") }
             return 0
         }
-        var list = TableOutput(["STILL NEEDS \(from.uppercased())", "ADDRESS", "SEEN"])
-        for client in waiting { list.add([client.name, client.address, client.age == 0 ? "now" : "\(client.age) s ago"], nil) }
-        TerminalOutput.data(list.text)
         TerminalOutput.error(
             "All hosts have new certificates. Both CAs stay trusted until these clients have new ones too. Then run again "
                 + "(use --waive to skip clients): covey certs rotate-ca \(role.rawValue) -f \(file.path)\n")
+        if role == .agent { TerminalOutput.error("These operators cannot verify new cluster records until they have new grants.\n") }
         return 4
     }
 
-    fileprivate func listClients(_ fleet: Fleet) async -> Int32 {
-        let usages = await fleet.clientCertificateUsage().sorted { $0.key < $1.key }
+    fileprivate func listClients(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+        let view = await session.reader.observe(.hosts)
+        let members = try session.coordinator.checking { try view.activeMembership() }.members.map(\.name)
+        let usages = await session.agents.clientCertificateUsage(of: members)
         var list = TableOutput(["MEMBER", "CLIENT", "ADDRESS", "CA", "EXPIRES", "LAST SEEN"])
         for (member, usage) in usages {
             guard let usage else {
@@ -107,7 +97,7 @@ extension FleetCommand {
                     ])
             }
         }
-        let unreachable = usages.filter { $0.value == nil }.map(\.key)
+        let unreachable = usages.filter { $0.usage == nil }.map(\.member)
         if values.asJSON {
             TerminalOutput.json(["clients": list.json, "unreachable": .array(unreachable.map { .string($0) })])
         } else {

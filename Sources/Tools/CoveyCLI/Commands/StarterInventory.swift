@@ -5,12 +5,14 @@ import JSON
 
 struct StarterInventory {
     let name: String
-    /// None: three members on this machine.
+    /// Empty for three members on this machine.
     let addresses: [String]
+    /// Left out for a local cluster, which has no agents.
+    let uid: String
 
     var text: String {
         var out = "# covey schema prints all keys; covey plan FILE --explain KEY describes one.\n"
-        out += "metadata: {name: \(Self.quoted(name))}\nspec:\n"
+        out += "metadata: {name: \(Self.quoted(name))\(addresses.isEmpty ? "" : ", uid: '\(uid)'")}\nspec:\n"
         if addresses.isEmpty {
             out += "  supervisor: processes\n  hosts:\n"
             for i in 1...3 {
@@ -36,8 +38,9 @@ struct StarterInventory {
                     .object([.init("address", .string("127.0.0.1"))] + ports.map { .init($0.key, .number(i * 10_000 + $0.value)) }))
             }
         }
+        let metadata: [JSONValue.Member] = [.init("name", .string(name))] + (addresses.isEmpty ? [] : [.init("uid", .string(uid))])
         return .object([
-            .init("metadata", .object([.init("name", .string(name))])), .init("spec", .object(spec + [.init("hosts", .object(hosts))])),
+            .init("metadata", .object(metadata)), .init("spec", .object(spec + [.init("hosts", .object(hosts))])),
         ])
     }
 

@@ -4,6 +4,7 @@
 import AgentAPI
 import CLI
 import Certificates
+import ClusterIO
 import Crypto
 import Glibc
 import Inventory
@@ -31,10 +32,14 @@ extension Subcommand {
                         + "or off."),
             ])
     ) { file, values in
-        UpCommand(
-            file, stateDirectory: values.text("state-dir"), readyLimit: UInt64(clamping: values.duration("timeout")),
-            page: values.text("status-page")
-        ).run()
+        do throws(OperationError) {
+            let timeout = UInt64(clamping: values.duration("timeout"))
+            return try UpCommand(file, stateDirectory: values.text("state-dir"), readyLimit: timeout, page: values.text("status-page"))
+                .run()
+        } catch {
+            TerminalOutput.problem(error.text, of: "up")
+            return error.code
+        }
     }
 }
 
@@ -51,33 +56,29 @@ struct UpCommand {
 
     private var inventory: Inventory { file.inventory }
 
-    init(_ file: InventoryFile, stateDirectory: String, readyLimit: UInt64, page: String = "") {
+    init(_ file: InventoryFile, stateDirectory: String, readyLimit: UInt64, page: String = "") throws(OperationError) {
         self.file = file
         self.readyLimit = readyLimit
         self.page = page
-        observer = ClusterObserver(file, stateDirectory: stateDirectory)
-        directory = StateDirectory(stateDirectory, cluster: file.inventory.name)
+        directory = try StateDirectory(stateDirectory, of: file.inventory)
+        observer = ClusterObserver(file, directory)
         let other = stateDirectory == CommonOptions.stateDirectory ? "" : " --state-dir \(stateDirectory)"
         statusCommand = "\(CommandLine.arguments.first ?? "covey") status \(file.path)\(other)"
     }
 
-    func run() -> Int32 {
-        do throws(CommandFailure) {
-            return try prepareAndServe()
-        } catch {
-            TerminalOutput.problem(error.text, of: "up")
-            return error.code
-        }
-    }
-
-    private func prepareAndServe() throws(CommandFailure) -> Int32 {
+    func run() throws(OperationError) -> Int32 {
         guard inventory.supervisor == .processes else {
-            throw CommandFailure(
+            throw OperationError(
                 code: 3,
                 text:
                     "\(file.path) is for hosts with systemd; a cluster on this machine needs spec.supervisor: processes"
             )
         }
+        guard !inventory.enablesAuthentication else {
+            throw OperationError(
+                code: 3, text: "spec.auth.enabled requires agents; remove it from \(file.path), and run: etcdctl auth enable")
+        }
+        try directory.checkOwner(file)
         try system { () throws(PKIError) in try directory.create() }
         let lock = try lock()
         var ledger = try readLedger()
@@ -86,7 +87,7 @@ struct UpCommand {
         do throws(LocalClusterPlan.Refusal) {
             plan = try LocalClusterPlan.decide(inventory, ledger, members)
         } catch {
-            throw CommandFailure(code: 3, text: "\(error.what).\nnothing was changed; \(error.next)")
+            throw OperationError(code: 3, text: "\(error.what).\nnothing was changed; \(error.next)")
         }
         try checkEngine(plan)
         try checkPorts(plan)
@@ -104,27 +105,27 @@ struct UpCommand {
 
     // MARK: Before anything is touched
 
-    private func lock() throws(CommandFailure) -> StateDirectoryLock {
+    private func lock() throws(OperationError) -> StateDirectoryLock {
         do throws(StateDirectoryLock.Failure) { return try StateDirectoryLock(directory.lock) } catch {
             switch error {
             case .held(let by):
-                throw CommandFailure(
+                throw OperationError(
                     code: 5, text: "cluster \(inventory.name) is already up (pid \(by)); see: \(statusCommand)"
                 )
-            case .system(let error): throw CommandFailure(code: 1, text: "\(error)")
+            case .system(let error): throw OperationError(code: 1, text: "\(error)")
             }
         }
     }
 
-    private func readLedger() throws(CommandFailure) -> Ledger? {
+    private func readLedger() throws(OperationError) -> Ledger? {
         guard FileSystem.mayExist(directory.ledger) else { return nil }
         guard let ledger = try Ledger.load(directory.ledger) else {
-            throw CommandFailure(code: 3, text: "\(directory.ledger) is not a valid membership ledger; restore it from a copy")
+            throw OperationError(code: 3, text: "\(directory.ledger) is not a valid membership ledger; restore it from a copy")
         }
         return ledger
     }
 
-    static func localState(_ inventory: Inventory, _ directory: StateDirectory) throws(CommandFailure) -> [String: LocalClusterPlan
+    static func localState(_ inventory: Inventory, _ directory: StateDirectory) throws(OperationError) -> [String: LocalClusterPlan
         .MemberData]
     {
         var found: [String: LocalClusterPlan.MemberData] = [:]
@@ -132,14 +133,14 @@ struct UpCommand {
             do throws(SystemError) {
                 found[host.name] = LocalClusterPlan.MemberData(
                     hasData: directory.hasData(host.name), token: try MemberIdentityFile.token(directory.identity(host.name)))
-            } catch { throw CommandFailure(code: 1, text: "\(error)") }
+            } catch { throw OperationError(code: 1, text: "\(error)") }
         }
         return found
     }
 
-    /// If a port were taken, its member would end again and again. The members of a supervisor that was just killed may still be
+    /// If a port were taken, its member would keep crashing. The members of a supervisor that was just killed may still be
     /// stopping, so they get two seconds.
-    private func checkPorts(_ plan: LocalClusterPlan) throws(CommandFailure) {
+    private func checkPorts(_ plan: LocalClusterPlan) throws(OperationError) {
         let timeout = Clock.monotonic() + 2_000_000_000
         for host in inventory.voters where plan.members.contains(host.name) {
             let listen = inventory.listenAddress ?? host.address
@@ -152,7 +153,7 @@ struct UpCommand {
                     else { continue }
                     close(try UpCommand.listenWithRetry(until: timeout, place))
                 } catch {
-                    throw CommandFailure(
+                    throw OperationError(
                         code: 3,
                         text: "\(host.name) cannot listen on \(kind) port \(port) of \(address): \(error.reason); choose another "
                             + "port in \(file.path):\(host.place.line)")
@@ -172,21 +173,21 @@ struct UpCommand {
 
     // MARK: What is on disk
 
-    private func checkEngine(_ plan: LocalClusterPlan) throws(CommandFailure) {
+    private func checkEngine(_ plan: LocalClusterPlan) throws(OperationError) {
         for name in plan.members {
             let made: String
             do throws(SystemError) { made = try DataDirectoryFormat.engine(directory.data(name)) } catch {
-                throw CommandFailure(code: 1, text: "\(error)")
+                throw OperationError(code: 1, text: "\(error)")
             }
             guard !made.isEmpty, made != inventory.engine.name else { continue }
-            throw CommandFailure(
+            throw OperationError(
                 code: 3,
                 text: "the data of \(name) was written by engine \(made), but \(file.path) specifies \(inventory.engine.name): "
                     + "covey up cannot change a cluster's engine")
         }
     }
 
-    private func begin(_ plan: LocalClusterPlan, _ ledger: inout Ledger?, _ events: ProgressLog) throws(CommandFailure) {
+    private func begin(_ plan: LocalClusterPlan, _ ledger: inout Ledger?, _ events: ProgressLog) throws(OperationError) {
         switch plan.kind {
         case .start:
             events.log("cluster \(inventory.name): starting \(plan.members.joined(separator: ", ")) with their data")
@@ -221,7 +222,7 @@ struct UpCommand {
 
     private func newToken() -> String { "\(inventory.name)-\(Hexadecimal.encode(SecureRandom.bytes(8)))" }
 
-    private func certificates(_ events: ProgressLog) throws(CommandFailure) {
+    private func certificates(_ events: ProgressLog) throws(OperationError) {
         var certificates = LocalCertificates(directory, inventory, now: Int64(Clock.wall() / 1_000_000_000))
         try system { () throws(PKIError) in
             try certificates.ensure()
@@ -233,13 +234,14 @@ struct UpCommand {
 
     // MARK: Serving
 
-    private func serve(_ plan: LocalClusterPlan, _ ledger: inout Ledger, _ events: ProgressLog) throws(CommandFailure) -> Int32 {
+    private func serve(_ plan: LocalClusterPlan, _ ledger: inout Ledger, _ events: ProgressLog) throws(OperationError) -> Int32 {
+        let credentials = TLSCredentials(toMembersOf: inventory, in: directory.client)
         let loop: EventLoop
         let memberHTTP: MemberHTTPClient
         do {
             loop = try EventLoop()
-            memberHTTP = try MemberHTTPClient(loop, TLSCredentials(toMembersOf: inventory, in: directory.client))
-        } catch { throw CommandFailure(code: 1, text: "\(error)") }
+            memberHTTP = try MemberHTTPClient(loop, credentials)
+        } catch { throw OperationError(code: 1, text: "\(error)") }
         let binary = try ownBinaryPath()
         let feed = try statusPage(loop, memberHTTP)
         let isNew = ledger.state == .pending
@@ -256,18 +258,18 @@ struct UpCommand {
             return LocalMember(
                 host, words: MemberProcess.commandLine(flags, binary: inventory.engine.binary), log: directory.log(host.name))
         }
-        let proof = BootstrapVerifier(memberHTTP: memberHTTP, hosts: hosts, ledger: ledger)
+        let verifier = BootstrapVerifier(credentials: credentials, hosts: hosts, ledger: ledger)
         var record = ledger
         let cluster = LocalCluster(
-            loop: loop, memberHTTP: memberHTTP, binary: binary, members: members, events: events, isNew: isNew,
+            loop: loop, credentials: credentials, binary: binary, members: members, events: events, isNew: isNew,
             quorum: inventory.quorum,
             readyLimit: readyLimit,
-            prove: { () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure> in
-                do throws(BootstrapVerifier.Failure) { return .success(try await proof.run(withCanary: isNew)) } catch {
+            verify: { () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure> in
+                do throws(BootstrapVerifier.Failure) { return .success(try await verifier.run(withCanary: isNew)) } catch {
                     return .failure(error)
                 }
             },
-            proven: { facts in
+            onVerified: { facts in
                 record.activate(facts, at: Int64(Clock.wall() / 1_000_000_000))
                 record.adopt(inventory)
                 do throws(PKIError) { try record.save(directory.ledger) } catch {
@@ -294,11 +296,11 @@ struct UpCommand {
     }
 
     /// Nil when the status page is switched off.
-    private func statusPage(_ loop: EventLoop, _ memberHTTP: MemberHTTPClient) throws(CommandFailure) -> StatusPageFeed? {
+    private func statusPage(_ loop: EventLoop, _ memberHTTP: MemberHTTPClient) throws(OperationError) -> StatusPageFeed? {
         if page == "off" { return nil }
         let feed = StatusPageFeed(loop, memberHTTP, observer, source: "covey up")
         do throws(StatusPageFeed.Refusal) { try feed.listen(page, .thisMachine) } catch {
-            throw CommandFailure(code: 3, text: "--status-page \(page): \(error.text)")
+            throw OperationError(code: 3, text: "--status-page \(page): \(error.text)")
         }
         return feed
     }
@@ -306,19 +308,19 @@ struct UpCommand {
     /// Members read new certificates at the next handshake, so nothing has to be restarted.
     private func renewLater(_ loop: EventLoop, _ events: ProgressLog) {
         loop.schedule(after: 3_600_000_000_000) { [self] in
-            do throws(CommandFailure) { try certificates(events) } catch { events.log("certificates: \(error.text)") }
+            do throws(OperationError) { try certificates(events) } catch { events.log("certificates: \(error.text)") }
             renewLater(loop, events)
         }
     }
 
-    private func ownBinaryPath() throws(CommandFailure) -> String {
+    private func ownBinaryPath() throws(OperationError) -> String {
         guard let path = MemberProcess.ownBinary() else {
-            throw CommandFailure(code: 1, text: "cannot find the covey binary through /proc/self/exe")
+            throw OperationError(code: 1, text: "cannot find the covey binary through /proc/self/exe")
         }
         return path
     }
 
-    private func system<Value>(_ body: () throws(PKIError) -> Value) throws(CommandFailure) -> Value {
-        do throws(PKIError) { return try body() } catch { throw CommandFailure(code: 1, text: "\(error)") }
+    private func system<Value>(_ body: () throws(PKIError) -> Value) throws(OperationError) -> Value {
+        do throws(PKIError) { return try body() } catch { throw OperationError(code: 1, text: "\(error)") }
     }
 }

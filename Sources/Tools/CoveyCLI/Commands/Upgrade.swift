@@ -2,11 +2,12 @@
 
 import AgentAPI
 import CLI
+import ClusterIO
 import Operations
 import Planner
 
 extension Subcommand {
-    static let upgrade = Subcommand.onFleet(
+    static let upgrade = Subcommand.onCluster(
         Command(
             "upgrade", CommonOptions.inventory,
             "perform a rolling upgrade to the binary that the inventory specifies, or to each host's packaged binary",
@@ -21,46 +22,47 @@ extension Subcommand {
             options: CommonOptions.standard + CommonOptions.overrides + [
                 Option("canary", .duration, default: "10m0s", "How long to observe the first upgraded member."),
                 Option("soak", .duration, default: "30s", "How long to observe each of the other members."),
+                CommonOptions.yes,
             ])
-    ) { command, fleet throws(OperationError) in
+    ) { command, session throws(OperationError) in
         let canary = command.values.duration("canary") / GoDuration.second
-        try await fleet.run(UpgradeProcedure(canary: canary, try command.overrides()))
+        try await session.coordinator.run(UpgradeProcedure(canary: canary, try command.overrides()))
         return 0
     }
 
-    static let rollback = Subcommand.onFleet(
+    static let rollback = Subcommand.onCluster(
         Command(
             "rollback", CommonOptions.inventory, "roll every member back to the release it ran before `covey upgrade`",
             description:
                 "Possible until `covey finalize`. The inventory is not changed: if it specifies the new binary, change it back yourself.",
-            options: CommonOptions.standard + [CommonOptions.soak])
-    ) { command, fleet throws(OperationError) in
-        let members = try await fleet.observe().activeLedger().members.map(\.name)
-        let former = try await fleet.releaseDistribution.previousReleases(members).sorted { $0.key < $1.key }.map {
+            options: CommonOptions.standard + [CommonOptions.soak, CommonOptions.yes])
+    ) { command, session throws(OperationError) in
+        let members = try session.membership(await session.reader.observe(.hosts)).members.map(\.name)
+        let former = try await session.agents.previousReleases(members).sorted { $0.key < $1.key }.map {
             "\($0.key)=\($0.value)"
         }
         guard !former.isEmpty else {
             throw OperationError(
                 code: 3, text: "there is nothing to roll back to: no member has a previous release, or covey finalize has removed it")
         }
-        try await fleet.run(RollbackProcedure(recorded: former))
-        if fleet.inventory.artifact.file != nil {
-            fleet.events.log(
+        try await session.coordinator.run(RollbackProcedure(recorded: former))
+        if session.inventory.artifact.file != nil {
+            session.console.log(
                 "\(command.file.path) still specifies the release that was rolled back: the next apply would install it again")
         }
         return 0
     }
 
-    static let finalize = Subcommand.onFleet(
+    static let finalize = Subcommand.onCluster(
         Command(
             "finalize", CommonOptions.inventory,
             "make an upgrade permanent: disable rollback, and let members write the newest storage format",
             description: "First shows what will change. Afterwards, an older release can only start from a backup or join as a new member.",
             options: CommonOptions.standard + [Option("dry-run", .bool, "Only show what would be done.")])
-    ) { command, fleet throws(OperationError) in
-        let view = await fleet.observe()
-        let ledger = try view.activeLedger()
-        let members = fleet.inventory.hosts.filter(ledger.has)
+    ) { command, session throws(OperationError) in
+        let view = await session.reader.observe(.full)
+        let ledger = try session.membership(view)
+        let members = ledger.members
         let binaries = Set(members.compactMap { view.agents[$0.name]?.runningRelease })
         guard binaries.count == 1, members.allSatisfy({ view.members[$0.name]?.isHealthy == true }) else {
             throw OperationError(
@@ -68,12 +70,13 @@ extension Subcommand {
                 text: "all members must be healthy and run the same release, but they run "
                     + "\(binaries.sorted().joined(separator: ", ")). Nothing was changed. See: covey status")
         }
-        let formats = await fleet.releaseDistribution.storageFormats(members)
-        let newest = formats.values.compactMap { $0?.newest }.min()
-        let former = Set(try await fleet.releaseDistribution.previousReleases(members.map(\.name)).values)
+        var formats: [String: StorageFormat] = [:]
+        for member in members { formats[member.name] = await session.agents.storageFormat(of: member.name) }
+        let newest = formats.count == members.count ? formats.values.map(\.newest).min() : nil
+        let former = Set(try await session.agents.previousReleases(members.map(\.name)).values)
         var list = TableOutput(["WHAT", "NOW", "THEN"])
         for host in members {
-            guard let format = formats[host.name] ?? nil, let newest, format.current != newest else { continue }
+            guard let format = formats[host.name], let newest, format.current != newest else { continue }
             list.add(["storage format of \(host.name)", "\(format.current)", "\(newest)"], nil)
         }
         if !former.isEmpty { list.add(["rollback target", former.sorted().joined(separator: ", "), "nothing"], nil) }
@@ -82,7 +85,7 @@ extension Subcommand {
             return 0
         }
         TerminalOutput.data(list.text)
-        if !command.values.bool("dry-run") { try await fleet.run(UpgradeFinalization()) }
+        if !command.values.bool("dry-run") { try await session.coordinator.run(UpgradeFinalization()) }
         return 0
     }
 }

@@ -1,28 +1,48 @@
 // `covey certs verify`: shows which certificates the members' ports present, as seen from every host.
 
 import AgentAPI
+import AgentProtocol
 import CLI
+import ClusterIO
+import Inventory
 import JSON
 import Operations
 import Planner
 
 extension Subcommand {
-    static let verifyCertificates = Subcommand.onFleet(
+    static let verifyCertificates = Subcommand.onCluster(
         Command(
             "verify", CommonOptions.inventory, "test TLS handshakes from every host to every port of every other",
             description: "Exit codes: 0 all succeed, 1 some do not.", options: CommonOptions.standard)
-    ) { command, fleet throws(OperationError) in try await command.verify(fleet) }
+    ) { command, session throws(OperationError) in try await command.verify(session) }
 }
 
-extension FleetCommand {
-    fileprivate func verify(_ fleet: Fleet) async throws(OperationError) -> Int32 {
-        let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
-        let ledger = try Fleet.Observation(agents: seen, members: [:]).activeLedger()
-        let hosts = inventory.hosts.filter { host in ledger.members.contains { $0.name == host.name } }
+extension ClusterCommand {
+    /// Connects from this machine to the client ports, and from every host to all ports.
+    private func handshakes(_ hosts: [Inventory.Host], _ prober: ConnectivityProber, _ session: OperatorSession) async
+        -> [ConnectivityProber.Result]
+    {
+        let targets = hosts.flatMap { prober.ports(of: $0) }
+        // After `covey enroll --reclaim`, this machine has no client certificate until the client CA has been rotated.
+        let hasCertificate = operatorCertificates(session).contains { $0.name == "client" }
+        let direct = hasCertificate ? targets.filter { $0.role == CARole.client.rawValue } : []
+        let credentials = session.identity.toMembers
+        let probe = HandshakeProbe(trustedCA: credentials.trustedCA, certificate: credentials.certificate, key: credentials.key)
+        let own = zip(direct, await ConnectivityCheck.probeAll(direct) { _ in probe }).map {
+            ConnectivityProber.Result(from: "operator", target: $0, handshake: $1)
+        }
+        return own + (await hosts.concurrentMap { await prober.probe(from: $0.name, targets) }).joined()
+    }
+
+    fileprivate func verify(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+        let view = await session.reader.observe(.hosts)
+        let membership = try session.coordinator.checking { try view.activeMembership() }
+        let hosts = (view.record?.hosts ?? []).filter { membership.member(named: $0.name) != nil }
+        let inventory = view.record?.inventory.inventory ?? inventory
         guard !CARole.inUse(inventory).isEmpty else {
             throw OperationError(code: 3, text: "nothing to test: \(inventory.unencryptedTrafficWarning ?? "")")
         }
-        let checks = await fleet.handshakes.probeTLS(hosts)
+        let checks = await handshakes(hosts, ConnectivityProber(session.agents, inventory), session)
         var rows = [["FROM", "TO", "PORT", "SERIAL", "RESIDUAL TIME", "RESULT"]]
         for check in checks {
             let shown = check.handshake

@@ -1,10 +1,10 @@
-// `covey who`: who changed a key last. The cluster has the revision of that change, and the access log of the member that took the
-// call has the rest. Agents look on their hosts; without them the files on this machine are read.
-//
-// Exit codes: 0 it is known, 1 it is not, or nobody could be asked.
+// `covey who`: shows who last changed a key. The cluster has the revision of that change, and the access log of the member that served the
+// request has the rest. Agents search their hosts' logs; without agents, the files on this machine are read.
 
 import AgentAPI
+import AgentProtocol
 import CLI
+import ClusterIO
 import CoveyClient
 import Crypto
 import Inventory
@@ -31,7 +31,7 @@ extension Subcommand {
             TerminalOutput.problem("specify one key, such as /registry/secrets/default/token", of: "who")
             return 2
         }
-        let clusterObserver = ClusterObserver(command.file, stateDirectory: command.values.text("state-dir"))
+        let clusterObserver = ClusterObserver(command.file, command.directory)
         return WhoChangedCommand(observer: clusterObserver, key: Array(key.utf8), asJSON: command.values.asJSON).run()
     }
 }
@@ -44,7 +44,7 @@ private struct WhoChangedCommand: Sendable {
     func run() -> Int32 {
         do {
             try observer.prepare()
-            let agents = try observer.agents()
+            let agents = try observer.reader()?.agents
             let loop = try EventLoop()
             let (mailbox, outcome) = (loop.mailbox, Outcome(loop))
             Task {
@@ -57,7 +57,7 @@ private struct WhoChangedCommand: Sendable {
             }
             loop.run()
             return outcome.code
-        } catch let error as CommandFailure {
+        } catch let error as OperationError {
             TerminalOutput.problem(error.text, of: "who")
             return error.code
         } catch {
@@ -66,7 +66,7 @@ private struct WhoChangedCommand: Sendable {
         }
     }
 
-    private func lookUp(_ agents: AgentClient?) async -> KeyLastChangeReport {
+    private func lookUp(_ agents: AgentPool?) async -> KeyLastChangeReport {
         var readFailure: String?
         var current: KeyLastChangeReport.CurrentValue?
         do throws(ClientError) {
@@ -76,7 +76,7 @@ private struct WhoChangedCommand: Sendable {
             current = pair.map { .init(revision: $0.modRevision, created: $0.createRevision, version: $0.version, lease: $0.lease) }
         } catch { readFailure = "\(error)" }
         let payload = LastChangeQuery(revision: current?.revision ?? 0, key: key)
-        let hosts = observer.file.inventory.hosts.map(\.name)
+        let hosts = agents?.hosts ?? observer.file.inventory.hosts.map(\.name)
         let findings = await hosts.concurrentMap { host in
             if let agents { await queryAgent(agents, payload, host) } else { await runBlocking { readLocalLog(payload, host) } }
         }
@@ -85,12 +85,9 @@ private struct WhoChangedCommand: Sendable {
             findings: zip(hosts, findings).map { (host: $0, finding: $1) })
     }
 
-    private func queryAgent(_ agents: AgentClient, _ payload: LastChangeQuery, _ host: String) async -> AccessLogResult {
-        let request = CommandRequest(payload, header: AgentPB.StepHeader(cluster: observer.file.inventory.name, step: LastChangeQuery.name))
+    private func queryAgent(_ agents: AgentPool, _ payload: LastChangeQuery, _ host: String) async -> AccessLogResult {
         do throws(OperationError) {
-            let response: CommandResponse = try await agents.call(
-                host, CommandRequest<LastChangeQuery>.method, request, seconds: 30, isStep: false)
-            return AccessLogResult(response.facts)
+            return AccessLogResult(try await agents.query(payload, of: host, seconds: 30, policy: .patientProbe))
         } catch { return AccessLogResult(problem: "query failed: \(error.text)") }
     }
 
@@ -113,7 +110,7 @@ private struct WhoChangedCommand: Sendable {
         } catch { return AccessLogResult(problem: "cannot read the access log: \(error)") }
     }
 
-    /// By the name its member has, which is in the settings the agent has written.
+    /// Compares the member name in the settings that the agent has written.
     private func isThisHost(_ host: String) -> Bool {
         let path = HostFileRenderer.configurationDirectory(observer.file.inventory.name) + "/server.yaml"
         // Without access to the settings, the host is treated as remote.

@@ -1,13 +1,15 @@
-// `covey enroll HOST`: gives the agent of a host its identity. It reaches the host over ssh, which has then checked the host's key
-// and the operator's. `--remote-shell` names another command that can run programs on the host.
+// `covey enroll HOST`: gives the agent on a host its identity. ssh, or the command given with `--remote-shell`, authenticates the host
+// and the operator.
 //
-// It runs `covey agent join` there twice: the first call makes a key and returns a request, the second receives the certificate.
-// Names and addresses in the certificate come from the inventory.
+// It runs `covey agent join` there twice: the first call generates a key and returns a signing request, and the second installs the
+// certificate. Names and addresses in the certificate come from the inventory.
 
 import AgentAPI
 import CLI
 import Certificates
+import ClusterIO
 import Crypto
+import Glibc
 import Inventory
 import JSON
 import Linux
@@ -21,9 +23,12 @@ extension Subcommand {
             "enroll", "[HOST...]",
             "issue agent certificates to hosts, over ssh or with a token. Default: all hosts in the inventory",
             description: """
+                The first enrollment creates the cluster's CAs, and writes a UID into an inventory that has none.
                 With --token, no connection is made to the hosts. Instead, a command is printed to run on each of them. It contains a
                 short-lived, single-use token for that host, and the fingerprint of the agent CA. Covey then waits until all hosts
                 have joined.
+                With --reclaim, root on a majority of the voters' hosts takes over a cluster whose CAs were lost. The members keep
+                running. Repeat it for hosts that were unreachable. If you have a recovery kit, use `covey kit import` instead.
                 """,
             options: CommonOptions.standard + [
                 Option("token", .bool, "Print a command to run on each host, then wait for the hosts to join."),
@@ -35,36 +40,56 @@ extension Subcommand {
                 ),
                 Option(
                     "release", .text, "For a host enrolled with another CA: the token that `covey agent release` printed there."),
+                Option("reclaim", .bool, "Take over a running cluster whose CAs were lost, with a new agent CA."),
             ]),
-        unusedOptions: [.requires("token", "listen", "advertise", "ttl"), .conflicts("token", "remote-shell")]
+        unusedOptions: [
+            .requires("token", "listen", "advertise", "ttl"), .conflicts("token", "remote-shell"),
+            .conflicts("reclaim", "token", "release"),
+        ]
     ) { command in
-        let values = command.values
-        var enroll = EnrollCommand(
-            file: command.file, directory: command.directory, hosts: command.words, remoteShell: values.text("remote-shell"),
-            release: values.text("release"))
+        command.reportingFailureSync { () throws(OperationError) in
+            do { return try command.values.bool("reclaim") ? ClusterReclaim.run(command) : command.enroll() } catch {
+                throw OperationError(error)
+            }
+        }
+    }
+}
+
+extension ClusterCommand {
+    fileprivate func enroll() throws -> Int32 {
+        // A new UID is written only after the hosts have accepted it, so that a refusal leaves the file unchanged.
+        let uid = try inventory.uid == nil && directory.uid == nil ? Self.newUID() : self.uid
+        let proposed = InventoryFile(path: file.path, document: try file.document.withUID(uid))
+        var enrollment = EnrollCommand(
+            file: proposed, directory: try StateDirectory(values.text("state-dir"), cluster: inventory.name, uid: uid), hosts: words,
+            remoteShell: values.text("remote-shell"), release: values.text("release"))
         if values.bool("token") {
             let seconds = values.duration("ttl") / GoDuration.second
             guard (1...86_400).contains(seconds) else {
-                TerminalOutput.problem("--ttl must be at least a second and at most a day", of: "enroll")
-                return 2
+                throw OperationError(code: 2, text: "--ttl must be at least a second and at most a day")
             }
-            enroll.token = .init(listen: values.text("listen"), advertise: values.text("advertise"), seconds: Int64(seconds))
+            enrollment.token = .init(listen: values.text("listen"), advertise: values.text("advertise"), seconds: Int64(seconds))
         }
-        let enrollment = enroll
-        return command.reportingFailureSync { () throws(OperationError) in try enrollment.run() }
+        return try enrollment.run { _ = try withUID(uid) }
     }
 }
 
 struct EnrollCommand {
+    /// It must have a UID.
     let file: InventoryFile
     let directory: StateDirectory
+    /// Empty for all hosts of the inventory.
     let hosts: [String]
     /// The command that runs `covey agent join` on the host; empty for ssh to root at the host's address.
     let remoteShell: String
-    /// The token of a host that belongs to another authority; otherwise empty.
+    /// The release token of a host that is enrolled with another CA; otherwise empty.
     let release: String
-    /// How to serve hosts that join with a token; nil when they are enrolled over ssh.
+    /// How to serve hosts that join with a token; nil if they are enrolled over ssh.
     var token: Token?
+    /// Hosts of the same cluster replace their agent CA without a release token.
+    var isReclaiming = false
+    /// Hosts that a restore leaves out, so their agents do not matter.
+    var excluded: [String] = []
 
     struct Token {
         var listen: String
@@ -72,43 +97,80 @@ struct EnrollCommand {
         var seconds: Int64
     }
 
-    func run() throws(OperationError) -> Int32 {
-        let events = ProgressLog(nameWidth: file.inventory.hosts.map(\.name.count).max() ?? 0)
+    /// `willCreate` is called when the checks have passed, before anything is written on this machine.
+    func run(willCreate: () throws -> Void = {}) throws(OperationError) -> Int32 {
+        let events = ProgressLog(file.inventory)
         do {
-            let names = hosts.isEmpty ? file.inventory.hosts.map(\.name) : hosts
-            if let unknown = names.first(where: { name in !file.inventory.hosts.contains { $0.name == name } }) {
-                throw OperationError(code: 2, text: "\(unknown) is not a host in \(file.path)")
-            }
-            guard release.isEmpty || names.count == 1 else {
+            let wanted = try selectedHosts()
+            guard release.isEmpty || wanted.count == 1 else {
                 throw OperationError(code: 2, text: "--release applies to exactly one host; specify it")
             }
-            let wanted = file.inventory.hosts.filter { names.contains($0.name) }
-            // The hosts are asked first. If they belong to somebody else, this must not create an authority that looks like theirs.
-            let requests = token == nil ? try wanted.map(request) : []
+            try checkNotEnrolledElsewhere(wanted)
+            // The hosts are contacted first, so that no CA is created for a cluster that already has one.
+            let responses = token == nil ? try wanted.map(request) : []
             try checkNoExistingCA()
+            try willCreate()
             let caSet = try ClusterCAs.creatingIfMissing(directory, file.inventory)
             for event in caSet.events { events.log(event) }
             if let token {
                 return try EnrollmentServer.run(
                     caSet, wanted, listen: token.listen, advertise: token.advertise, seconds: token.seconds, events)
             }
-            for (host, pem) in zip(wanted, requests) {
-                try install(host, pem, caSet)
-                AuditCheckpoints.markReenrolled(host.name, in: directory)
-                events.log(host.name, "enrolled: agent on \(host.address) port \(HostRecord.defaultPort)")
+            let started = try zip(wanted, responses).map { try install($0, $1, caSet) }
+            for (host, certificate) in zip(wanted, started) {
+                if let certificate { try waitForAgent(on: host, presenting: certificate) }
             }
             return 0
-        } catch let error as OperationError { throw error } catch { throw OperationError(text: "\(error)") }
+        } catch { throw OperationError(error) }
     }
 
-    /// If agents answer, there is already an authority, and this machine does not have it. New hosts cannot show this.
+    func selectedHosts() throws(OperationError) -> [Inventory.Host] {
+        if let unknown = hosts.first(where: { name in !file.inventory.hosts.contains { $0.name == name } }) {
+            throw OperationError(code: 2, text: "\(unknown) is not a host in \(file.path)")
+        }
+        let wanted = file.inventory.hosts.filter { hosts.isEmpty || hosts.contains($0.name) }
+        let evicted = try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord()?.evicted ?? []
+        guard let host = wanted.first(where: { evicted.contains($0.name) }) else { return wanted }
+        let refusal = Refusal(
+            "HOSTS", "\(host.name) was evicted, and its name cannot be used again",
+            "Give a reinstalled host a new name, or fetch the inventory that is in effect", .pull)
+        throw OperationError(refusal, file: file.path)
+    }
+
+    /// Enrolling a name revokes its previous agent, which must not happen to a working host because its inventory was copied.
+    private func checkNotEnrolledElsewhere(_ wanted: [Inventory.Host]) throws {
+        let known = try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord()?.hosts ?? []
+        let own = CallerIdentity.toAgents(directory)
+        let probe = HandshakeProbe(trustedCA: own.trustedCA, certificate: own.certificate, key: own.key, usesHTTP2: true)
+        func serial(_ host: Inventory.Host) -> [UInt8]? {
+            // A failure means that no agent of this cluster runs there.
+            (try? probe.handshake(host.address, HostRecord.defaultPort, name: host.name, confirmed: false))?.serial
+        }
+        func isSameMachine(_ host: Inventory.Host) -> Bool {
+            // A machine that is not enrolled refuses the request.
+            guard token == nil, let response = try? join(host, "request", [.init("identify", .bool(true))]) else { return false }
+            return HostRecord(response).map { $0.uid == file.inventory.uid && $0.name == host.name } == true
+        }
+        for host in wanted {
+            guard let old = known.first(where: { $0.name == host.name && $0.address != host.address }), let running = serial(old),
+                running != serial(host), !isSameMachine(host)
+            else { continue }
+            throw OperationError(
+                code: 3,
+                text: """
+                    \(host.name) is at \(host.address) in \(file.path), but its agent still runs at \(old.address). Nothing was changed.
+                    If the file is a copy that should describe another cluster, delete its metadata.uid and change its name.
+                    To replace the host, give the new one another name. If it is the same host, stop its agent first.
+                    """)
+        }
+    }
+
+    /// A running agent on any host of the inventory means that the cluster already has CAs, even if only new hosts are enrolled.
     private func checkNoExistingCA() throws {
         guard !ClusterCAs.areOnThisMachine(directory), release.isEmpty else { return }
-        for host in file.inventory.hosts {
-            var probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", usesHTTP2: true)
-            probe.timeout = 1_000_000_000
-            probe.verifies = false
-            // A host that shows no certificate belongs to nobody, as far as this machine can tell.
+        for host in file.inventory.hosts where !excluded.contains(host.name) {
+            let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 1_000_000_000, usesHTTP2: true, verifies: false)
+            // A host without a running agent is expected here. If it is enrolled, it refuses the new CA itself.
             guard let shown = try? probe.handshake(host.address, HostRecord.defaultPort, name: host.address, confirmed: false),
                 shown.commonName.hasPrefix(AgentIdentity.commonName(""))
             else { continue }
@@ -118,36 +180,77 @@ struct EnrollCommand {
                     cluster \(file.inventory.name) already exists: the agent on \(host.name) is enrolled with \(shown.issuer), and this \
                     machine does not have that CA (\(directory.pki)). Nothing was changed.
                     To manage the cluster from here: covey operator request. To enroll hosts, use the machine that has the CA.
+                    If that machine is lost: covey kit import FILE, or without a recovery kit: covey enroll --reclaim
                     """)
         }
     }
 
-    /// Has the host create a key and a certificate request.
-    private func request(_ host: Inventory.Host) throws -> [UInt8] {
-        let record = HostRecord(name: host.name, address: host.address, port: HostRecord.defaultPort)
-        // An authority that cannot be read counts as missing. The host then decides whether it already belongs to one.
-        let own = (try? Certificate.load(directory.pki + "/agent-ca.crt").first).map(CAFingerprint.of) ?? ""
-        let input = (record.json.members ?? []) + [.init("pin", .string(own)), .init("release", .string(release))]
-        let response = try runOnHost(host, "request", .object(input))
-        guard let pem = response["request"]?.string else {
+    /// Has the host generate a key. The response contains the signing request.
+    func request(_ host: Inventory.Host) throws -> JSONValue {
+        let path = directory.pki + "/agent-ca.crt"
+        let pin = try PKIFileSystem.exists(path) ? CAFingerprint.of(Certificate.load(path)[0]) : ""
+        let response = try join(
+            host, "request", (try HostRecord(host, in: file.inventory).json.members ?? []) + [.init("pin", .string(pin))])
+        guard response["request"]?.string != nil else {
             throw OperationError(text: "\(host.name) did not return a certificate signing request")
         }
-        return Array(pem.utf8)
+        return response
     }
 
-    private func install(_ host: Inventory.Host, _ pem: [UInt8], _ caSet: ClusterCAs) throws {
-        let leaf = try caSet.issueAgent(host, pem)
-        let ca = caSet.agents.certificate
-        _ = try runOnHost(
+    /// Issues and installs the certificate for a response of `request`. Returns it if the host has started its agent.
+    func install(_ host: Inventory.Host, _ response: JSONValue, _ caSet: ClusterCAs) throws -> Certificate? {
+        let leaf = try caSet.issueAgent(host, Array((response["request"]?.string ?? "").utf8))
+        let result = try join(
             host, "install",
-            .object([
+            [
                 .init("certificate", .string(String(decoding: leaf.pem, as: UTF8.self))),
                 .init("ca", .string(String(decoding: caSet.bundle(.agent), as: UTF8.self))),
-                .init("pin", .string(Hexadecimal.encode(ca.fingerprint))), .init("release", .string(release)),
-            ]))
+                .init("pin", .string(Hexadecimal.encode(caSet.agents.certificate.fingerprint))),
+            ])
+        try caSet.noteEnrollment(of: host.name, with: leaf)
+        ProgressLog(file.inventory).log(host.name, "enrolled: agent on \(host.address) port \(HostRecord.defaultPort)")
+        return result["started"]?.string == "systemd" ? leaf : nil
     }
 
-    private func runOnHost(_ host: Inventory.Host, _ phase: String, _ input: JSONValue) throws -> JSONValue {
-        try SSHTransport(remoteShell: remoteShell).run(host, ["join", phase], input)
+    func waitForAgent(on host: Inventory.Host, presenting certificate: Certificate) throws(OperationError) {
+        let own = CallerIdentity.toAgents(directory)
+        let probe = HandshakeProbe(trustedCA: own.trustedCA, certificate: own.certificate, key: own.key, usesHTTP2: true)
+        let end = Clock.monotonic() + 30_000_000_000
+        var reason = ""
+        while Clock.monotonic() < end {
+            do throws(HandshakeProbe.Failure) {
+                let shown = try probe.handshake(host.address, HostRecord.defaultPort, name: host.name, confirmed: true)
+                if shown.serial == certificate.serial { return }
+                reason = "it still presents its previous certificate"
+            } catch { reason = error.description }
+            usleep(100_000)
+        }
+        throw OperationError(
+            text: "\(host.name) was enrolled, but its agent is unreachable on \(host.address) port \(HostRecord.defaultPort): \(reason)\n"
+                + "Check the firewall, and on that host: journalctl -u covey-agent")
+    }
+
+    private func join(_ host: Inventory.Host, _ phase: String, _ input: [JSONValue.Member]) throws -> JSONValue {
+        let authorization: [JSONValue.Member] = [.init("release", .string(release)), .init("reclaim", .bool(isReclaiming))]
+        return try SSHTransport(remoteShell: remoteShell).run(host, ["join", phase], .object(input + authorization))
+    }
+}
+
+extension HostRecord {
+    init(_ host: Inventory.Host, in inventory: Inventory) throws(OperationError) {
+        guard let uid = inventory.uid else { throw OperationError(code: 3, text: "the inventory of \(inventory.name) has no metadata.uid") }
+        self.init(name: host.name, address: host.address, port: Self.defaultPort, cluster: inventory.name, uid: uid)
+    }
+}
+
+extension ClusterCAs {
+    /// Revokes the host's earlier agent certificates on this machine. The next operation commits that to the cluster record.
+    func noteEnrollment(of host: String, with certificate: Certificate) throws(PKIError) {
+        let known = Set(try revoked.all(now: now).map(\.serial) + [Hexadecimal.encode(certificate.serial)])
+        let earlier = try issuedIndex.all(now: now).filter {
+            $0.ca == CAKind.agent.rawValue && $0.owner == host && !known.contains($0.serial)
+        }
+        try revoked.add(earlier.map { $0.revoked(at: now) }, now: now)
+        AuditCheckpoints.markReenrolled(host, in: directory)
     }
 }

@@ -1,10 +1,11 @@
-// `covey enroll --token`: for a short time the operator's machine answers hosts on which somebody types a token. It prints the
-// lines to type, and ends when every host has joined or the time is over.
+// `covey enroll --token`: prints a join command for each host, and serves the hosts until all have joined or the tokens have expired.
 //
-// The server shows a certificate from the agents' authority. A host first asks for the authority without trusting anything, and
-// compares it with the pin in the typed line. It sends the token only to a server with a certificate from that authority.
+// The server presents a certificate from the agent CA. A host first fetches that CA without trusting anything, and compares it with the
+// pin in its command. It sends the token only to a server with a certificate from that CA.
 
+import AgentProtocol
 import Certificates
+import ClusterIO
 import Crypto
 import GRPC
 import Glibc
@@ -85,7 +86,7 @@ final class EnrollmentServer {
 
     private var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
 
-    /// Creates a new certificate for each run. Its key is on disk only until the files have been read.
+    /// Issues a new server certificate for each run.
     private static func context(_ caSet: ClusterCAs) throws -> TLSContext {
         let directory = caSet.directory.root + "/enrollment"
         let key = try PrivateKey.generate()
@@ -120,7 +121,7 @@ final class EnrollmentServer {
         return "\(AddressText.inURL(address)):\(bound.port)"
     }
 
-    // MARK: Answers
+    // MARK: Requests
 
     private func route(_ router: GRPCRouter) {
         let ca = caSet.agents.certificate
@@ -133,7 +134,7 @@ final class EnrollmentServer {
                 return server.finish(context.call, GRPCStatus(.invalidArgument, "\(error)"))
             }
             do throws(GRPCStatus) { reply(context.call, try join(request)) } catch {
-                // Anybody can connect, and this text appears beside the line to copy, so it must be harmless.
+                // Anyone can connect, and this text is printed beside the commands to copy, so it is escaped.
                 let name = isPlainName(request.host) ? request.host : "(invalid name)"
                 events.log(name, "refused: \(ControlCharacterEscaping.line(String(error.message.prefix(300))))")
                 server.finish(context.call, error)
@@ -151,19 +152,18 @@ final class EnrollmentServer {
         guard let host = hosts.first(where: { $0.name == request.host }) else {
             throw GRPCStatus(.permissionDenied, "\(EnrollmentTokens.Refusal.notValid)")
         }
-        // A request that cannot be granted does not use up the token.
-        let certificate: Certificate
-        do throws(PKIError) { certificate = try caSet.issueAgent(host, request.request) } catch {
-            throw GRPCStatus(.invalidArgument, "\(error)")
-        }
-        do throws(EnrollmentTokens.Refusal) { try tokens.redeem(request.token, for: host.name, now: now) } catch {
-            throw GRPCStatus(.permissionDenied, "\(error)")
-        }
-        let record = HostRecord(name: host.name, address: host.address, port: HostRecord.defaultPort)
+        let certificate: Certificate, record: HostRecord
+        do {
+            // Nothing is issued without a valid token, and an invalid signing request does not consume the token.
+            try tokens.check(request.token, for: host.name, now: now)
+            record = try HostRecord(host, in: caSet.inventory)
+            certificate = try caSet.issueAgent(host, request.request)
+            try tokens.redeem(request.token, for: host.name, now: now)
+            try caSet.noteEnrollment(of: host.name, with: certificate)
+        } catch { throw GRPCStatus(error is EnrollmentTokens.Refusal ? .permissionDenied : .invalidArgument, "\(error)") }
         events.log(host.name, "joined: agent on \(host.address) port \(record.port)")
-        AuditCheckpoints.markReenrolled(host.name, in: caSet.directory)
         waiting.remove(host.name)
-        // The pause lets the answer be sent first.
+        // The pause lets the response be sent first.
         if waiting.isEmpty { loop.schedule(after: 500_000_000) { [loop] in loop.stop() } }
         return AgentPB.JoinResponse(
             certificate: certificate.pem, ca: caSet.bundle(.agent), record: record.json.text())

@@ -1,7 +1,8 @@
-// Tells people how to connect to the cluster with etcdctl: as environment variables in a file, and as text to paste.
+// How to connect to a cluster with etcdctl: as environment variables in a file, and as text to paste.
 
 import AgentAPI
 import Certificates
+import ClusterIO
 import Inventory
 import JSON
 import Operations
@@ -11,12 +12,14 @@ struct ClientEnvironment {
     let inventory: Inventory
     let directory: StateDirectory
 
-    init(_ inventory: Inventory, _ directory: StateDirectory) {
+    let endpoints: String
+
+    /// `members` defaults to the inventory's voters.
+    init(_ inventory: Inventory, _ directory: StateDirectory, members: [Inventory.Host]? = nil) {
+        endpoints = (members ?? inventory.voters).map(\.clientURL).joined(separator: ",")
         self.inventory = inventory
         self.directory = directory
     }
-
-    var endpoints: String { inventory.voters.map(\.clientURL).joined(separator: ",") }
 
     private var variables: [(key: String, value: String)] { [("ETCDCTL_API", "3"), ("ETCDCTL_ENDPOINTS", endpoints)] + certificates }
 
@@ -28,7 +31,7 @@ struct ClientEnvironment {
     var file: String {
         "# etcdctl for cluster \(inventory.name); in a shell: . \(ShellQuoting.quoted(directory.environment))\n"
             + variables.map { "export \($0.key)=\(ShellQuoting.quoted($0.value))\n" }.joined()
-            // What another cluster has left in the shell must not count for one without TLS.
+            // A cluster without TLS must not inherit another cluster's variables.
             + (certificates.isEmpty ? "unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY\n" : "")
     }
 

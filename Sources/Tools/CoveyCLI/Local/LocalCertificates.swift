@@ -1,8 +1,9 @@
-// The certificates of a local cluster. There are two authorities, because a client must not be able to act as a member. Each member
+// The certificates of a local cluster. There are two CAs, because a client must not be able to act as a member. Each member
 // has one certificate for clients and one for members, and the operator has one. Good certificates are kept; those that are due, do
 // not fit or cannot be read are replaced with new keys.
 
 import Certificates
+import ClusterIO
 import Crypto
 import Glibc
 import Inventory
@@ -49,7 +50,7 @@ struct LocalCertificates {
             try leaf(
                 "server certificate of \(host.name)", clients, "\(tls)/\(CertificateFiles.server)",
                 "\(tls)/\(CertificateFiles.serverKey)", profile(host.name, names), newCA: newClientCA)
-            // Members connect by peer URL and recognise each other by address.
+            // Members connect by peer URL and recognize each other by address.
             try leaf(
                 "peer certificate of \(host.name)", peers, "\(tls)/\(CertificateFiles.peer)",
                 "\(tls)/\(CertificateFiles.peerKey)", profile(host.name, [host.address, host.name]),
@@ -73,9 +74,9 @@ struct LocalCertificates {
             usages: [.server, .client], now: now, validitySeconds: inventory.leafLifetime / Self.second)
     }
 
-    // MARK: Authorities
+    // MARK: CAs
 
-    /// The existing authority; nil before the first start.
+    /// The existing CA; nil before the first start.
     func existing(_ role: CARole) throws(PKIError) -> CertificateAuthority? {
         if let given = try ExternalCA(role.settings(inventory), now: now) { return given.ca }
         let (certificate, key) = files(role)
@@ -111,7 +112,7 @@ struct LocalCertificates {
         return made
     }
 
-    /// True when there was another authority, or none. The certificates that it issued are then of no use.
+    /// True when there was another CA, or none. The certificates that it issued are then of no use.
     private func copy(_ certificate: Certificate, to path: String) throws(PKIError) -> Bool {
         // An unreadable copy is simply written again.
         if let there = try? Certificate.load(path).first, there.fingerprint == certificate.fingerprint { return false }
@@ -129,7 +130,7 @@ struct LocalCertificates {
         guard let reason = reissueReason(path, keyPath, profile, newCA) else { return }
         let key = try PrivateKey.generate()
         let certificate = try ca.issue(profile, for: key)
-        // A server that reads the files in between sees a mismatched pair. It keeps the old one and looks again.
+        // A server that reads the files in between sees a mismatched pair. It keeps the old one and retries.
         try PKIFileSystem.write(key.pem, to: keyPath, mode: 0o600)
         try PKIFileSystem.write(certificate.pem, to: path, mode: 0o644)
         events.append(

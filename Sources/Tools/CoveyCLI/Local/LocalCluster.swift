@@ -1,9 +1,11 @@
 // Runs the members of a local cluster as child processes: starts, watches, restarts and stops them. It uses one loop and prints one
 // line per event.
 //
-//     starting --all healthy--> proving --proof--> serving --signal--> stopping --all ended--> over
-//        \------------------------- time-out, failed proof --------------^
+//     starting --all healthy--> verifying --------> serving --signal--> stopping --all ended--> over
+//        \------------------------- time-out, failed verification ---------^
 
+import AgentAPI
+import ClusterIO
 import Glibc
 import Inventory
 import Linux
@@ -20,14 +22,14 @@ final class LocalCluster {
     private static let verificationAttemptsMax = 8
 
     private let loop: EventLoop
-    private let memberHTTP: MemberHTTPClient
+    private let credentials: TLSCredentials
     private let binary: String
     private let members: [LocalMember]
     private let events: ProgressLog
     private let readyLimit: UInt64
     /// Checks whether this is the expected cluster, once all members are healthy.
     private let verify: @Sendable () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure>
-    /// Called when the cluster has been proven to be the expected one. Returns false when that cannot be recorded; the cluster must
+    /// Called when the cluster has been verified to be the expected one. Returns false when that cannot be recorded; the cluster must
     /// not serve then.
     private let onVerified: (BootstrapVerifier.VerifiedCluster) -> Bool
     /// Called with the leader's name when all members serve.
@@ -44,22 +46,22 @@ final class LocalCluster {
     private var lastLeader = ""
 
     init(
-        loop: EventLoop, memberHTTP: MemberHTTPClient, binary: String, members: [LocalMember], events: ProgressLog, isNew: Bool,
+        loop: EventLoop, credentials: TLSCredentials, binary: String, members: [LocalMember], events: ProgressLog, isNew: Bool,
         quorum: Int,
         readyLimit: UInt64,
-        prove: @escaping @Sendable () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure>,
-        proven: @escaping (BootstrapVerifier.VerifiedCluster) -> Bool, ready: @escaping (String) -> Void
+        verify: @escaping @Sendable () async -> Result<BootstrapVerifier.VerifiedCluster, BootstrapVerifier.Failure>,
+        onVerified: @escaping (BootstrapVerifier.VerifiedCluster) -> Bool, ready: @escaping (String) -> Void
     ) {
         self.loop = loop
-        self.memberHTTP = memberHTTP
+        self.credentials = credentials
         self.binary = binary
         self.members = members
         self.events = events
         self.isNew = isNew
         self.quorum = quorum
         self.readyLimit = readyLimit
-        self.verify = prove
-        self.onVerified = proven
+        self.verify = verify
+        self.onVerified = onVerified
         self.ready = ready
     }
 
@@ -138,14 +140,14 @@ final class LocalCluster {
         if stage == .stopping && stopping == nil { stopNext() }
     }
 
-    // MARK: Looking
+    // MARK: Monitoring
 
     private func poll() {
         guard stage != .stopping else { return }
         let hosts = members.filter { $0.process != nil }.map(\.host)
-        let (memberHTTP, mailbox, back) = (memberHTTP, loop.mailbox, EventLoopBound(self))
+        let (credentials, mailbox, back) = (credentials, loop.mailbox, EventLoopBound(self))
         Task {
-            let seen = await [String: MemberView].observe(hosts, memberHTTP)
+            let seen = await [String: MemberView].observe(hosts, credentials)
             mailbox.post { back.value.handle(seen) }
         }
     }
@@ -171,7 +173,7 @@ final class LocalCluster {
             // A starting member has no leader yet, which is not worth reporting.
             if stage == .starting || member.loggedHealth == nil { return }
             events.log(member.host.name, "unhealthy: \(reason)")
-        case .unreachable(let reason):
+        case .down(let reason), .unknown(let reason):
             if stage == .starting || member.loggedHealth == nil { return }
             events.log(member.host.name, "unreachable: \(reason)")
         }
@@ -187,13 +189,13 @@ final class LocalCluster {
         lastLeader = leader.host.name + text
     }
 
-    // MARK: Proof
+    // MARK: Verification
 
     private func verifyCluster() {
         stage = .verifying
-        let (prove, mailbox, back) = (verify, loop.mailbox, EventLoopBound(self))
+        let (verify, mailbox, back) = (verify, loop.mailbox, EventLoopBound(self))
         Task {
-            let result = await prove()
+            let result = await verify()
             mailbox.post { back.value.handleVerification(result) }
         }
     }
@@ -215,7 +217,7 @@ final class LocalCluster {
             if verificationAttempts >= Self.verificationAttemptsMax {
                 return stop(code: 1, "stopping: this is not the expected cluster")
             }
-            // A member may have ended in the meantime. The proof is repeated when all are healthy.
+            // A member may have ended in the meantime. The verification is repeated when all are healthy.
             stage = .starting
         }
     }
@@ -226,7 +228,7 @@ final class LocalCluster {
         for member in late {
             let state =
                 switch member.view?.health {
-                case .unhealthy(let reason), .unreachable(let reason): reason
+                case .unhealthy(let reason), .down(let reason), .unknown(let reason): reason
                 default: "is not running"
                 }
             let why = LogTail.lastError(member.log, from: member.logOffset).map { "; last error: \($0)" } ?? ""
@@ -240,7 +242,7 @@ final class LocalCluster {
         if healthy >= quorum { ready(members.first(where: \.isLeader)?.host.name ?? "unknown") }
     }
 
-    // MARK: The end
+    // MARK: Stopping
 
     private func stop(code: Int32, _ why: String) {
         guard stage != .stopping else { return }

@@ -1,7 +1,7 @@
 import Glibc
 import Linux
 
-/// Ensures that only one `covey up` at a time works on a folder. The kernel releases the lock however the process ends.
+/// Ensures that only one `covey up` at a time works on a directory. The kernel releases the lock however the process ends.
 struct StateDirectoryLock: ~Copyable {
     private let descriptor: Int32
 

@@ -1,9 +1,10 @@
-// Looks at a cluster from wherever a command runs. `covey status`, `covey top` and the status page show the result. The ledger
-// decides who is a member: that of a local cluster, that of the agents where the operator's identity is present, or the copy on a
-// host.
+// Observes a cluster from wherever a command runs, for `covey status`, `covey top` and the status page. The membership comes from the
+// verified cluster record on an operator's machine, from its copy on a host, and from the ledger of a local cluster.
 
 import AgentAPI
+import AgentProtocol
 import Certificates
+import ClusterIO
 import Crypto
 import Inventory
 import Linux
@@ -11,15 +12,16 @@ import Operations
 import Planner
 import Primitives
 import Protobuf
+import Transport
 
 struct ClusterObserver: Sendable {
-    /// Where this command runs, which decides where it finds the ledger and the certificates.
+    /// Where this command runs, which decides where it finds the membership and the certificates.
     private enum ObservationSource: Sendable {
         /// On a machine with a cluster of `covey up`.
         case local
         /// On the operator's machine.
-        case fleet
-        /// On a host. Its agent leaves a copy of the ledger beside the inventory.
+        case `operator`
+        /// On a host. Its agent leaves a copy of the membership beside the inventory.
         case host(directory: String)
         /// On a host with an inventory file but no cluster yet.
         case waiting(note: String)
@@ -34,15 +36,18 @@ struct ClusterObserver: Sendable {
 
     private var inventory: Inventory { file.inventory }
 
-    /// An empty path stands for the usual place.
-    init(_ file: InventoryFile, stateDirectory: String, credentials given: TLSCredentials = .none) {
+    private let probes = MemberProbes()
+    var isLocalCluster: Bool { if case .local = vantagePoint { true } else { false } }
+
+    /// An empty path in `given` stands for the default location.
+    init(_ file: InventoryFile, _ directory: StateDirectory, credentials given: TLSCredentials = .none) {
         self.file = file
-        directory = StateDirectory(stateDirectory, cluster: file.inventory.name)
+        self.directory = directory
         let beside = file.path.lastIndex(of: "/").map { String(file.path[..<$0]) } ?? "."
         let isProcesses = file.inventory.supervisor == .processes
         var usual = directory.client
         if FileSystem.isAccessible(ClusterCAs.operatorDirectory(directory) + "/agent.crt") {
-            vantagePoint = .fleet
+            vantagePoint = .operator
         } else if let own = ["", "/" + file.inventory.name].map({ beside + $0 }).first(where: {
             FileSystem.isAccessible($0 + "/ledger.json") && (file.inventory.clientCA.isNone || FileSystem.isAccessible($0 + "/client"))
         }) {
@@ -50,7 +55,7 @@ struct ClusterObserver: Sendable {
             usual = own + "/client"
         } else if let note = InventoryFileStatus.readLocal(in: "\(beside)/\(file.inventory.name)") {
             vantagePoint = .waiting(note: note)
-        } else if isProcesses {
+        } else if isProcesses, file.inventory.uid == nil {
             vantagePoint = .local
         } else {
             vantagePoint = .outside
@@ -68,95 +73,142 @@ struct ClusterObserver: Sendable {
             key: given.key.isEmpty ? usual + "/client.key" : given.key)
     }
 
-    /// Call this before asking anything, because without a cluster there are no credentials either.
-    func prepare() throws(CommandFailure) {
+    /// Call this first: without a cluster there are no credentials either.
+    func prepare() throws(OperationError) {
+        try directory.checkOwner(file)
         switch vantagePoint {
         case .local: _ = try localLedger()
-        case .fleet: ClusterCAs.renewOperator(directory, inventory)
-        case .waiting(let note): throw CommandFailure(code: 3, text: "there is no cluster \(inventory.name) yet. \(note)")
+        case .operator: ClusterCAs.renewOperator(directory, inventory)
+        case .waiting(let note): throw OperationError(code: 3, text: "there is no cluster \(inventory.name) yet. \(note)")
         case .outside where !credentials.isPlaintext && !FileSystem.isAccessible(credentials.certificate):
-            throw CommandFailure(
+            throw OperationError(
                 code: ClusterReport.HealthLevel.unknown.exitCode,
-                text: "cannot query cluster \(inventory.name): this machine has no certificate for it "
-                    + "(\(credentials.certificate)). To manage the cluster from here: covey operator request NAME")
+                text: "this machine has no certificate for cluster \(inventory.name) in \(directory.root).\n\(ClusterCAs.noAccessAdvice)")
         case .host, .outside: break
         }
     }
 
-    /// Nil when agents cannot be asked from here.
-    func agents() throws(CommandFailure) -> AgentClient? {
-        guard case .fleet = vantagePoint else { return nil }
-        try renewOperator()
-        do throws(OperationError) { return try AgentClient(inventory, directory) } catch {
-            throw CommandFailure(code: error.code, text: error.text)
-        }
+    /// An operator observes through the agents, and has no client certificate until a lost client CA has been replaced.
+    func httpClient(on loop: EventLoop) throws -> MemberHTTPClient {
+        if case .operator = vantagePoint { MemberHTTPClient(lazilyOn: loop, credentials) } else { try MemberHTTPClient(loop, credentials) }
     }
 
-    func observe(_ memberHTTP: MemberHTTPClient, _ agents: AgentClient?, _ memory: inout LastKnownStatus)
-        async throws(CommandFailure) -> ClusterReport
+    /// Nil unless this is an operator's machine. Reading needs no CA keys.
+    func reader() throws(OperationError) -> ClusterReader? {
+        guard case .operator = vantagePoint else { return nil }
+        let (uid, own) = (try directory.uid(of: file), CallerIdentity.toAgents(directory))
+        try renewOperator()
+        do {
+            let environment = Environment(
+                transport: GRPCAgentTransport(own), runtime: SystemRuntime(InterruptHandler()),
+                console: TerminalConsole(inventory, hooks: nil, confirmation: .refuse), signatures: try CertificateSignatures(own),
+                files: OperatorFiles(inventoryPath: file.path, directory: directory), certificates: nil, owner: "")
+            return try ClusterReader(AgentPool(uid: uid, inventory, environment.transport), environment)
+        } catch { throw OperationError(error) }
+    }
+
+    func observe(_ memberHTTP: MemberHTTPClient, _ reader: ClusterReader?, _ memory: inout LastKnownStatus)
+        async throws(OperationError) -> ClusterReport
     {
-        var evidence = ClusterReport.Observations()
-        var notes: [String] = []
-        var early: [String: MemberView] = [:]
-        switch vantagePoint {
-        case .local:
-            evidence.ledger = try localLedger()
-            evidence.certificates = localCertificates()
-            evidence.disks = localDisks()
-            do throws(SystemError) {
-                if try StateDirectoryLock.holder(of: directory.lock).isEmpty {
-                    notes.append("`covey up` is not running; start it: covey up \(file.path)")
-                }
-            } catch { notes.append("cannot determine whether `covey up` is running: \(error)") }
-        case .fleet:
-            guard let agents else { unreachable("an operator's machine has an agent client") }
-            // Asked at the same time, because the members are known only after the agents have answered.
-            async let responses = [String: MemberView].observe(inventory.hosts, memberHTTP)
-            let hosts = inventory.hosts.map(\.name)
-            var seen = await agents.observe(hosts, inventory.name, retriesWhenBusy: false)
-            early = await responses
-            // An agent may be busy for some seconds. Beside a member that serves it is asked again, before it is called silent.
-            let busy = hosts.filter { seen[$0] == nil && (early[$0]?.isReachable ?? false) }
-            if !busy.isEmpty { seen.merge(await agents.observe(busy, inventory.name, retriesWhenBusy: false)) { _, later in later } }
-            evidence = await collectEvidence(seen, agents)
-            evidence.applyCommand = "covey apply -f \(file.path)"
-            if evidence.ledger == nil && !evidence.allAgentsUnreachable && evidence.unreachableAgents.isEmpty {
-                let note = evidence.notes.map { "\n  - \($0)" }.joined()
-                throw CommandFailure(
-                    code: 3, text: "no agent has a record of cluster \(inventory.name); create it: \(evidence.applyCommand)\(note)")
+        var report: ClusterReport
+        if let reader {
+            let view = try await observe(through: reader)
+            memory.operation = view.operation
+            report = ClusterReport(inventory, view, file: file.path, now: Clock.wall())
+            if view.agents.isEmpty {
+                report.level = .unknown
+                let isRejected = view.unreachable.values.contains { $0.contains("certificate") }
+                let advice = isRejected ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"
+                report.reasons.insert("no agent is reachable, so the cluster's state is unknown: \(advice)", at: 0)
             }
-            evidence.ledger = evidence.ledger ?? memory.ledger
-        case .host(let directory):
-            let path = directory + "/ledger.json"
-            evidence.ledger = try Ledger.load(path)
-            evidence.source = path
-            if let note = InventoryFileStatus.readLocal(in: directory) { evidence.notes.append(note) }
-            evidence.applyCommand = "covey apply"
-        case .waiting, .outside: break
+        } else if case .host(let directory) = vantagePoint {
+            report = try await observeFromHost(directory, memberHTTP)
+        } else if isLocalCluster {
+            report = try await observeLocalCluster()
+        } else {
+            report = await probeMembers(ClusterReport.Observations())
         }
-        let members =
-            evidence.ledger.map { ledger in
-                inventory.hosts.filter(ledger.has) + ClusterReport.membersMissingFromInventory(inventory, ledger)
-            } ?? inventory.voters
-        // When agents do not accept the caller, their public pages still answer.
-        let isHost = if case .host = vantagePoint { true } else { false }
-        async let pages = isHost ? AgentMetricsScraper.scrape(members, inventory.name, memberHTTP) : [:]
-        async let own = isHost ? AgentMetricsScraper.scrapeLocalAgent(inventory, memberHTTP) : nil
-        let known = early
-        var views = await [String: MemberView].observe(members.filter { known[$0.name] == nil }, memberHTTP)
-        for member in members { views[member.name] = views[member.name] ?? known[member.name] }
-        if isHost { evidence.add(await pages, await own) }
-        let now = Clock.wall()
-        evidence.observed = now
-        evidence.ages = memory.fillInUnreachable(&views, now)
-        memory.ledger = evidence.ledger
-        var report = ClusterReport(inventory, evidence, views)
-        report.reasons += notes
+        memory.fillInUnreachable(&report, Clock.wall())
         return report
     }
 
-    /// On a machine with the authorities, every command renews the operator's own certificates in time.
-    private func renewOperator() throws(CommandFailure) {
+    private func observe(through reader: ClusterReader) async throws(OperationError) -> ClusterView {
+        // The direct probes start now, so that a dead host costs one timeout and not two. Only those that are needed are awaited.
+        let early = (reader.record?.hosts ?? inventory.hosts).filter { !reader.agents.excluded.contains($0.name) }
+            .map { host in (host: host, report: Task { await probes.probe(host, credentials) }) }
+        var view = await reader.observe(.full, policy: .probe)
+        var direct: [String: AgentPB.MemberReport] = [:]
+        let members = view.ledger?.members.map(\.name) ?? inventory.voters.map(\.name)
+        for host in view.record?.hosts ?? inventory.hosts where view.agents[host.name] == nil && members.contains(host.name) {
+            let task = early.first { $0.host.clientURL == host.clientURL }?.report
+            direct[host.name] = if let task { await task.value } else { await probes.probe(host, credentials) }
+        }
+        // A failed TLS handshake shows that the member runs, and its reason explains more than the agent's timeout.
+        func isRejected(_ report: AgentPB.MemberReport) -> Bool { report.reason.contains("handshake failed") }
+        // An agent beside a running member may only be busy, so it gets a second chance.
+        if direct.values.contains(where: { MemberView($0).isReachable || isRejected($0) }) {
+            view = await reader.observe(.full, policy: .probe)
+        }
+        for (host, report) in direct where view.agents[host] == nil && (report.state != .unknown || isRejected(report)) {
+            view.add(report, of: host)
+        }
+        guard view.ledger == nil, view.unreachable.isEmpty, view.invalidRecords.isEmpty else { return view }
+        let notes = view.agents.sorted { $0.key < $1.key }.compactMap { host, agent -> String? in
+            guard let state = agent.file, !state.problem.isEmpty || !state.message.isEmpty else { return nil }
+            return "\n  - \(host): \(state.path) \(state.problem.isEmpty ? state.message : "ignored: " + state.problem)"
+        }
+        if view.record?.endedTimelines.isEmpty == false {
+            throw OperationError(
+                code: 3,
+                text: "cluster \(inventory.name) has no members. To bring its data back: covey quarantine ls. To create an empty cluster: "
+                    + Remedy.apply.command(file: file.path))
+        }
+        throw OperationError(
+            code: 3,
+            text: "no agent has a record of cluster \(inventory.name); create it: \(Remedy.apply.command(file: file.path))\(notes.joined())"
+        )
+    }
+
+    func observeLocalCluster() async throws(OperationError) -> ClusterReport {
+        var evidence = ClusterReport.Observations(ledger: try localLedger(), certificates: localCertificates())
+        evidence.disks = localDisks()
+        var report = await probeMembers(evidence)
+        do throws(SystemError) {
+            if try StateDirectoryLock.holder(of: directory.lock).isEmpty {
+                report.reasons.append("`covey up` is not running; start it: covey up \(file.path)")
+            }
+        } catch { report.reasons.append("cannot determine whether `covey up` is running: \(error)") }
+        return report
+    }
+
+    /// Agents do not accept a caller without an operator certificate, so their public pages are read instead.
+    private func observeFromHost(_ directory: String, _ memberHTTP: MemberHTTPClient) async throws(OperationError) -> ClusterReport {
+        let path = directory + "/ledger.json"
+        guard let ledger = try Ledger.load(path) else { throw OperationError(text: "\(path) is not a valid copy of the membership") }
+        var evidence = ClusterReport.Observations(ledger: ledger, source: path, applyCommand: "covey apply")
+        if let note = InventoryFileStatus.readLocal(in: directory) { evidence.notes.append(note) }
+        async let pages = AgentMetricsScraper.scrape(members(ledger), inventory.name, memberHTTP)
+        async let own = AgentMetricsScraper.scrapeLocalAgent(inventory, memberHTTP)
+        let views = await [String: MemberView].observe(members(ledger), credentials)
+        evidence.add(await pages, await own)
+        evidence.observed = Clock.wall()
+        return ClusterReport(inventory, evidence, views)
+    }
+
+    private func probeMembers(_ evidence: ClusterReport.Observations) async -> ClusterReport {
+        let views = await [String: MemberView].observe(evidence.ledger.map(members) ?? inventory.voters, credentials)
+        var evidence = evidence
+        (evidence.observed, evidence.file) = (Clock.wall(), file.path)
+        return ClusterReport(inventory, evidence, views)
+    }
+
+    private func members(_ ledger: Ledger) -> [Inventory.Host] {
+        inventory.hosts.filter { ledger.has($0) || ledger.member(named: $0.name) != nil }
+            + ClusterReport.membersMissingFromInventory(inventory, ledger)
+    }
+
+    /// On a machine with the CA keys, every command renews the operator's own certificates in time.
+    private func renewOperator() throws(OperationError) {
         let path = ClusterCAs.operatorDirectory(directory) + "/agent.crt"
         let now = Int64(Clock.wall() / 1_000_000_000)
         do throws(PKIError) {
@@ -167,20 +219,20 @@ struct ClusterObserver: Sendable {
                 return
             }
             do throws(PKIError) { _ = try ClusterCAs(directory, inventory) } catch {
-                // Told by `prepare`. Who only looks needs no authority while these are good.
+                // `prepare` has reported the error. Reading needs no CA while the certificate is valid.
                 guard let leaf = try Certificate.load(path).first, leaf.notAfter > now else { throw error }
             }
-        } catch { throw CommandFailure(code: 3, text: "\(error)") }
+        } catch { throw OperationError(code: 3, text: "\(error)") }
     }
 
-    private func localLedger() throws(CommandFailure) -> Ledger {
+    private func localLedger() throws(OperationError) -> Ledger {
         guard FileSystem.mayExist(directory.ledger) else {
-            throw CommandFailure(
+            throw OperationError(
                 code: 3, text: "there is no cluster \(inventory.name) in \(directory.root); create it: covey up \(file.path)"
             )
         }
         guard let ledger = try Ledger.load(directory.ledger) else {
-            throw CommandFailure(code: 1, text: "\(directory.ledger) is not a valid membership ledger")
+            throw OperationError(code: 1, text: "\(directory.ledger) is not a valid membership ledger")
         }
         return ledger
     }
@@ -204,70 +256,37 @@ struct ClusterObserver: Sendable {
         return disks
     }
 
-    private func collectEvidence(_ seen: [String: AgentPB.ObserveResponse], _ agents: AgentClient) async -> ClusterReport.Observations {
-        var evidence = ClusterReport.Observations()
-        let discardedTokens = Set(seen.values.flatMap(\.discardedTokens))
-        evidence.ledger = Ledger.newest(seen.values.compactMap { Ledger(text: $0.ledger) }.filter { !discardedTokens.contains($0.token) })
-        evidence.source = "agents of \(seen.keys.sorted().joined(separator: ", "))"
-        let inEffect = seen.values.filter { $0.inventoryDigest == evidence.ledger?.digest.hex }
-        evidence.generationInEffect = inEffect.map(\.inventoryGeneration).max() ?? 0
-        evidence.unreachableAgents = Set(inventory.hosts.map(\.name).filter { seen[$0] == nil })
-        evidence.allAgentsUnreachable = seen.isEmpty
-        evidence.notes = InventoryFileStatus.lines(seen) + AgentCertificateWarnings.lines(inventory, seen)
-        for (host, end) in await agents.expiredAgentCertificates(evidence.unreachableAgents.sorted()).sorted(by: { $0.key < $1.key }) {
-            evidence.notes.append("\(host): \(AgentIdentity.expiredMessage(host, end))")
+}
+
+/// Probes members directly, and keeps the connections for the next observation.
+private final class MemberProbes: Sendable {
+    private let clients = Mutex<[String: MemberClient]>([:])
+
+    func probe(_ host: Inventory.Host, _ credentials: TLSCredentials) async -> AgentPB.MemberReport {
+        let client = clients.withLock { clients in
+            let client = clients[host.clientURL] ?? MemberClient(host: host, address: host.address, credentials: credentials)
+            clients[host.clientURL] = client
+            return client
         }
-        let now = Int64(Clock.wall() / 1_000_000_000)
-        var certificates: [String: Int64] = [:]
-        for (host, agent) in seen {
-            if !agent.host.isEmpty, agent.host != host {
-                evidence.notes.append("\(host) was enrolled as \(agent.host): use that name in the inventory")
-            }
-            // The one that ends first is the one that counts.
-            certificates[host] = agent.certificates.map { $0.notAfter - now }.min()
-            if let own = agent.agentCertificate { evidence.identities[host] = own.notAfter - now }
-            if !agent.activeRelease.isEmpty, agent.unit?.active == "active" {
-                evidence.releases[host] = .init(runs: agent.runningRelease, next: agent.activeRelease)
-            }
-            if agent.syncTime > 0 { evidence.syncTimes[host] = agent.syncTime }
-            evidence.add(host, agent)
-            if let unit = agent.unit, unit.active != "active" {
-                evidence.units[host] =
-                    "\(unit.isMasked ? "masked" : unit.active) (exit \(unit.exitStatus))"
-                    // Whoever is in trouble is told of below, in better words.
-                    + (unit.lastError.isEmpty || evidence.findings[host] != nil ? "" : ", last error: \(unit.lastError)")
-            }
-        }
-        evidence.certificates = certificates
-        // A reinstalled host knows nothing about its former data.
-        for member in evidence.ledger?.members ?? [] where member.wasStarted {
-            guard let agent = seen[member.name], !agent.hasData, !HealthProblem.isDataQuarantined(by: agent.operation, agent.unit) else {
-                continue
-            }
-            if evidence.findings[member.name] == nil {
-                evidence.findings[member.name] = ["\(HealthProblem.data.text): covey member rebuild \(member.name)"]
-            }
-        }
-        return evidence
+        return await client.probe(isDetailed: true)
     }
 }
 
-/// What silent members said when they last answered, shown with its age.
+/// What a repeated observation remembers.
 struct LastKnownStatus {
-    var ledger: Ledger?
+    /// The current or last operation; nil unless the agents were queried.
+    var operation: AgentPB.Operation?
     private var last: [String: (facts: MemberView.Facts, at: UInt64)] = [:]
 
-    /// Fills in the last answers of silent members, and returns how many seconds old they are, by host.
-    mutating func fillInUnreachable(_ views: inout [String: MemberView], _ now: UInt64) -> [String: Int64] {
-        var ages: [String: Int64] = [:]
-        for (host, view) in views {
-            if let facts = view.facts {
-                last[host] = (facts, now)
-            } else if let old = last[host] {
-                views[host]?.facts = old.facts
-                ages[host] = Int64((now &- old.at) / 1_000_000_000)
+    /// Shows the last response of each unreachable member, with its age. The health level is not affected.
+    mutating func fillInUnreachable(_ report: inout ClusterReport, _ now: UInt64) {
+        for (index, row) in report.rows.enumerated() where row.view != nil {
+            if let facts = row.view?.facts {
+                last[row.host.name] = (facts, now)
+            } else if let old = last[row.host.name] {
+                report.rows[index].view?.facts = old.facts
+                report.rows[index].age = Int64((now - min(now, old.at)) / 1_000_000_000)
             }
         }
-        return ages
     }
 }

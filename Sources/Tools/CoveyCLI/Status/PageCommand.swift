@@ -2,6 +2,8 @@
 // with the operator's own certificates, so the hosts need not open a port for it.
 
 import CLI
+import Certificates
+import ClusterIO
 import Console
 import Inventory
 import Linux
@@ -23,13 +25,13 @@ extension Subcommand {
             ]), printsWarnings: false
     ) { file, values in
         do {
-            let observer = ClusterObserver(file, stateDirectory: values.text("state-dir"))
+            let observer = ClusterObserver(file, try StateDirectory(values.text("state-dir"), of: file.inventory))
             try observer.prepare()
             let loop = try EventLoop()
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = try SignalHandler(loop) { _ in loop.stop() }
-            let memberHTTP = try MemberHTTPClient(loop, observer.credentials)
-            let feed = StatusPageFeed(loop, memberHTTP, observer, agents: try observer.agents(), source: "this machine")
+            let memberHTTP = try observer.httpClient(on: loop)
+            let feed = StatusPageFeed(loop, memberHTTP, observer, reader: try observer.reader(), source: "this machine")
             try feed.listen(values.isSet("listen") ? values.text("listen") : "127.0.0.1:0", .link)
             if TerminalOutput.isJSONMode.isSet {
                 TerminalOutput.json(["page": .string(feed.address)])
@@ -42,7 +44,7 @@ extension Subcommand {
             memberHTTP.stop()
             _ = consume signals
             return 0
-        } catch let error as CommandFailure {
+        } catch let error as OperationError {
             TerminalOutput.problem(error.text, of: "ui")
             return error.code
         } catch let error as StatusPageFeed.Refusal {

@@ -1,7 +1,9 @@
-// `covey status`: asks every member of a cluster (`ClusterObserver`) and shows what they say. The exit code is the verdict.
+// `covey status`: shows the health of a cluster and of each member. The exit code is the health level.
 
 import AgentAPI
 import CLI
+import Certificates
+import ClusterIO
 import Inventory
 import Linux
 import Operations
@@ -12,7 +14,7 @@ extension Subcommand {
         Command(
             "status", CommonOptions.inventory, "show the members of a cluster and their health",
             description: """
-                Membership is read from the ledger. If the inventory differs, the output shows what to change in it.
+                Membership is read from the cluster record. If the inventory differs, the output shows what to change in it.
                 Exit codes: 0 HEALTHY, 11 DEGRADED, 12 AT-RISK, 13 NO-QUORUM, 14 UNKNOWN, 3 no such cluster;
                 with --detailed-exitcode, 10 for a healthy cluster that differs from its inventory.
                 """,
@@ -28,7 +30,14 @@ extension Subcommand {
     ) { file, values in
         let credentials = TLSCredentials(
             trustedCA: values.text("cacert"), certificate: values.text("cert"), key: values.text("key"))
-        let clusterObserver = ClusterObserver(file, stateDirectory: values.text("state-dir"), credentials: credentials)
+        let clusterObserver: ClusterObserver
+        do throws(OperationError) {
+            clusterObserver = ClusterObserver(
+                file, try StateDirectory(values.text("state-dir"), of: file.inventory), credentials: credentials)
+        } catch {
+            TerminalOutput.problem(error.text, of: "status")
+            return ClusterReport.HealthLevel.unknown.exitCode
+        }
         return StatusCommand(observer: clusterObserver, asJSON: values.asJSON).run(
             watching: values.bool("watch"), isDetailed: values.bool("detailed-exitcode"))
     }
@@ -47,20 +56,20 @@ private struct StatusCommand {
             let screen = StatusScreen(loop, asJSON: asJSON, isWatching: watching, isDetailed: isDetailed)
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = watching ? try SignalHandler(loop) { _ in screen.end() } : nil
-            let memberHTTP = try MemberHTTPClient(loop, observer.credentials)
-            let agents = try observer.agents()
+            let memberHTTP = try observer.httpClient(on: loop)
+            let reader = try observer.reader()
             let clusterObserver = observer
             let mailbox = loop.mailbox
             Task {
                 var memory = LastKnownStatus()
                 while true {
-                    let report: Result<ClusterReport, CommandFailure>
-                    do throws(CommandFailure) {
-                        report = .success(try await clusterObserver.observe(memberHTTP, agents, &memory))
+                    let report: Result<ClusterReport, OperationError>
+                    do throws(OperationError) {
+                        report = .success(try await clusterObserver.observe(memberHTTP, reader, &memory))
                     } catch { report = .failure(error) }
                     mailbox.post { screen.show(report) }
                     guard watching else { return }
-                    // Only the end of the program cancels this.
+                    // Only the end of the process cancels this.
                     try? await Task.sleep(for: Self.watchInterval)
                 }
             }
@@ -68,7 +77,7 @@ private struct StatusCommand {
             memberHTTP.stop()
             _ = consume signals
             return screen.code
-        } catch let error as CommandFailure {
+        } catch let error as OperationError {
             TerminalOutput.problem(error.text, of: "status")
             return error.code
         } catch {

@@ -1,7 +1,8 @@
-// Fills the status page of `covey up` and `covey ui` with what `covey status` would say now: every second while somebody has the
-// page open, otherwise every twenty seconds for the plots.
+// Feeds the status page of `covey up` and `covey ui`: every second while the page is open, otherwise every twenty seconds for the plots.
 
 import AgentAPI
+import AgentProtocol
+import ClusterIO
 import Console
 import Crypto
 import Glibc
@@ -13,7 +14,7 @@ import Planner
 import Primitives
 import Protobuf
 
-// Used on the loop's thread only, but for the task that waits for answers.
+// Used on the loop's thread only, except by the task that waits for responses.
 final class StatusPageFeed: @unchecked Sendable {
     struct Refusal: Error { var text: String }
 
@@ -23,7 +24,7 @@ final class StatusPageFeed: @unchecked Sendable {
     private let loop: EventLoop
     private let memberHTTP: MemberHTTPClient
     private let observer: ClusterObserver
-    private let agents: AgentClient?
+    private let reader: ClusterReader?
     private let source: String
     private let page: StatusPageServer
     private let file: PlotHistoryFile
@@ -33,22 +34,23 @@ final class StatusPageFeed: @unchecked Sendable {
     /// Whether the page opens without a link or a certificate.
     private var isAnonymous = true
 
-    /// The result of one look at the cluster.
+    /// The result of one observation.
     private struct Sample: Sendable {
-        /// Nil when there is nothing to look at because the ledger is missing. `covey status` explains it.
+        /// Nil if the cluster does not exist. `covey status` explains it.
         var report: ClusterReport?
         var counts: [String: MemberCounters]
         var memory: LastKnownStatus
-        var more: OperationActivity
+        var audit: [JSONValue]
     }
 
-    /// `agents`: nil when the operator's identity is not on this machine.
-    init(_ loop: EventLoop, _ memberHTTP: MemberHTTPClient, _ clusterObserver: ClusterObserver, agents: AgentClient? = nil, source: String)
-    {
+    /// `reader`: nil when the operator's identity is not on this machine.
+    init(
+        _ loop: EventLoop, _ memberHTTP: MemberHTTPClient, _ clusterObserver: ClusterObserver, reader: ClusterReader? = nil, source: String
+    ) {
         self.loop = loop
         self.memberHTTP = memberHTTP
         self.observer = clusterObserver
-        self.agents = agents
+        self.reader = reader
         self.source = source
         page = StatusPageServer(loop)
         file = PlotHistoryFile(clusterObserver.directory.root + "/pace")
@@ -74,23 +76,24 @@ final class StatusPageFeed: @unchecked Sendable {
         let cluster = observer.file.inventory.name
         page.show(plots: file.read(now: now), of: cluster)
         refresh()
-        guard let agents else { return }
-        let (hosts, mailbox) = (observer.file.inventory.hosts.map(\.name), loop.mailbox)
+        guard let agents = reader?.agents else { return }
+        let mailbox = loop.mailbox
         Task {
-            let plots = await OperationActivity.metricsHistory(agents, hosts, cluster)
+            let plots = await AgentHistory.metrics(agents)
             mailbox.post { if !plots.isEmpty { self.page.show(plots: plots, of: cluster) } }
         }
     }
 
     private func refresh() {
         guard page.isWatched || sampler.isDue(at: loop.now) else { return scheduleRefresh() }
-        let (clusterObserver, memberHTTP, agents, mailbox, memory) = (observer, memberHTTP, agents, loop.mailbox, memory)
+        let (clusterObserver, memberHTTP, reader, mailbox, memory) = (observer, memberHTTP, reader, loop.mailbox, memory)
         Task {
             async let counts = MetricsSampler.scrape(clusterObserver.file.inventory.hosts, memberHTTP)
-            async let more = OperationActivity.fetch(agents, clusterObserver.file.inventory)
+            async let audit = AgentHistory.audit(reader?.agents)
             var memory = memory
-            let report = try? await clusterObserver.observe(memberHTTP, agents, &memory)
-            let seen = Sample(report: report, counts: await counts, memory: memory, more: await more)
+            // The page keeps its last report if there is no new one.
+            let report = try? await clusterObserver.observe(memberHTTP, reader, &memory)
+            let seen = Sample(report: report, counts: await counts, memory: memory, audit: await audit)
             mailbox.post { self.publish(seen) }
         }
     }
@@ -107,44 +110,33 @@ final class StatusPageFeed: @unchecked Sendable {
         var document = StatusPageModel(report, source: source)
         document.rates = members
         document.setPrefixes(from: seen.counts, isAnonymous: isAnonymous)
-        document.operation = seen.more.operation
-        document.audit = seen.more.audit
+        document.operation = seen.memory.operation
+        document.audit = seen.audit
         page.show([document])
     }
 }
 
-/// What agents know beyond `covey status`: the current operation and the latest ones.
-struct OperationActivity: Sendable {
-    var operation: AgentPB.Operation?
-    /// The latest audit records, oldest first.
-    var audit: [JSONValue] = []
-
-    /// Takes the points of the host that has observed the cluster for longest.
-    static func metricsHistory(_ agents: AgentClient, _ hosts: [String], _ cluster: String) async -> [ClusterRates] {
-        let request = CommandRequest(PlotHistoryQuery(), header: AgentPB.StepHeader(cluster: cluster, step: PlotHistoryQuery.name))
-        let all = await hosts.concurrentMap { host -> [ClusterRates] in
-            // The report shows which hosts do not answer.
-            let response: CommandResponse? = try? await agents.call(
-                host, CommandRequest<PlotHistoryQuery>.method, request, seconds: 5, isStep: false)
-            return response.map { PlotHistoryQuery.points($0.facts) } ?? []
+/// The history that agents keep. Unreachable hosts are skipped, because the report shows them.
+private enum AgentHistory {
+    /// The points of the host that has observed the cluster for longest.
+    static func metrics(_ agents: AgentPool) async -> [ClusterRates] {
+        let all = await agents.hosts.concurrentMap { host -> [ClusterRates] in
+            // An unreachable host has no points.
+            (try? await agents.query(PlotHistoryQuery(), of: host, seconds: 5, policy: .probe)).map { PlotHistoryQuery.points($0) } ?? []
         }
         return all.max { $0.count < $1.count } ?? []
     }
 
-    static func fetch(_ agents: AgentClient?, _ inventory: Inventory) async -> OperationActivity {
-        guard let agents else { return OperationActivity() }
-        async let seen = agents.observe(inventory.hosts.map(\.name), inventory.name, retriesWhenBusy: false)
-        let logs = await inventory.hosts.map(\.name).concurrentMap { host -> [JSONValue] in
-            let request = AgentPB.ReadAuditRequest(cluster: inventory.name, last: UInt32(StatusPageModel.auditMax))
-            // The report shows which hosts do not answer.
-            let response: AgentPB.ReadAuditResponse? = try? await agents.call(host, RPC.Agent.readAudit, request, seconds: 4)
+    /// The latest audit records, oldest first.
+    static func audit(_ agents: AgentPool?) async -> [JSONValue] {
+        guard let agents else { return [] }
+        let request = AgentPB.ReadAuditRequest(cluster: agents.cluster, last: UInt32(StatusPageModel.auditMax))
+        let logs = await agents.hosts.concurrentMap { host -> [JSONValue] in
+            // An unreachable host has no records.
+            let response: AgentPB.ReadAuditResponse? = try? await agents.call(
+                host, RPC.Agent.readAudit, request, seconds: 4, policy: .probe)
             return StatusPageModel.records(response?.data ?? [])
         }
-        var more = OperationActivity()
-        more.operation = await seen.values.compactMap(\.operation).max {
-            ($0.epoch, $0.parsedStatus?.number ?? 0) < ($1.epoch, $1.parsedStatus?.number ?? 0)
-        }
-        more.audit = StatusPageModel.merged(logs)
-        return more
+        return StatusPageModel.merged(logs)
     }
 }

@@ -1,5 +1,6 @@
 // Prints reports: once, repeatedly in the same place of a terminal, or, without a terminal, one line per change.
 
+import ClusterIO
 import Glibc
 import Inventory
 import JSON
@@ -33,7 +34,7 @@ final class StatusScreen: @unchecked Sendable {
         loop.stop()
     }
 
-    func show(_ result: Result<ClusterReport, CommandFailure>) {
+    func show(_ result: Result<ClusterReport, OperationError>) {
         switch result {
         case .failure(let refused):
             code = refused.code
@@ -49,7 +50,7 @@ final class StatusScreen: @unchecked Sendable {
         if !isWatching { loop.stop() }
     }
 
-    /// False when nobody reads the output any more.
+    /// False when the output is closed.
     private func write(_ report: ClusterReport) -> Bool {
         guard isWatching else { return asJSON ? TerminalOutput.document(PrettyJSON.text(report.json)) : put(report.text) }
         if isTerminal && !asJSON { return put(report.text, over: "\u{1b}[H\u{1b}[2J") }
@@ -60,8 +61,8 @@ final class StatusScreen: @unchecked Sendable {
         return put(lines.map { "\(time)  \($0)\n" }.joined())
     }
 
-    /// `over`: our own control characters for the terminal. Those in the text are removed, because it contains what others say.
-    private func put(_ text: String, over orders: String = "") -> Bool {
-        StandardStreams.write(STDOUT_FILENO, Array((orders + ControlCharacterEscaping.of(text)).utf8))
+    /// `over`: control characters for the terminal. Those in `text` are escaped, because hosts supply parts of it.
+    private func put(_ text: String, over prefix: String = "") -> Bool {
+        StandardStreams.write(STDOUT_FILENO, Array((prefix + ControlCharacterEscaping.of(text)).utf8))
     }
 }

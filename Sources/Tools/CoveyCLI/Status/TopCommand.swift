@@ -2,6 +2,8 @@
 
 import AgentAPI
 import CLI
+import Certificates
+import ClusterIO
 import Console
 import CoveyClient
 import Glibc
@@ -34,8 +36,15 @@ extension Subcommand {
             TerminalOutput.problem("--interval must be between 100ms and 1m", of: "top")
             return 2
         }
+        let observer: ClusterObserver
+        do throws(OperationError) {
+            observer = ClusterObserver(file, try StateDirectory(values.text("state-dir"), of: file.inventory))
+        } catch {
+            TerminalOutput.problem(error.text, of: "top")
+            return error.code
+        }
         return TopCommand(
-            observer: ClusterObserver(file, stateDirectory: values.text("state-dir")), asJSON: values.asJSON,
+            observer: observer, asJSON: values.asJSON,
             interval: .nanoseconds(interval),
             countsKeys: values.bool("keys")
         ).run()
@@ -55,13 +64,13 @@ private struct TopCommand {
             let isLive = StandardStreams.isTerminal(STDOUT_FILENO) && !asJSON
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = isLive ? try SignalHandler(loop) { _ in loop.stop() } : nil
-            let memberHTTP = try MemberHTTPClient(loop, observer.credentials)
-            let agents = try observer.agents()
+            let memberHTTP = try observer.httpClient(on: loop)
+            let reader = try observer.reader()
             let changes = countsKeys ? try KeyChangeCounter(observer) : nil
             let (command, mailbox, outcome) = (self, loop.mailbox, Outcome(loop))
             Task {
-                do throws(CommandFailure) {
-                    try await command.show(isLive: isLive, memberHTTP, agents, changes)
+                do throws(OperationError) {
+                    try await command.show(isLive: isLive, memberHTTP, reader, changes)
                 } catch {
                     TerminalOutput.problem(error.text, of: "top")
                     mailbox.post { outcome.code = error.code }
@@ -72,7 +81,7 @@ private struct TopCommand {
             memberHTTP.stop()
             _ = consume signals
             return outcome.code
-        } catch let error as CommandFailure {
+        } catch let error as OperationError {
             TerminalOutput.problem(error.text, of: "top")
             return error.code
         } catch {
@@ -81,20 +90,20 @@ private struct TopCommand {
         }
     }
 
-    /// The first look is only the starting point for the counts.
-    private func show(isLive: Bool, _ memberHTTP: MemberHTTPClient, _ agents: AgentClient?, _ changes: KeyChangeCounter?)
-        async throws(CommandFailure)
+    /// The first sample is only the baseline for the rates.
+    private func show(isLive: Bool, _ memberHTTP: MemberHTTPClient, _ reader: ClusterReader?, _ changes: KeyChangeCounter?)
+        async throws(OperationError)
     {
         var (watch, memory) = (RateTracker(), LastKnownStatus())
         _ = watch.record(await MetricsSampler.scrape(observer.file.inventory.hosts, memberHTTP), at: Clock.monotonic())
         _ = await Self.clients(observer.file.inventory.hosts, memberHTTP)
         try await changes?.begin()
         repeat {
-            // Only the end of the program cancels this.
+            // Only the end of the process cancels this.
             try? await Task.sleep(for: interval)
             async let counts = MetricsSampler.scrape(observer.file.inventory.hosts, memberHTTP)
             async let clients = Self.clients(observer.file.inventory.hosts, memberHTTP)
-            let report = try await observer.observe(memberHTTP, agents, &memory)
+            let report = try await observer.observe(memberHTTP, reader, &memory)
             let counters = await counts
             let rates = watch.record(counters, at: Clock.monotonic())
             var table = TopTable(report: report, rates: rates, prefixes: changes?.takeRates(at: Clock.monotonic()), clients: await clients)
@@ -103,14 +112,14 @@ private struct TopCommand {
             if asJSON {
                 TerminalOutput.document(table.json)
             } else {
-                // Only our own control characters reach the terminal, not those in what others say.
+                // Control characters from hosts and keys must not reach the terminal.
                 let text = (isLive ? "\u{1b}[H\u{1b}[2J" : "") + ControlCharacterEscaping.of(table.text)
                 guard StandardStreams.write(STDOUT_FILENO, Array(text.utf8)) else { return }
             }
         } while isLive
     }
 
-    /// Only Covey's members tell, and only an operator.
+    /// Only Covey members report their clients, and only to an operator.
     private static func clients(_ hosts: [Inventory.Host], _ memberHTTP: MemberHTTPClient) async -> [TopClients.Client] {
         var busy = TopClients()
         let pages = await hosts.concurrentMap { host -> JSONValue? in
@@ -153,10 +162,10 @@ private final class KeyChangeCounter: Sendable {
         client = try Client(configuration)
     }
 
-    func begin() async throws(CommandFailure) {
+    func begin() async throws(OperationError) {
         let watch: Watch
         do throws(ClientError) { watch = try await client.watch(.all) } catch {
-            throw CommandFailure(code: 1, text: "cannot watch the keys: \(error)")
+            throw OperationError(code: 1, text: "cannot watch the keys: \(error)")
         }
         Task {
             // The watch continues elsewhere by itself. When it ends for good, there is nothing more to count.

@@ -1,9 +1,10 @@
-// The last audit record of each host that this machine has seen. A log that was shortened or written anew does not contain it.
+// The last audit record of each host that this machine has verified. A log that was truncated or rewritten does not contain it.
 //
-// A host that was installed anew begins a new log, and cannot have the old record. Only this machine knows that it was enrolled again,
-// and says so once instead of calling the log broken for ever.
+// A reinstalled host starts a new log. Only this machine knows that the host was enrolled again, and reports the restart once instead of
+// reporting a broken log forever.
 
 import Certificates
+import ClusterIO
 import Crypto
 import Inventory
 import JSON
@@ -16,12 +17,14 @@ struct AuditCheckpoints {
     private var seen: [String: AuditChain.Anchor] = [:]
     private var enrolledAgain: Set<String> = []
 
-    init(_ directory: StateDirectory) throws(SystemError) {
+    init(_ directory: StateDirectory) throws {
         path = directory.root + "/audit-seen.json"
-        // The first time there is no file. A damaged file remembers nothing.
-        guard let bytes = try FileSystem.readIfExists(path), let json = try? JSONValue(parsing: bytes) else { return }
-        for member in json.members ?? [] {
-            guard let record = member.value["record"]?.uint64, let hash = member.value["hash"]?.string else { continue }
+        guard let bytes = try FileSystem.readIfExists(path) else { return }
+        let malformed = OperationError(text: "\(path) is malformed. Restore it from a copy, or remove it to trust the logs as they are now")
+        // The parser's error would add nothing to that advice.
+        guard let members = (try? JSONValue(parsing: bytes))?.members else { throw malformed }
+        for member in members {
+            guard let record = member.value["record"]?.uint64, let hash = member.value["hash"]?.string else { throw malformed }
             seen[member.name] = AuditChain.Anchor(record: record, hash: hash)
             if member.value["enrolledAgain"]?.bool == true { enrolledAgain.insert(member.name) }
         }
@@ -39,7 +42,7 @@ struct AuditCheckpoints {
         new.save()
     }
 
-    /// Of a host whose log was never read there is nothing to compare.
+    /// Does nothing for a host whose log was never verified.
     func markReenrolled(_ host: String) {
         guard seen[host] != nil, !wasEnrolledAgain(host) else { return }
         var new = self
@@ -49,7 +52,7 @@ struct AuditCheckpoints {
 
     /// For enrollment, which has already succeeded and must not fail because of this file.
     static func markReenrolled(_ host: String, in directory: StateDirectory) {
-        do throws(SystemError) { try AuditCheckpoints(directory).markReenrolled(host) } catch {
+        do { try AuditCheckpoints(directory).markReenrolled(host) } catch {
             TerminalOutput.problem("cannot read the last verified audit records: \(error)", of: "audit")
         }
     }

@@ -1,6 +1,7 @@
 // Options that several commands take.
 
 import CLI
+import ClusterIO
 import Operations
 
 enum CommonOptions {
@@ -11,8 +12,8 @@ enum CommonOptions {
     static let standard = [file, state]
 
     static let soak = Option("soak", .duration, default: "30s", "How long to wait after each member.")
-    static let confirmPlan = Option(
-        "confirm-plan", .text, "Confirm a plan that puts member data at risk, by giving its hash.")
+    static let yes = Option("yes", .bool, "Accept the losses that the plan shows, without a prompt.")
+    static let exclude = Option("exclude", .list, "Hosts that are neither contacted nor believed, such as a compromised one.")
     static let overrides = [
         Option("override", .list, "Safety checks to skip at your own risk: ALARM, BACKUP, CAUGHTUP, CERT, CLOCK, DISK, QUORUM, VERSION."),
         Option("reason", .text, "Reason for the override, recorded with the operation."),
@@ -22,20 +23,19 @@ enum CommonOptions {
     /// The options of commands that remove members.
     static let memberRemoval =
         [
-            Option("attest-dead", .list, "Hosts that you declare dead: they are off and will stay off. Recorded in the audit log."),
             Option("accept-even", .bool, "Accept an even number of voters."),
             Option("dry-run", .bool, "Show the plan and change nothing."),
-            confirmPlan,
+            yes,
         ] + overrides
     /// The options of commands that change members.
     static let membership = memberRemoval + [catchUpTimeout]
 
-    // MARK: Of clusters on this machine
+    // MARK: Local clusters
 
     static let localFile = Option("file", .text, shorthand: "f", "The inventory, if it is not given as an argument.")
     static let localState = Option("state-dir", .text, default: stateDirectory, "Directory that holds local clusters.")
 
-    /// The folder in which `covey up` keeps clusters, and an operator's machine its identities.
+    /// Holds the clusters of `covey up`, and the operator's CAs and certificates.
     static let stateDirectory = ".covey"
     /// For commands whose first argument is the inventory, which may also be given with `--file`.
     static let inventory = "[INVENTORY]"

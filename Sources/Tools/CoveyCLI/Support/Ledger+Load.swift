@@ -1,17 +1,18 @@
-// Reads the ledger of a local cluster, or the copy on a host.
+// Reads the membership file of a local cluster, or the copy on a host.
 
 import Crypto
 import Inventory
 import JSON
 import Linux
+import Operations
 import Planner
 
 extension Ledger {
     /// Nil when the file is not a ledger.
-    static func load(_ path: String) throws(CommandFailure) -> Ledger? {
+    static func load(_ path: String) throws(OperationError) -> Ledger? {
         let bytes: [UInt8]
         do throws(SystemError) { bytes = try FileSystem.read(path) } catch {
-            throw CommandFailure(code: 1, text: "\(error)")
+            throw OperationError(code: 1, text: "\(error)")
         }
         // Whatever is wrong inside, the file is not a ledger.
         guard let json = try? JSONValue(parsing: bytes) else { return nil }

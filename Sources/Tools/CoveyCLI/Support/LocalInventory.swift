@@ -1,6 +1,7 @@
 // Finds the inventory for commands that work on the file alone or on a local cluster: an argument, the option -f, or cluster.yaml.
 
 import CLI
+import ClusterIO
 import Inventory
 import Operations
 

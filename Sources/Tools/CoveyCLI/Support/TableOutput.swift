@@ -1,6 +1,7 @@
 // Prints lists: a table for people, or with -o json the same facts under stable names, with times in seconds since 1970.
 
 import CLI
+import ClusterIO
 import Inventory
 import JSON
 import Operations

@@ -1,0 +1,37 @@
+// Runs blocking code outside the cooperative thread pool.
+
+import Inventory
+import Linux
+
+/// Runs blocking code on a thread of its own, because the threads of tasks must not block.
+package func runBlocking<Value: Sendable>(_ body: @escaping @Sendable () -> Value) async -> Value {
+    await withCheckedContinuation { continuation in
+        BackgroundThread(name: "handshake") { continuation.resume(returning: body()) }.detach()
+    }
+}
+
+/// Work that runs on its own thread while the caller continues.
+package final class BackgroundWork: Sendable {
+    private final class Outcome: Sendable { let value = Mutex<Result<Void, any Error>>(.success(())) }
+
+    private let outcome: Outcome
+    private let thread: BackgroundThread
+
+    package init(_ name: String, _ body: @escaping @Sendable () throws -> Void) {
+        let outcome = Outcome()
+        self.outcome = outcome
+        thread = BackgroundThread(name: name) {
+            let result = Result { try body() }
+            outcome.value.withLock { $0 = result }
+        }
+    }
+
+    /// True once it has ended with an error.
+    package var hasFailed: Bool { outcome.value.withLock { if case .failure = $0 { true } else { false } } }
+
+    /// Waits for its end, and throws what it threw. Must be called once.
+    package func wait() throws {
+        thread.join()
+        try outcome.value.withLock { $0 }.get()
+    }
+}

@@ -1,0 +1,25 @@
+// Assembles the environment of an operator's command.
+
+import AgentAPI
+import Certificates
+import Crypto
+import Inventory
+import Operations
+
+extension Environment {
+    package static func ofOperator(
+        _ file: InventoryFile, _ directory: StateDirectory, interruption: InterruptHandler, confirmation: TerminalConsole.Confirmation
+    ) throws(OperationError) -> (environment: Environment, identity: CallerIdentity, transport: GRPCAgentTransport) {
+        do throws(PKIError) {
+            let identity = try CallerIdentity.ofOperator(directory, file.inventory)
+            let transport = GRPCAgentTransport(identity.toAgents)
+            let environment = Environment(
+                transport: transport, runtime: SystemRuntime(interruption),
+                console: TerminalConsole(file.inventory, hooks: file.inventory.hooks, confirmation: confirmation),
+                signatures: try CertificateSignatures(identity.toAgents),
+                files: OperatorFiles(inventoryPath: file.path, directory: directory),
+                certificates: identity.caSet.map { LocalCertificateIssuer($0) }, owner: identity.owner)
+            return (environment, identity, transport)
+        } catch { throw OperationError(code: 3, text: "\(error)") }
+    }
+}

@@ -1,0 +1,72 @@
+// Issues hosts' certificates with the CAs on this machine.
+
+import AgentProtocol
+import Certificates
+import Crypto
+import Inventory
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+
+package final class LocalCertificateIssuer: CertificateIssuer {
+    /// The owner of the API servers' certificates in the index.
+    package static let kubeadmOwner = "client kubeadm"
+
+    private let loaded: Mutex<ClusterCAs>
+    package var cas: ClusterCAs { loaded.withLock { $0 } }
+
+    package init(_ cas: ClusterCAs) { loaded = Mutex(cas) }
+
+    /// Loads the CAs again after a rotation has changed them. This also updates the operator's own certificates.
+    package func reload() throws(PKIError) {
+        let current = try ClusterCAs(cas.directory, cas.inventory)
+        loaded.withLock { $0 = current }
+    }
+
+    package func issueIntermediate(
+        _ role: CARole, to host: Inventory.Host, _ inventory: Inventory, request: [UInt8]
+    ) throws(OperationError) -> Issued {
+        try issued(CAKind(role), to: host) { try cas.issueIntermediateCA(role, host, request, inventory: inventory) }
+    }
+
+    package func issueLeaf(_ kind: String, to host: Inventory.Host, _ inventory: Inventory, request: [UInt8]) throws(OperationError)
+        -> Issued
+    {
+        let role = CertificateKind(rawValue: kind)?.ca ?? .client
+        return try issued(CAKind(role), to: host) { try cas.issue(kind, host, request, inventory: inventory) }
+    }
+
+    private func issued(_ ca: CAKind, to host: Inventory.Host, _ issue: () throws -> Certificate) throws(OperationError) -> Issued {
+        do {
+            let certificate = try issue()
+            return (certificate.pem + cas.crossCertificate(ca), AgentPB.IssuedCertificate(certificate, by: ca, owner: host.name))
+        } catch { throw OperationError(text: "cannot issue a certificate to \(host.name): \(error)") }
+    }
+
+    package func isCurrent(_ intermediate: AgentPB.CertificateState, _ role: CARole) -> Bool {
+        guard let ca = cas.currentCA(CAKind(role)) else { return false }
+        return intermediate.issuer == ca.subject && intermediate.notAfter == ca.notAfter
+    }
+
+    package func bundle(_ role: CARole) -> [UInt8] { cas.bundle(CAKind(role)) }
+
+    package func fingerprint(_ role: CARole) -> String? { cas.localCA(CAKind(role)).map { Hexadecimal.encode($0.certificate.fingerprint) } }
+
+    package func issuedToHosts() throws(OperationError) -> [AgentPB.IssuedCertificate] {
+        try entries(cas.issuedIndex).filter { !$0.owner.hasPrefix(OperatorCertificateGrant.owner("")) && $0.owner != Self.kubeadmOwner }
+    }
+
+    package func revoked() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.revoked) }
+
+    private func entries(_ index: IssuedCertificateIndex) throws(OperationError) -> [AgentPB.IssuedCertificate] {
+        do throws(PKIError) { return try index.all(now: cas.now) } catch { throw OperationError(error) }
+    }
+
+    package func checkRejection(of revoked: [AgentPB.IssuedCertificate], by hosts: [Inventory.Host]) async throws(OperationError)
+        -> [String]
+    {
+        do throws(PKIError) { return try await RevocationCheck(cas: cas).run(revoked, hosts) } catch { throw OperationError(error) }
+    }
+}

@@ -1,0 +1,70 @@
+// The operator's inventory file, known record and releases.
+
+import AgentProtocol
+import Certificates
+import Inventory
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+
+package struct OperatorFiles: LocalFiles {
+    package let inventoryPath: String
+    private let directory: StateDirectory
+
+    package init(inventoryPath: String, directory: StateDirectory) { (self.inventoryPath, self.directory) = (inventoryPath, directory) }
+
+    package func replaceInventory(_ old: InventoryDocument, with new: InventoryDocument) throws(OperationError) {
+        do {
+            let path = try resolvedInventoryPath()
+            guard try FileSystem.status(path).isRegularFile else { throw OperationError(text: "\(inventoryPath) is not a regular file") }
+            let file = try FileSystem.readWithMode(path)
+            if file.bytes.elementsEqual(new.text.utf8) { return }
+            guard file.bytes.elementsEqual(old.text.utf8) else {
+                throw OperationError(text: "\(inventoryPath) was edited while this command was running")
+            }
+            try FileSystem.write(Array(new.text.utf8), to: path, mode: file.mode & 0o777)
+            try FileSystem.syncParent(of: path)
+        } catch { throw OperationError(error) }
+    }
+
+    /// Follows symbolic links, so that the file is replaced and not the link.
+    private func resolvedInventoryPath() throws(SystemError) -> String {
+        var path = inventoryPath
+        for _ in 0..<40 {
+            let target = try FileSystem.linkTarget(path)
+            if target.isEmpty { break }
+            path = target.hasPrefix("/") ? target : FileSystem.parent(of: path) + "/" + target
+        }
+        return path
+    }
+
+    package func knownRecord() throws(OperationError) -> VerifiedRecord? {
+        do {
+            guard let bytes = try FileSystem.readIfExists(directory.record) else { return nil }
+            return try VerifiedRecord(stored: AgentPB.SignedRecord(decoding: bytes))
+        } catch {
+            throw OperationError(
+                code: 3,
+                text: "cannot read \(directory.record): \(error).\nIt is this machine's copy of the cluster record. If it is damaged, move "
+                    + "it aside; the next command fetches the record from the hosts")
+        }
+    }
+
+    package func remember(_ record: VerifiedRecord) throws(OperationError) {
+        // Another command may have stored a newer record meanwhile.
+        if let known = try knownRecord(), known == record || record.content.order(relativeTo: known.content) == .older { return }
+        do {
+            try directory.create()
+            try FileSystem.write(record.signed.encoded(), to: directory.record, mode: 0o600)
+            try FileSystem.syncParent(of: directory.record)
+        } catch { throw OperationError(error) }
+    }
+
+    package func release(_ inventory: Inventory) throws(OperationError) -> LocalRelease? { try ReleaseArtifact(inventory)?.release }
+
+    package func readChunk(_ path: String, at offset: UInt64) throws(OperationError) -> [UInt8] {
+        try FileChunkReader(path).read(at: offset)
+    }
+}

@@ -1,0 +1,164 @@
+// Performs a TLS handshake to find out which certificate a port presents, and whether it accepts ours. It blocks until its timeout, so it
+// must not run on the cooperative thread pool.
+
+import Crypto
+import Glibc
+import Inventory
+import Linux
+import Primitives
+import TLS
+
+package struct HandshakeProbe: Sendable {
+    /// The paths of the trusted CAs, and of the certificate and key to present.
+    package var trustedCA: String
+    package var certificate: String
+    package var key: String
+    package var timeout: UInt64 = 3_000_000_000
+    /// For agents, which accept only HTTP/2.
+    package var usesHTTP2 = false
+    /// False to accept any certificate, in order to inspect it.
+    package var verifies = true
+
+    package init(
+        trustedCA: String, certificate: String, key: String, limit: UInt64 = 3_000_000_000, usesHTTP2: Bool = false, verifies: Bool = true
+    ) {
+        self.trustedCA = trustedCA
+        self.certificate = certificate
+        self.key = key
+        self.timeout = limit
+        self.usesHTTP2 = usesHTTP2
+        self.verifies = verifies
+    }
+
+    package struct Failure: Error, Equatable, CustomStringConvertible {
+        package var description: String
+        /// The connection ended without a TLS alert or a response.
+        package var isLost = false
+        /// Nothing listens on the port.
+        package var isRefused = false
+        package var isTimeout = false
+    }
+
+    /// What the server reveals in a handshake.
+    package struct PeerInfo {
+        package var certificate: Certificate
+        /// The subjects of the CAs that it accepts; empty if it requests no certificate.
+        package var acceptedCAs: [String]
+    }
+
+    /// A single lost connection may have other causes than certificates, so only the third in a row is an error.
+    package func inspectPeerWithRetries(_ host: String, _ port: Int, name: String) throws(Failure) -> PeerInfo {
+        for _ in 0..<2 {
+            do throws(Failure) { return try inspectPeer(host, port, name: name, confirmed: true) } catch {
+                if !error.isLost { throw error }
+            }
+        }
+        return try inspectPeer(host, port, name: name, confirmed: true)
+    }
+
+    package func handshakeWithRetries(_ host: String, _ port: Int, name: String) throws(Failure) -> Certificate {
+        try inspectPeerWithRetries(host, port, name: name).certificate
+    }
+
+    package func handshake(_ host: String, _ port: Int, name: String, confirmed: Bool) throws(Failure) -> Certificate {
+        try inspectPeer(host, port, name: name, confirmed: confirmed).certificate
+    }
+
+    /// Connects to `host` and verifies `name`. With `confirmed`, also waits for a response, because with TLS 1.3 only that shows that
+    /// the server has accepted our certificate.
+    private func inspectPeer(_ host: String, _ port: Int, name: String, confirmed: Bool) throws(Failure) -> PeerInfo {
+        var configuration = TLSConfiguration.client(
+            trustedCA: trustedCA.isEmpty ? nil : trustedCA, certificate: certificate, key: key, insecureSkipVerify: !verifies)
+        configuration.applicationProtocols = [usesHTTP2 ? "h2" : "http/1.1"]
+        let context: TLSContext
+        do throws(TLSError) { context = try TLSContext(configuration) } catch { throw Failure(description: "\(error)") }
+        let descriptor: Int32
+        do throws(SystemError) {
+            guard let address = try SocketAddress.resolve(host: host, port: String(port)).first else {
+                throw SystemError("resolve", host, code: ENOENT)
+            }
+            descriptor = try Socket.connect(address)
+        } catch {
+            let isUnresolved = error.code == EADDRNOTAVAIL && !AddressText.isIP(host)
+            throw Failure(description: isUnresolved ? "no such host" : error.reason, isRefused: error.code == ECONNREFUSED)
+        }
+        defer { close(descriptor) }
+        var wire = ProbeSocket(descriptor: descriptor, end: Clock.monotonic() + timeout)
+        try wire.wait(POLLOUT)
+        let problem = Socket.pendingError(descriptor)
+        guard problem == 0 else {
+            throw Failure(description: SystemError("connect", host, code: problem).reason, isRefused: problem == ECONNREFUSED)
+        }
+        let session = context.makeClientSession(host: name)
+        session.start(cipher: &wire.cipher)
+        while !session.isEstablished { try wire.exchange(session) }
+        if confirmed {
+            let request =
+                usesHTTP2
+                ? Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8) + Self.emptySettings
+                : Array("GET /version HTTP/1.1\r\nHost: \(name)\r\nConnection: close\r\n\r\n".utf8)
+            guard session.encrypt(request.rawSpan, cipher: &wire.cipher) else {
+                throw Failure(description: session.failure ?? "the connection ended")
+            }
+            while wire.plain.isEmpty { try wire.exchange(session) }
+        }
+        guard let shown = session.peerCertificate() else { throw Failure(description: "presented no certificate") }
+        return PeerInfo(certificate: shown, acceptedCAs: session.acceptedCAs)
+    }
+
+    /// An HTTP/2 frame: length, type, flags and stream.
+    private static let emptySettings: [UInt8] = [0, 0, 0, 4, 0, 0, 0, 0, 0]
+
+    private struct ProbeSocket {
+        let descriptor: Int32
+        let end: UInt64
+        var cipher: [UInt8] = []
+        var plain: [UInt8] = []
+        private var buffer = [UInt8](repeating: 0, count: 16384)
+
+        init(descriptor: Int32, end: UInt64) {
+            self.descriptor = descriptor
+            self.end = end
+        }
+
+        /// Sends the pending bytes, then reads the response.
+        mutating func exchange(_ session: TLSSession) throws(Failure) {
+            try send()
+            try wait(POLLIN)
+            let count = unsafe read(descriptor, &buffer, buffer.count)
+            if count < 0 && (errno == EAGAIN || errno == EINTR) { return }
+            guard count > 0 else {
+                throw count == 0
+                    ? Failure(description: "the connection was closed", isLost: true)
+                    : Failure(description: SystemError("read", "").reason)
+            }
+            let shouldContinue = session.receive(Array(buffer[..<count]).rawSpan, plain: &plain, cipher: &cipher)
+            guard shouldContinue || !plain.isEmpty else {
+                // Sends the TLS alert, in case the server is still reading.
+                try send()
+                throw Failure(description: session.failure ?? "the connection was closed")
+            }
+        }
+
+        private mutating func send() throws(Failure) {
+            var sent = 0
+            while sent < cipher.count {
+                try wait(POLLOUT)
+                let count = unsafe cipher.withUnsafeBytes {
+                    unsafe Glibc.send(descriptor, $0.baseAddress! + sent, $0.count - sent, Int32(MSG_NOSIGNAL))
+                }
+                guard count > 0 else { throw Failure(description: SystemError("send", "").reason) }
+                sent += count
+            }
+            cipher = []
+        }
+
+        func wait(_ events: Int32) throws(Failure) {
+            let now = Clock.monotonic()
+            var pollEntry = pollfd(fd: descriptor, events: Int16(events), revents: 0)
+            guard now < end, unsafe poll(&pollEntry, 1, Int32((end - now) / 1_000_000) + 1) == 1 else {
+                throw Failure(description: "handshake timed out", isTimeout: true)
+            }
+        }
+    }
+}

@@ -1,0 +1,35 @@
+// Keeps the parsed form of files that every observation reads. Decoding certificates and keys would otherwise take most of an observation's
+// time. The files are read on every call and compared byte by byte, so a result is never outdated.
+
+import Crypto
+import Inventory
+
+final class ParsedFileCache {
+    private var chains: [String: (bytes: [UInt8], value: [Certificate])] = [:]
+    private var keys: [String: (bytes: [UInt8], value: PrivateKey)] = [:]
+    private var inventories: [String: (bytes: [UInt8], value: Inventory)] = [:]
+
+    func certificates(_ path: String) throws(PKIError) -> [Certificate] {
+        let bytes = try PKIFileSystem.read(path)
+        if let known = chains[path], known.bytes == bytes { return known.value }
+        let chain = try Certificate.chain(pem: bytes, source: path)
+        chains[path] = (bytes, chain)
+        return chain
+    }
+
+    func key(_ path: String) throws(PKIError) -> PrivateKey {
+        let bytes = try PKIFileSystem.read(path)
+        if let known = keys[path], known.bytes == bytes { return known.value }
+        let key = try PrivateKey(pem: bytes, source: path)
+        keys[path] = (bytes, key)
+        return key
+    }
+
+    /// `bytes` is the content of the file at `path`.
+    func inventory(_ bytes: [UInt8], from path: String) throws(InventoryDocument.Failure) -> Inventory {
+        if let known = inventories[path], known.bytes == bytes { return known.value }
+        let inventory = try InventoryDocument(parsing: String(decoding: bytes, as: UTF8.self), name: path).inventory
+        inventories[path] = (bytes, inventory)
+        return inventory
+    }
+}

@@ -1,0 +1,120 @@
+// Data that was moved aside. The agent never deletes it.
+//
+//     /var/lib/covey/quarantine/TIME-REASON/{member,manifest.json}     or below the data directory, if that is a mount point
+//     WAL.quarantine-TIME-REASON                                       the entry's write-ahead log, if that has its own directory
+
+import AgentCore
+import AgentProtocol
+import Formats
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Planner
+
+package struct Quarantine {
+    private let machine: Machine
+
+    package init(_ machine: Machine) { self.machine = machine }
+
+    private var data: String { machine.paths.data(machine.inventory) }
+    private var directories: [String] { [FileSystem.parent(of: data), data].map { $0 + "/quarantine" } }
+    private func separateLog(of name: String) -> String? { machine.paths.separateLog(machine.inventory).map { "\($0).quarantine-\(name)" } }
+
+    /// Moves the member's data into a new entry, and returns the entry's path.
+    func add(reason: String, operation: String) throws(AgentError) -> String {
+        let owner = MemberData(machine).read()
+        let time = FileSystem.unusedTimestamp(machine.now) { time in directories.map { "\($0)/\(time)-\(reason)" } }
+        let name = "\(time)-\(reason)"
+        let manifest = JSONValue.object([
+            .init("cluster", .string(machine.cluster)), .init("uid", .string(machine.host.uid)), .init("time", .number(time)),
+            .init("reason", .string(reason)), .init("operation", .string(operation)), .init("token", .string(owner.token)),
+            .init("clusterID", .string(hex16(owner.clusterId))), .init("memberID", .string(hex16(owner.memberId))),
+        ])
+        let path = try machine.perform {
+            do { return try move(to: "\(directories[0])/\(name)", manifest) } catch let error as SystemError
+                where [EXDEV, EROFS].contains(error.code)
+            {
+                return try move(to: "\(directories[1])/\(name)", manifest)
+            }
+        }
+        machine.crashPoint("quarantine/moved")
+        try moveSeparateLog(to: name)
+        try machine.perform { try FileSystem.remove(MemberData(machine).labelFile(machine.inventory)) }
+        return path
+    }
+
+    private func move(to path: String, _ manifest: JSONValue) throws -> String {
+        try FileSystem.makeDirectories(path, mode: 0o755)
+        try FileSystem.write(Array(PrettyJSON.text(manifest).utf8), to: path + "/manifest.json", mode: 0o600)
+        do { try FileSystem.rename(data + "/member", to: path + "/member") } catch {
+            bestEffort { try FileSystem.removeFlatDirectory(path) }
+            throw error
+        }
+        for directory in [path, FileSystem.parent(of: path), data] { try FileSystem.syncDirectory(directory) }
+        return path
+    }
+
+    private func moveSeparateLog(to name: String) throws(AgentError) {
+        guard let log = machine.paths.separateLog(machine.inventory), let target = separateLog(of: name), try machine.exists(log) else {
+            return
+        }
+        try machine.move(log, to: target)
+    }
+
+    /// Moves a separate write-ahead log aside that has no data any more, because the data was lost or a quarantine was interrupted. A new
+    /// member must not start on it.
+    package func moveOrphanedLog() throws(AgentError) {
+        guard let log = machine.paths.separateLog(machine.inventory), MemberData(machine).read().state == .absent,
+            try machine.perform({ try WALMemberIdentity(log: log) }) != nil, try machine.unit().mainProcess == 0
+        else { return }
+        let interrupted = try entries().last.flatMap { separateLog(of: $0.name).map(FileSystem.mayExist) == false ? $0.name : nil }
+        try moveSeparateLog(to: interrupted ?? "\(machine.now)-orphaned")
+        try machine.makeDataDirectory(log)
+    }
+
+    /// The entries of this cluster, oldest first.
+    package func entries() throws(AgentError) -> [AgentPB.QuarantinedData] {
+        try machine.perform {
+            try directories.flatMap { directory in
+                try FileSystem.namesIfExists(in: directory).filter(isPlainName).compactMap { try entry($0, at: "\(directory)/\($0)") }
+            }
+        }.sorted { ($0.time, $0.name) < ($1.time, $1.name) }
+    }
+
+    private func entry(_ name: String, at path: String) throws -> AgentPB.QuarantinedData? {
+        guard try FileSystem.exists(path + "/member") else { return nil }
+        // Data with a damaged manifest is still listed, because it may be the only copy.
+        let manifest = try FileSystem.readIfExists(path + "/manifest.json").flatMap { try? JSONValue(parsing: $0) }
+        guard manifest?["uid"]?.string ?? machine.host.uid == machine.host.uid else { return nil }
+        func id(_ field: String) -> UInt64 { manifest?[field]?.string.flatMap { UInt64($0, radix: 16) } ?? 0 }
+        return AgentPB.QuarantinedData(
+            name: name, path: path, time: manifest?["time"]?.int64 ?? 0, reason: manifest?["reason"]?.string ?? "",
+            operation: manifest?["operation"]?.string ?? "",
+            data: .init(state: .present, token: manifest?["token"]?.string ?? "", clusterId: id("clusterID"), memberId: id("memberID")),
+            bytes: try size(path + "/member") + (separateLog(of: name).map { try size($0) } ?? 0))
+    }
+
+    private func size(_ path: String, depth: Int = 0) throws -> UInt64 {
+        guard depth < 8, let status = try FileSystem.statusIfExists(path, followingLinks: false) else { return 0 }
+        guard status.isDirectory else { return UInt64(clamping: status.allocatedBytes) }
+        return try FileSystem.names(in: path).reduce(0) { $0 &+ (try size("\(path)/\($1)", depth: depth + 1)) }
+    }
+
+    /// Makes an entry readable for the offline tool, which runs as the server's user, and returns its directories.
+    func open(_ name: String) throws(AgentError) -> (data: String, wal: String?) {
+        guard let entry = try entries().first(where: { $0.name == name }) else {
+            throw AgentError(.refused, "\(machine.name) has no quarantine entry \"\(name.reported)\"; see: covey quarantine ls")
+        }
+        let log = try machine.perform { try separateLog(of: name).flatMap { try FileSystem.exists($0) ? $0 : nil } }
+        if let owner = machine.serverOwner {
+            for path in [FileSystem.parent(of: entry.path), entry.path, entry.path + "/member"] {
+                try machine.makeParentTraversable(of: path)
+            }
+            for path in [entry.path + "/member", log].compactMap(\.self) {
+                _ = try machine.perform { try FileSystem.setOwnerRecursively(path, user: owner.user, group: owner.group) }
+            }
+        }
+        return (entry.path, log)
+    }
+}

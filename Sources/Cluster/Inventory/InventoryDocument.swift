@@ -1,0 +1,160 @@
+// The text of an inventory together with its meaning. Edits keep comments, order and style. Each edit parses its result, and fails unless
+// exactly the intended settings changed.
+
+import Synchronization
+import YAML
+
+package struct InventoryDocument: Sendable, Equatable {
+    /// Shared, because every copy of a cluster record holds two documents.
+    private final class Storage: Sendable {
+        let inventory: Inventory
+        let warnings: [InventoryProblem]
+
+        init(_ inventory: Inventory, _ warnings: [InventoryProblem]) { (self.inventory, self.warnings) = (inventory, warnings) }
+    }
+
+    package let text: String
+    private let storage: Storage
+
+    package var inventory: Inventory { storage.inventory }
+    package var warnings: [InventoryProblem] { storage.warnings }
+
+    /// Why the text is invalid or cannot be edited, one problem per line.
+    package struct Failure: Error, Equatable, CustomStringConvertible {
+        package var lines: [String]
+        package var description: String { lines.joined(separator: "\n") }
+
+        package init(lines: [String]) { self.lines = lines }
+    }
+
+    /// Valid documents by their bytes, because the same few texts are parsed very often. Strings would compare equal after normalization.
+    private static let cache = Mutex<[[UInt8]: InventoryDocument]>([:])
+    private static let cacheBytesMax = 512 << 10
+    /// Agents parse the inventories that other hosts send, which must not be able to keep them busy.
+    private static let bytesMax = 64 << 10
+
+    /// `name` is the prefix of error messages, usually the path of the file.
+    package init(parsing text: String, name: String = "inventory") throws(Failure) {
+        let bytes = Array(text.utf8)
+        guard bytes.count <= Self.bytesMax else { throw Failure(lines: ["\(name): error: larger than \(Self.bytesMax >> 10) KiB"]) }
+        if let cached = Self.cache.withLock({ $0[bytes] }) {
+            self = cached
+            return
+        }
+        let root: YAMLNode?
+        do throws(YAMLError) { root = try YAMLNode.parse(bytes) } catch {
+            throw Failure(lines: ["\(name):\(error.line):1: error: \(error.problem)"])
+        }
+        let result = Inventory.read(root.map { ParsedInventoryNode($0) })
+        guard let inventory = result.inventory else { throw Failure(lines: result.problems.map { $0.line(file: name) }) }
+        let document = Self(text: text, inventory: inventory, warnings: result.warnings)
+        Self.cache.withLock { cache in
+            if cache.keys.reduce(0, { $0 + $1.count }) >= Self.cacheBytesMax { cache.removeAll(keepingCapacity: true) }
+            cache[bytes] = document
+        }
+        self = document
+    }
+
+    private init(text: String, inventory: Inventory, warnings: [InventoryProblem]) {
+        self.text = text
+        storage = Storage(inventory, warnings)
+    }
+
+    /// The text determines everything else.
+    package static func == (a: Self, b: Self) -> Bool { a.storage === b.storage || a.text.utf8.elementsEqual(b.text.utf8) }
+
+    // MARK: Edits
+
+    package func withUID(_ uid: String) throws(Failure) -> Self {
+        inventory.uid == uid ? self : try applying([.set(["metadata", "uid"], .string(uid))])
+    }
+
+    package func withGeneration(_ generation: Int64) throws(Failure) -> Self {
+        inventory.generation == generation ? self : try applying([.set(["metadata", "generation"], .integer(generation))])
+    }
+
+    package func withEngine(_ engine: String) throws(Failure) -> Self {
+        guard ["covey", "etcd"].contains(engine) else {
+            throw Failure(lines: ["\(QuotedScalar.text(engine)) is not an engine; use covey or etcd"])
+        }
+        if inventory.resolved.text("spec.server.engine") == engine { return self }
+        return try applying([.set(["spec", "server", "engine"], .word(engine))])
+    }
+
+    /// Makes these hosts voters and all others spares. The generation is not changed.
+    package func withVoters(_ names: Set<String>) throws(Failure) -> Self {
+        try requireHosts(names)
+        let changed = inventory.hosts.filter { names.contains($0.name) != ($0.role == .voter) }
+        return try applying(
+            changed.map { .set(["spec", "hosts", $0.name, "role"], .word($0.role == .voter ? "spare" : "voter"), shorthand: "address") })
+    }
+
+    /// Removes the host and its entry in `spec.tls.leaf.extraSANs`.
+    package func withoutHost(_ name: String) throws(Failure) -> Self {
+        try requireHosts([name])
+        return try applying([.remove(["spec", "tls", "leaf", "extraSANs", name]), .remove(["spec", "hosts", name])])
+    }
+
+    package var withoutHooks: Self {
+        get throws(Failure) { inventory.resolved.find("spec.hooks")?.place == nil ? self : try applying([.remove(["spec", "hooks"])]) }
+    }
+
+    private func requireHosts(_ names: Set<String>) throws(Failure) {
+        let unknown = names.subtracting(inventory.hosts.map(\.name)).sorted()
+        guard unknown.isEmpty else { throw Failure(lines: unknown.map { "the inventory has no host \(QuotedScalar.printable($0))" }) }
+    }
+
+    private enum Edit {
+        case set([String], YAMLEditor.Value, shorthand: String? = nil)
+        case remove([String])
+
+        var instruction: String {
+            switch self {
+            case .set(let path, let value, _): "set \(path.joined(separator: ".")) to \(QuotedScalar.printable(value.text))"
+            case .remove(let path): "remove \(path.joined(separator: "."))"
+            }
+        }
+    }
+
+    private func applying(_ edits: [Edit]) throws(Failure) -> Self {
+        if edits.isEmpty { return self }
+        func failure(_ reasons: [String]) -> Failure {
+            Failure(lines: ["cannot edit the inventory to " + edits.map(\.instruction).joined(separator: " and ") + ":"] + reasons)
+        }
+        var text = text
+        var expected = Self.values(inventory.resolved)
+        do throws(YAMLError) {
+            for edit in edits {
+                switch edit {
+                case .set(let path, let value, let shorthand):
+                    text = try YAMLEditor(text).setting(path, to: value, shorthand: shorthand)
+                    expected[path] = value.text
+                case .remove(let path):
+                    text = try YAMLEditor(text).removing(path)
+                    expected = expected.filter { !$0.key.starts(with: path) }
+                }
+            }
+        } catch { throw failure(["\(error); edit the file by hand"]) }
+        let result: Self
+        do throws(Failure) { result = try Self(parsing: text, name: "edited inventory") } catch { throw failure(error.lines) }
+        guard Self.values(result.inventory.resolved) == expected else {
+            throw failure(["the edit would not change exactly these settings; edit the file by hand"])
+        }
+        return result
+    }
+
+    /// Every scalar setting by its path, including defaults.
+    private static func values(_ root: ResolvedSetting) -> [[String]: String] {
+        var found: [[String]: String] = [:]
+        func visit(_ setting: ResolvedSetting, _ path: [String]) {
+            switch setting.content {
+            case .absent: break
+            case .list(let items): for (index, item) in items.enumerated() { visit(item, path + [String(index)]) }
+            case .record(let members), .table(let members): for member in members { visit(member.value, path + [member.name]) }
+            default: found[path] = setting.shown
+            }
+        }
+        visit(root, [])
+        return found
+    }
+}

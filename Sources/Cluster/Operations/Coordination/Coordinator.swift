@@ -1,0 +1,283 @@
+// Runs operations: observe, propose, confirm, lock, run the phases, unlock. Operators' commands and the agents' reconciler both use it.
+// An operation that stops midway stays open, so that nothing else starts until it has been resumed or aborted.
+
+import AgentProtocol
+import Formats
+import Inventory
+import Planner
+
+package struct Coordinator: Sendable {
+    /// The inventory file of this machine.
+    package let document: InventoryDocument
+    package let environment: Environment
+    package let reader: ClusterReader
+
+    package init(_ document: InventoryDocument, uid: String, _ environment: Environment) throws(OperationError) {
+        (self.document, self.environment) = (document, environment)
+        reader = try ClusterReader(AgentPool(uid: uid, document.inventory, environment.transport), environment)
+    }
+
+    package var inventory: Inventory { document.inventory }
+    package var agents: AgentPool { reader.agents }
+    package var console: any OperatorConsole { environment.console }
+    package var file: String { environment.files.inventoryPath }
+
+    /// Converts a refusal into an error whose advice names this machine's inventory file.
+    package func checking<Value>(_ body: () throws -> Value) throws(OperationError) -> Value {
+        do { return try body() } catch let refusal as Refusal { throw OperationError(refusal, file: file) } catch let failure
+            as InventoryDocument.Failure
+        {
+            throw OperationError(code: 3, text: "\(failure)\nNothing was changed.")
+        } catch {
+            throw OperationError(error)
+        }
+    }
+
+    // MARK: Operations
+
+    package func run(_ procedure: some Procedure, view given: ClusterView? = nil) async throws(OperationError) {
+        let view: ClusterView
+        if let given { view = given } else { view = await reader.observe(.full) }
+        try checking { try view.checkRecordIsKnown() }
+        // A lock or a pause explains more than whatever else the checks would find.
+        let obstacle = obstacle(view)
+        let proposal: Proposal
+        do throws(OperationError) { proposal = try await procedure.propose(self, view, isResuming: false) } catch {
+            throw error.code == 3 && !(procedure is any EmergencyProcedure) ? obstacle ?? error : error
+        }
+        if let obstacle, !proposal.isEmergency, !proposal.ignoresPause || view.record?.openOperation != nil { throw obstacle }
+        try await execute(procedure, proposal, view, resuming: nil)
+    }
+
+    /// Why no operation may start; nil if one may.
+    func obstacle(_ view: ClusterView) -> OperationError? {
+        if let open = view.operation, open.state == "open" {
+            let remedies = [Remedy.resume(operation: open.id), .abort(operation: open.id)]
+            let idle = max(0, environment.runtime.now - open.changed)
+            let state =
+                open.outcome.isEmpty
+                ? "Wait for it to finish (covey op show \(open.id)). Its last step was \(idle) s ago. If it is no longer running"
+                : "It has stopped: \(open.outcome.reported). Next"
+            return OperationError(
+                code: 5,
+                text: "cluster is locked by operation \(open.id) (\(open.kind)) of \(open.owner)\n\(state): \(remedies.text(file: file))",
+                remedies: remedies)
+        }
+        guard let reason = view.record?.pauseReason, !reason.isEmpty else { return nil }
+        return OperationError(
+            code: 5, text: "\(inventory.name) is paused: \(reason)\nTo allow operations again: \(Remedy.unpause.command(file: file))",
+            remedies: [.unpause])
+    }
+
+    /// The open operation, if it has this ID.
+    package func openOperation(_ id: String?, _ view: ClusterView) throws(OperationError) -> AgentPB.Operation {
+        try checking { try view.checkRecordIsKnown() }
+        guard let operation = view.record?.operation, id == nil || id == operation.id else {
+            throw OperationError(code: 3, text: id.map { "\($0) is not the cluster's current operation" } ?? "the cluster has no operation")
+        }
+        guard operation.state == "open" else {
+            throw OperationError(code: 3, text: "operation \(operation.id) has ended: \(operation.state)")
+        }
+        return operation
+    }
+
+    /// Continues the open operation with the inventory that it was started with. `overrides` replace the recorded ones.
+    package func resume(_ id: String?, overrides: SafetyCheckOverrides = .init(), among kinds: [any Procedure.Type] = ProcedureRegistry.all)
+        async throws(OperationError)
+    {
+        var view = await reader.observe(.hosts)
+        let open = try openOperation(id, view)
+        let target = view.record?.target ?? document
+        if target.inventory.digest != inventory.digest {
+            // Hosts chose that inventory, so resuming would lend it the operator's signature.
+            guard !open.isOwnedByAgent else {
+                let abort = Remedy.abort(operation: open.id)
+                throw OperationError(
+                    code: 3,
+                    text:
+                        "\(open.id) applies the hosts' inventory file, which differs from \(file). "
+                        + "Use that file, or: \(abort.command(file: file))",
+                    remedies: [abort])
+            }
+            console.log("\(open.id) continues with the inventory that it was started with")
+        }
+        agents.exclude(open.arguments.values(of: "exclude") + open.arguments.values(of: "distrust"))
+        view = await reader.observe(.full, against: target)
+        let recorded = open.arguments.filter { overrides.checks.isEmpty || !$0.hasPrefix("--override=") && !$0.hasPrefix("--reason=") }
+        guard let kind = kinds.first(where: { $0.kinds.contains(open.kind) }) else { return try await abort(open.id, among: kinds) }
+        let procedure = try kind.init(recorded: recorded + overrides.arguments)
+        _ = try openOperation(open.id, view)
+        do throws(OperationError) {
+            try await execute(procedure, try await procedure.propose(self, view, isResuming: true), view, resuming: open)
+        } catch var error {
+            guard error.code == 3 else { throw error }
+            let abort = Remedy.abort(operation: open.id)
+            error.text += "\n\(open.id) is still open. To give it up: \(abort.command(file: file))"
+            error.remedies.append(abort)
+            throw error
+        }
+    }
+
+    /// Undoes what can be undone, and closes the operation even if that fails, because `covey apply` plans from any state.
+    package func abort(_ id: String?, among kinds: [any Procedure.Type] = ProcedureRegistry.all) async throws(OperationError) {
+        agents.exclude(try openOperation(id, await reader.observe(.hosts, policy: .probe)).arguments.values(of: "distrust"))
+        let view = await reader.observe(.full)
+        let open = try openOperation(id, view)
+        let procedure = try kinds.first { $0.kinds.contains(open.kind) }.map { kind throws(OperationError) in
+            try kind.init(recorded: open.arguments)
+        }
+        var proposal = Proposal(impact: try procedure?.abortImpact(self, view) ?? Impact())
+        proposal.plan = open.plan
+        agents.exclude(view.unreachable.keys)
+        environment.runtime.deferSignals(true)
+        defer { environment.runtime.deferSignals(false) }
+        let operation = try await begin(open.kind, open.arguments, proposal, view, resuming: open)
+        var failure: OperationError?
+        do throws(OperationError) { try await procedure?.abort(operation) } catch { failure = error }
+        try await operation.close("aborted", "by \(environment.owner)", isAborted: true)
+        console.log("operation \(open.id) was aborted")
+        guard let failure else { return }
+        throw OperationError(
+            text: "the rollback is incomplete: \(failure.text)\nTo complete it: \(Remedy.apply.command(file: file))", remedies: [.apply])
+    }
+
+    func execute(_ procedure: some Procedure, _ proposal: Proposal, _ view: ClusterView, resuming: AgentPB.Operation?)
+        async throws(OperationError)
+    {
+        let kind = resuming?.kind ?? (environment.signatures.principal.isOperator ? type(of: procedure).kind : ReconcileOperationNames.kind)
+        let operation = try await begin(kind, procedure.arguments, proposal, view, resuming: resuming)
+        defer { environment.runtime.deferSignals(false) }
+        do throws(OperationError) {
+            try await operation.run(try await procedure.phases(operation))
+            try await operation.close("done", "")
+        } catch {
+            throw await handle(error, of: operation)
+        }
+    }
+
+    /// Has the losses confirmed, and takes the lock.
+    private func begin(
+        _ kind: String, _ arguments: [String], _ proposal: Proposal, _ view: ClusterView, resuming: AgentPB.Operation?
+    ) async throws(OperationError) -> OpenOperation {
+        let isEnding = proposal.impact.losses.contains(.endTimeline(token: view.ledger?.token ?? ""))
+        try checking { try view.checkIsDescribed(by: inventory, isEnding: isEnding) }
+        var impact = proposal.impact
+        if let resuming {
+            impact.losses.removeAll { resuming.losses.contains($0.key) }
+            if let tolerance = impact.tolerance, tolerance < resuming.tolerance { impact.losses.append(.lowerTolerance(tolerance)) }
+        }
+        if !proposal.isImpactShown || impact.losses != proposal.impact.losses { console.show(impact.text) }
+        try await console.confirm(impact)
+        environment.runtime.deferSignals(true)
+
+        let (uid, document, now, owner) = (agents.uid, document, environment.runtime.now, environment.owner)
+        let (id, losses, tolerance) = (
+            "\(kind)-\(hex16(environment.runtime.random()).suffix(6))", impact.losses.map(\.key), impact.tolerance
+        )
+        let revoked = try environment.certificates?.revoked() ?? []
+        // Enrollment works without the lock, so its certificates are recorded now, for other operators to revoke.
+        let enrolled = try environment.certificates?.issuedToHosts().filter { $0.ca == CAKind.agent.rawValue } ?? []
+        let takeover: OperationLock.Request.Takeover = resuming.map { .operation($0.id) } ?? (proposal.isEmergency ? .always : .never)
+        let request = OperationLock.Request(
+            takeover: takeover, requiresAllHosts: proposal.requiresAllHosts, startsEra: !proposal.acceptors.isEmpty)
+        let lock = try await OperationLock.acquire(request, view, reader, environment) { head, ballot in
+            var record = head ?? ClusterRecord(uid: uid, inventory: proposal.target ?? document)
+            var operation = AgentPB.Operation(id: id, kind: kind, state: "open", began: now, acceptors: proposal.acceptors)
+            if resuming != nil, let open = record.openOperation { operation = open } else { record.target = record.inventory }
+            (operation.arguments, operation.owner, operation.epoch, operation.outcome) = (arguments, owner, ballot.epoch, "")
+            (operation.plan, operation.tolerance) = (proposal.plan, tolerance.map(Int64.init) ?? operation.tolerance)
+            operation.losses += losses
+            record.operation = operation
+            record.target = proposal.target ?? record.target
+            let known = Set((record.issued + record.revoked).map(\.serial))
+            record.issued += enrolled.filter { !known.contains($0.serial) }
+            let unwanted = revoked + record.issued.filter { record.evicted.contains($0.owner) }
+            if !unwanted.isEmpty { record.revoke(unwanted, now: now) }
+            proposal.change(&record)
+            return record
+        }
+        guard let record = await lock.head?.content else { throw OperationError(text: "the lock has no record") }
+        console.log("op \(record.operation?.id ?? id) · epoch \(lock.ballot.epoch) · \(owner)")
+        return OpenOperation(lock, record, self, isResumed: resuming != nil)
+    }
+
+    /// Closes the operation unless it has to be continued, and then says how to do that.
+    private func handle(_ error: OperationError, of operation: OpenOperation) async -> OperationError {
+        let isUnchanged = !operation.isResumed && !operation.hasMadeChanges
+        do throws(OperationError) {
+            if error.cause == .rolledBack {
+                try await operation.close("aborted", error.text)
+                return error
+            }
+            if isUnchanged {
+                try await operation.close("failed", error.text)
+                if error.code == 3 { return error }
+                return OperationError(text: "\(error.text)\nNothing was changed, and no operation is left open.", remedies: error.remedies)
+            }
+            try await operation.commit { $0.operation?.outcome = error.text.reported }
+        } catch let second where second.cause == .fenced {
+            return OperationError(code: 5, text: "\(operation.id) was taken over, so this command has stopped: \(second.text)")
+        } catch {
+            // The operation stays open, which the message below explains.
+        }
+        let remedies = [Remedy.resume(operation: operation.id), .abort(operation: operation.id)]
+        let view = await reader.observe(.health, policy: .probe)
+        let report = ClusterReport(operation.inventory, view, file: file, now: environment.runtime.wall)
+        let isDown = report.level >= .noQuorum && view.record?.activeMembership != nil && !operation.record.allows(.outage)
+        let state = isDown ? "current state: \(report.level.name): \(report.reasons.prefix(2).joined(separator: "; "))\n" : ""
+        return OperationError(code: 4, text: "STOPPED: \(error.text)\n\(state)next: \(remedies.text(file: file))", remedies: remedies)
+    }
+
+    // MARK: The inventory file
+
+    /// This machine's inventory after a command's edit, with the next generation, so that older copies of the file are refused.
+    package func edited(_ view: ClusterView, _ edit: (InventoryDocument) throws -> InventoryDocument) throws(OperationError)
+        -> InventoryDocument
+    {
+        try checking {
+            try ChangePlanner.checkInventoryIsCurrent(inventory, view.record?.content)
+            let changed = try edit(document)
+            let generation = max(inventory.generation, view.record?.inventory.inventory.generation ?? 0)
+            return changed == document ? document : try changed.withGeneration(generation + 1)
+        }
+    }
+
+    /// Repeats a command's edit on this machine's file. No text is taken from the record, so the file keeps its comments and hooks.
+    func updateFile(to wanted: Inventory) {
+        guard environment.signatures.principal.isOperator, inventory.generation < wanted.generation else { return }
+        do {
+            var changed = document
+            for host in inventory.hosts where !wanted.hosts.contains(where: { $0.name == host.name }) {
+                changed = try changed.withoutHost(host.name)
+            }
+            changed = try changed.withVoters(Set(wanted.voters.map(\.name))).withEngine(wanted.engine.name).withGeneration(
+                wanted.generation)
+            guard changed.inventory.digest == wanted.digest else { throw RecordError("it has other differences") }
+            try environment.files.replaceInventory(document, with: changed)
+            console.log("updated \(file) to generation \(wanted.generation); commit it wherever you keep it")
+        } catch {
+            console.log("! \(file) was not updated: \(error). To fetch the inventory that is in effect: \(Remedy.pull.command(file: file))")
+        }
+    }
+
+    /// Replaces this machine's file with the inventory in effect, without its hooks. Returns nil if they already agree.
+    package func pull(saving save: (InventoryDocument) throws -> Void = { _ in }) async throws(OperationError) -> InventoryDocument? {
+        let view = await reader.observe(.hosts)
+        try checking { if view.record == nil { _ = try view.activeMembership() } }
+        guard let current = view.record?.inventory,
+            current.inventory.digest != inventory.digest || current.inventory.generation != inventory.generation
+        else { return nil }
+        let pulled = try checking { try current.withoutHooks.withUID(agents.uid) }
+        do { try save(document) } catch { throw OperationError(error) }
+        try environment.files.replaceInventory(document, with: pulled)
+        return pulled
+    }
+}
+
+/// A procedure that replaces an open operation, so its own refusals are what the operator needs to see.
+protocol EmergencyProcedure: Procedure {}
+
+extension Procedure {
+    /// The recorded kinds that this procedure resumes.
+    static var kinds: [String] { kind == ApplyProcedure.kind ? [kind, ReconcileOperationNames.kind] : [kind] }
+}

@@ -1,0 +1,139 @@
+// `covey host evict`: removes a compromised host without contacting it or believing anything that it says. Its certificates are revoked by
+// the opening record, so it is cut off before its member is removed. No open operation and no pause can delay this.
+
+import AgentProtocol
+import Inventory
+import Planner
+
+package struct HostEviction: EmergencyProcedure {
+    package static let kind = "evict"
+    private let name: String
+
+    private init(_ name: String) { self.name = name }
+    package init(recorded arguments: [String]) { name = arguments.words.first ?? "" }
+    package var arguments: [String] { [name, "--distrust=\(name)", HostSteps.editedArgument] }
+
+    package static func run(_ name: String, _ coordinator: Coordinator) async throws(OperationError) {
+        coordinator.agents.exclude([name])
+        try await coordinator.run(HostEviction(name))
+    }
+
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        guard let record = view.record?.content, record.evicted.contains(name) || coordinator.agents.address(of: name) != nil else {
+            throw OperationError(code: 2, text: "\(name) is not a host of this cluster")
+        }
+        let current = record.inventory.inventory
+        let others = (record.membership?.voters ?? []).filter { $0.name != name }
+        var impact = Impact()
+        if let membership = record.activeMembership, let member = membership.member(named: name) {
+            let working = view.workingGroup(among: others.map(\.memberID)).count
+            guard (others.count { view.agents[$0.name] != nil }) > membership.voters.count / 2 || !member.wasStarted else {
+                let file = coordinator.file == Remedy.defaultFile ? "" : " -f \(coordinator.file)"
+                throw OperationError(
+                    code: 3,
+                    text: "the other voters' hosts are no majority without \(name). Nothing was changed.\nBring them back, or continue "
+                        + "without \(name) and then evict it: covey recover plan --exclude \(name)\(file)", remedies: [.recover])
+            }
+            // The eviction goes on as long as a quorum is left.
+            impact = Impact(losses: [.removeMember(name: name, id: member.memberID)], tolerance: 0)
+            // The host can tamper with the members, so their state must not prevent the revocation. Until it is removed, its member counts
+            // towards the quorum like a dead one.
+            if working <= max(membership.voters.count, view.raftVoters.count) / 2, member.wasStarted {
+                impact.losses.append(.outage)
+                coordinator.console.show(
+                    "The other members have no quorum without \(name). Check first whether you can repair that: covey status\n")
+            }
+            // etcd checks certificates only when a connection is opened.
+            if current.engine.binary != nil, !impact.losses.contains(.outage) {
+                impact.losses += Impact.restarting(among: others.count).losses
+            }
+        }
+        let target = try coordinator.checking {
+            guard current.hosts.contains(where: { $0.name == name }) else { return record.inventory }
+            return try record.inventory.withoutHost(name).withGeneration(max(current.generation, coordinator.inventory.generation) + 1)
+        }
+        var proposal = Proposal(impact: impact, target: target)
+        let (now, local) = (coordinator.environment.runtime.now, try coordinator.environment.certificates?.issuedToHosts() ?? [])
+        proposal.isEmergency = true
+        proposal.change = { [name] record in
+            if !record.evicted.contains(name) { record.evicted.append(name) }
+            record.revoke((record.issued + local).filter { $0.owner == name }, now: now)
+            (record.inventory, record.isGenerationAutomatic) = (target, true)
+            record.membership?.adopt(target.inventory)
+        }
+        return proposal
+    }
+
+    package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
+        let members = MembershipChanger(operation)
+        operation.noteChange()
+        var phases = [
+            Phase("revoke", "the hosts refuse the certificates of \(name)") { operation.coordinator.updateFile(to: operation.inventory) }
+        ]
+        let member = operation.record.activeMembership?.member(named: name)
+        if let member {
+            phases.append(
+                Phase("remove \(name)", outcome: { await members.summary() }) {
+                    do throws(OperationError) { try await members.remove(name, id: member.memberID, tolerance: 0) } catch {
+                        guard operation.record.allows(.outage), error.cause != .fenced else { throw error }
+                        // The operation is closed, because repairing the other members needs the lock.
+                        let file = operation.coordinator.file
+                        throw OperationError(
+                            code: 4,
+                            text: "\(error.text)\nThe certificates of \(name) are revoked, but it is still a member.\n"
+                                + "Repair the other members (covey status), then: \(Remedy.evict(host: name).command(file: file))\n"
+                                + "If they cannot regain a quorum: \(Remedy.recover.command(file: file))", cause: .rolledBack,
+                            remedies: [.apply, .recover])
+                    }
+                })
+        }
+        guard operation.record.activeMembership != nil else { return phases }
+        if member != nil || operation.isResumed { phases.append(.unlisted { try await members.restorePeerURLs() }) }
+        phases.append(
+            Phase("configuration", "the hosts' files no longer list \(name)") {
+                let view = await operation.observe(.hosts)
+                try await HostSteps(operation).render(operation.voters.filter { view.agents[$0]?.recordProblem.isEmpty == true })
+            })
+        if operation.inventory.engine.binary != nil, member != nil || operation.isResumed {
+            phases.append(
+                .unlisted {
+                    let names = Set(operation.voters).subtracting(operation.hosts(past: "restart"))
+                    try await MemberRestarter(operation).roll(names, into: .unchanged)
+                })
+        }
+        phases.append(Phase("verify", outcome: { outcome(operation) }) { try await verify(operation) })
+        return phases
+    }
+
+    private func revoked(_ operation: OpenOperation) -> [AgentPB.IssuedCertificate] { operation.record.revoked.filter { $0.owner == name } }
+
+    /// The revoked certificates whose rejection can be tested, which needs the key of their CA.
+    private func testable(_ operation: OpenOperation) -> [AgentPB.IssuedCertificate] {
+        guard let issuer = operation.environment.certificates else { return [] }
+        return revoked(operation).filter { CARole(rawValue: $0.ca).map { issuer.fingerprint($0) != nil } ?? true }
+    }
+
+    private func outcome(_ operation: OpenOperation) -> String {
+        let (all, tested) = (Set(revoked(operation).map(\.ca)), Set(testable(operation).map(\.ca)))
+        guard !all.isEmpty else { return "NOT VERIFIED: Covey issued no certificate to \(name)" }
+        let (good, unknown) = (tested.sorted().joined(separator: ", "), all.subtracting(tested).sorted().joined(separator: ", "))
+        let parts = [
+            good.isEmpty ? nil : "every reachable voter rejects the \(good) certificates of \(name)",
+            unknown.isEmpty ? nil : "NOT VERIFIED for \(unknown): that needs CA keys that are not on this machine",
+        ]
+        return parts.compactMap(\.self).joined(separator: "; ")
+    }
+
+    private func verify(_ operation: OpenOperation) async throws(OperationError) {
+        let view = await operation.observe(.hosts)
+        let reachable = operation.voters.filter { view.agents[$0] != nil }
+        for name in operation.voters where !reachable.contains(name) {
+            operation.console.log(name, "is unreachable; it learns of the eviction from the other agents when it is back")
+        }
+        let hosts = operation.record.hosts.filter { reachable.contains($0.name) }
+        let accepting = try await operation.environment.certificates?.checkRejection(of: testable(operation), by: hosts) ?? []
+        guard accepting.isEmpty else {
+            throw OperationError(code: 4, text: "the credentials of \(name) may still work: \(accepting.joined(separator: "; "))")
+        }
+    }
+}

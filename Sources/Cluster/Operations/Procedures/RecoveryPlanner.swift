@@ -1,0 +1,164 @@
+// Finds out which data the hosts still have, and prepares a recovery from it. It changes nothing.
+
+import AgentProtocol
+import Planner
+import Primitives
+import Protobuf
+import Recovery
+
+package struct RecoveryPlanner: Sendable {
+    private let coordinator: Coordinator
+
+    package init(_ coordinator: Coordinator) { self.coordinator = coordinator }
+
+    /// The state of a member's files, or of quarantined data.
+    package func offlineState(_ host: String, quarantined: String = "") async throws(OperationError) -> OfflineMemberState {
+        // The agent has to read the whole log, which may be long.
+        let json = try await coordinator.agents.query(OfflineStateRequest(quarantined: quarantined), of: host, seconds: 300)
+        guard let state = OfflineMemberState(json), (0..<1 << 62).contains(state.revision ?? 0),
+            [state.end.index, state.commit, state.applied].allSatisfy({ $0 < 1 << 48 })
+        else {
+            throw OperationError(text: "cannot decode the agent's response; it may run a different version")
+        }
+        return state
+    }
+
+    /// Whether the cluster serves without the excluded hosts. One serving voter proves a quorum, even if the others cannot be reached.
+    package func hasQuorum(_ view: ClusterView) -> Bool {
+        let trusted = (view.record?.activeMembership?.voters ?? []).filter { !coordinator.agents.excluded.contains($0.name) }
+        return trusted.contains { voter in
+            guard let member = view.members[voter.name], member.isHealthy else { return false }
+            let voters = member.members?.filter { !$0.isLearner }.map(\.id) ?? view.raftVoters
+            let reached = trusted.map(\.memberID).filter { $0 == voter.memberID || member.peers?.contains($0) ?? true }
+            return voters.isMajority(reached.contains)
+        }
+    }
+
+    /// Whether a recovery has ended the old timeline and then lost its only member, so that the old data is all that is left.
+    private static func hasLostNewTimeline(_ view: ClusterView) -> Bool {
+        view.ledger?.isClosed == true && !view.agents.keys.contains { view.dataOwner(on: $0) == .currentMember }
+    }
+
+    package func assess(_ view: ClusterView) async -> RecoveryAssessment {
+        let hasLostNewTimeline = Self.hasLostNewTimeline(view)
+        let voters = view.ledger?.members.map(\.name) ?? coordinator.inventory.voters.map(\.name)
+        let names = hasLostNewTimeline ? view.agents.keys.sorted().filter { view.dataOwner(on: $0) == .formerMember } : voters
+        let distrustsMember = voters.contains(where: coordinator.agents.excluded.contains)
+        let reports = await names.concurrentMap { name in
+            guard let agent = view.agents[name] else { return VoterRecoveryState(name: name, hasAgent: false) }
+            // A server that runs without its files has no data either.
+            guard agent.data?.state != .absent else { return VoterRecoveryState(name: name, problem: "data directory is missing") }
+            var voter = VoterRecoveryState(name: name, isRunning: agent.isRunning)
+            voter.canVote = !hasLostNewTimeline
+            do throws(OperationError) { voter.offlineState = try await offlineState(name) } catch {
+                voter.problem = error.text.replacing("agent on \(name): ", with: "").reported
+            }
+            if let state = voter.offlineState, let host = coordinator.inventory.hosts.first(where: { $0.name == name }) {
+                voter.isCutOff =
+                    agent.address == host.address && state.members.contains { $0.id == state.member && !$0.peerURLs.contains(host.peerURL) }
+            }
+            if voter.isRunning, distrustsMember { voter.isCutOff = true }
+            if let unit = agent.unit, !voter.isRunning, voter.problem.isEmpty {
+                voter.problem = "the server is \(unit.isMasked ? "masked" : unit.summary)\(unit.lastLogSuffix)"
+            }
+            return voter
+        }
+        guard !hasLostNewTimeline, let ledger = view.ledger else { return RecoveryAssessment(reports) }
+        let ids = Dictionary(ledger.members.map { ($0.name, MemberID($0.memberID)) }) { first, _ in first }
+        return RecoveryAssessment(reports, cluster: ClusterID(ledger.timeline.clusterId)).usingRaftConfiguration(ids: ids)
+    }
+
+    /// The plan to continue with the most recent data. Throws, with advice, if no recovery is needed or none is possible.
+    package func plan(_ assessment: RecoveryAssessment, _ view: ClusterView) throws(OperationError) -> RecoveryPlan {
+        let ledger = try coordinator.checking {
+            guard let ledger = view.record?.activeMembership else {
+                throw Refusal(
+                    "RECORD", "no reachable host has a record of cluster \(coordinator.inventory.name)", "If its hosts are lost", .restore)
+            }
+            if case .hasQuorum(let start) = assessment.verdict {
+                let what = "no data is lost, so no recovery is needed"
+                throw start.isEmpty
+                    ? Refusal(
+                        "QUORUM", "\(what): enough members are running, but they cannot reach each other",
+                        "If a host cannot be trusted, add --exclude HOST. Otherwise check them", .verifyConnections)
+                    : Refusal(
+                        "QUORUM", "\(what): start \(start.joined(separator: ", "))",
+                        "If one cannot start, add --exclude HOST. Otherwise run", .apply)
+            }
+            return ledger
+        }
+        guard let best = assessment.best, let state = best.offlineState else {
+            let away = assessment.unreachable.map(\.name)
+            let wait = away.isEmpty ? "" : "Wait for \(away.joined(separator: ", ")), or "
+            let refusal = Refusal(
+                "DATA", "no reachable host has data of \(ledger.cluster)", "\(wait)check covey quarantine ls, or restore from a backup",
+                .restore)
+            throw OperationError(refusal, file: coordinator.file)
+        }
+        let lost = ledger.voters.map(\.name).filter { name in !assessment.ranked.contains { $0.name == name } }
+        let states = assessment.ranked.compactMap(\.offlineState)
+        let restored = state.revisionMax ?? view.members[best.name]?.facts?.revision ?? 1
+        return RecoveryPlan(
+            cluster: ledger.cluster, token: ledger.token, made: coordinator.environment.runtime.now,
+            survivors: assessment.ranked.compactMap { voter in voter.offlineState.map { .init(name: voter.name, end: $0.end) } },
+            lost: lost,
+            bump: try Self.bump(restored: restored, seen: states.compactMap(\.revisionMax).max() ?? restored),
+            losses: DataLossEstimate(of: state, among: states).messages(
+                best.name, lost: lost, changed: UTCTime.stamp(state.changed.bounded) + " UTC"))
+    }
+
+    /// The recovery that a saved plan describes, unless the hosts' data has changed since. Exit code 6 means that the plan is out of date.
+    package func recovery(_ plan: RecoveryPlan, _ view: ClusterView) async throws(OperationError) -> DisasterRecovery {
+        var objection = view.ledger?.token == plan.token ? plan.objection(await assess(view)) : "it is for another cluster or timeline"
+        if objection == nil, hasQuorum(view) { objection = "the cluster has quorum" }
+        if let objection {
+            throw OperationError(
+                code: 6,
+                text:
+                    "the plan is out of date: \(objection).\nNothing was changed. "
+                    + "Create a new plan: \(Remedy.recover.command(file: coordinator.file))",
+                remedies: [.recover])
+        }
+        return DisasterRecovery(try coordinator.newTimeline(on: plan.best.name, view, bump: plan.bump))
+    }
+
+    /// The highest revision that any reachable host has seen; nil if none reports one.
+    package func lastRevision(_ view: ClusterView) async -> Int64? {
+        let offline = view.ledger == nil ? [] : await assess(view).ranked.compactMap { $0.offlineState?.revisionMax }
+        return (view.members.values.compactMap(\.facts?.revision) + offline).max()
+    }
+
+    package static func bump(restored: Int64, seen: Int64) throws(OperationError) -> Int64 {
+        guard let bump = RevisionBump.bump(restored: restored, seen: seen) else {
+            throw OperationError(
+                code: 3, text: "revision \(seen) is too close to the maximum to be bumped; exclude the host that reports it")
+        }
+        return bump
+    }
+
+    // MARK: Quarantine
+
+    package func quarantine(on host: String) async throws(OperationError) -> [AgentPB.QuarantinedData] {
+        let response: AgentPB.ListQuarantineResponse = try await coordinator.agents.call(
+            host, RPC.Agent.listQuarantine, AgentPB.ListQuarantineRequest(), policy: .patientProbe)
+        return response.entries.filter { isPlainName($0.name) }.map { entry in
+            var entry = entry
+            (entry.path, entry.reason, entry.operation) = (entry.path.reported, entry.reason.reported, entry.operation.reported)
+            (entry.time, entry.bytes) = (entry.time.bounded, entry.bytes.bounded)
+            return entry
+        }
+    }
+
+    /// The recovery that replaces the cluster's data with a copy of quarantined data, and an upper bound of its revision.
+    package func recovery(from entry: String, on host: String, _ view: ClusterView) async throws(OperationError) -> (
+        DisasterRecovery, revision: Int64
+    ) {
+        guard try await quarantine(on: host).contains(where: { $0.name == entry }) else {
+            throw OperationError(code: 2, text: "\(host) has no quarantined data named \(entry); see: covey quarantine ls")
+        }
+        let revision = try await offlineState(host, quarantined: entry).revisionMax ?? 1
+        var spec = try coordinator.newTimeline(on: host, view, bump: try Self.bump(restored: revision, seen: await lastRevision(view) ?? 0))
+        spec.quarantined = entry
+        return (DisasterRecovery(spec), revision)
+    }
+}

@@ -1,0 +1,180 @@
+// Gives hosts their certificates. By default each host gets intermediate CAs that are constrained to its own names, and then issues and
+// renews its certificates itself. Whatever is issued is committed to the record before a host receives it, so any operator can revoke it.
+
+import AgentProtocol
+import Inventory
+import Planner
+import Protobuf
+
+package struct CertificateProvisioner: Sendable {
+    private let operation: OpenOperation
+    private var inventory: Inventory { operation.inventory }
+
+    package init(_ operation: OpenOperation) { self.operation = operation }
+
+    /// Refuses in advance what `provision` would refuse in the middle of an operation.
+    static func checkCanProvision(_ hosts: [String], _ inventory: Inventory, _ view: ClusterView, _ environment: Environment)
+        throws(OperationError)
+    {
+        guard !CARole.issuedByCovey(inventory).isEmpty else { return }
+        let revoked = (view.record?.revoked ?? []) + (try environment.certificates?.revoked() ?? [])
+        let missing = missingIntermediates(hosts, inventory, view, revoked: revoked, environment)
+        guard let host = inventory.renewsOnHosts ? missing.first?.host : hosts.first else { return }
+        _ = try issuer(for: host, inventory, view, environment)
+    }
+
+    private static func missingIntermediates(
+        _ hosts: [String], _ inventory: Inventory, _ view: ClusterView, revoked: [AgentPB.IssuedCertificate], _ environment: Environment
+    ) -> [(host: String, role: CARole)] {
+        let revoked = Set(revoked.map(\.serial))
+        return hosts.flatMap { host in CARole.issuedByCovey(inventory).map { (host, $0) } }.filter { host, role in
+            let held = view.agents[host]?.intermediates.first {
+                $0.name == role.rawValue && $0.problem.isEmpty && !revoked.contains($0.serial)
+            }
+            return held.map { environment.certificates?.isCurrent($0, role) ?? true } != true
+        }
+    }
+
+    /// `isForced` replaces certificates that are still valid.
+    package func provision(_ hosts: [String], isForced: Bool = false) async throws(OperationError) {
+        guard !CARole.inUse(inventory).isEmpty else { return }
+        guard inventory.renewsOnHosts || CARole.issuedByCovey(inventory).isEmpty else { return try await issueLeaves(hosts) }
+        let renewed = try await installIntermediates(hosts)
+        try await hosts.concurrently { host in
+            try await operation.step("certificates", on: host, RPC.Agent.obtainCertificates, seconds: 30) {
+                AgentPB.ObtainCertificatesRequest(header: $0, isForced: isForced || renewed.contains(host))
+            }
+        }
+    }
+
+    /// Installs the intermediate CAs that are missing, revoked or outdated, and returns the hosts that got one.
+    @discardableResult
+    package func installIntermediates(_ hosts: [String]) async throws(OperationError) -> Set<String> {
+        guard inventory.renewsOnHosts else { return [] }
+        let view = await operation.observe(.hosts)
+        if let host = hosts.first(where: { view.agents[$0] == nil }) {
+            throw OperationError(text: view.unreachable[host] ?? "\(host) is unreachable", cause: .unreachable)
+        }
+        let missing = Self.missingIntermediates(hosts, inventory, view, revoked: operation.record.revoked, operation.environment)
+        guard let first = missing.first else { return [] }
+        let issuer = try Self.issuer(for: first.host, inventory, view, operation.environment)
+        let requests = try await missing.concurrently { host, role in
+            try await operation.step(
+                "ca-key", on: host, RPC.Agent.generateCAKey, returning: AgentPB.SigningRequestFile.self, changesHost: false
+            ) {
+                AgentPB.GenerateCAKeyRequest(header: $0, role: role.rawValue)
+            }.pem
+        }
+        var issued: [CertificateIssuer.Issued] = []
+        for ((host, role), request) in zip(missing, requests) {
+            issued.append(try issuer.issueIntermediate(role, to: try operation.host(host), inventory, request: request))
+        }
+        let entries = issued.map(\.entry)
+        try await operation.commit { $0.issued += entries }
+        try await Array(zip(missing, issued.map(\.pem))).concurrently { wanted, pem in
+            try await operation.step("install-ca", on: wanted.host, RPC.Agent.installCA) {
+                AgentPB.InstallCARequest(header: $0, role: wanted.role.rawValue, pem: pem, bundle: issuer.bundle(wanted.role))
+            }
+        }
+        return Set(missing.map(\.host))
+    }
+
+    /// For CAs that allow no intermediates: the hosts generate the keys, and this machine issues the certificates.
+    private func issueLeaves(_ hosts: [String]) async throws(OperationError) {
+        let issuer = try Self.issuer(for: hosts.joined(separator: ", "), inventory, await operation.observe(.hosts), operation.environment)
+        let kinds = CARole.inUse(inventory).flatMap { $0 == .client ? ["server", "client"] : ["peer"] }
+        let bundles = CARole.issuedByCovey(inventory).map { AgentPB.CertificateFile(name: "\($0.rawValue)-ca", pem: issuer.bundle($0)) }
+        for host in hosts {
+            let response = try await operation.step(
+                "keys", on: host, RPC.Agent.requestCertificates, returning: AgentPB.RequestCertificatesResponse.self, changesHost: false
+            ) { AgentPB.RequestCertificatesRequest(header: $0, names: kinds) }
+            var files: [AgentPB.CertificateFile] = []
+            var entries: [AgentPB.IssuedCertificate] = []
+            for kind in kinds {
+                guard let request = response.requests.first(where: { $0.name == kind }) else { continue }
+                let issued = try issuer.issueLeaf(kind, to: try operation.host(host), inventory, request: request.pem)
+                files.append(AgentPB.CertificateFile(name: kind, pem: issued.pem))
+                entries.append(issued.entry)
+            }
+            try await operation.commit { [entries, now = operation.runtime.now] record in
+                record.issued += entries
+                record.revoke([], now: now)
+            }
+            // Not repeatable, because the first call has already moved the keys.
+            try await operation.step("certificates", on: host, RPC.Agent.installCertificates, policy: .once) {
+                AgentPB.InstallCertificatesRequest(header: $0, certificates: files, caBundles: bundles)
+            }
+        }
+    }
+
+    /// The CAs of this machine, provided that most members trust them. A host with certificates from other CAs would be isolated.
+    package static func issuer(for host: String, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment)
+        throws(OperationError) -> any CertificateIssuer
+    {
+        guard let issuer = environment.certificates else {
+            throw OperationError(
+                code: 3,
+                text:
+                    "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Run the command on the machine "
+                    + "that has them, or restore them here: covey kit import FILE")
+        }
+        let members = (view.record?.activeMembership?.voters ?? []).compactMap { view.agents[$0.name] }
+        for role in CARole.issuedByCovey(inventory) {
+            guard let own = issuer.fingerprint(role) else { continue }
+            let bundles = members.map { role == .client ? $0.clientTrustDigests : $0.peerTrustDigests }.filter { !$0.isEmpty }
+            let trusting = bundles.count { $0.contains(own) }
+            guard trusting * 2 < bundles.count else { continue }
+            throw OperationError(
+                code: 3,
+                text:
+                    "CERT: the members of \(inventory.name) do not trust the \(role.rawValue) CA on this machine "
+                    + "(sha256:\(own.prefix(16))...): only \(trusting) of \(bundles.count) do. "
+                    + "Use the machine that has the cluster's current CAs.\n"
+                    + "If it is lost and no recovery kit has them, move the state directory aside and run: covey enroll --reclaim"
+            )
+        }
+        return issuer
+    }
+
+    /// The serial numbers of the certificates that a host holds now.
+    func serials(of host: String) async throws(OperationError) -> Set<String> {
+        let report = try await operation.agents.observe(host, policy: .repeatable)
+        return Set((report.intermediates + report.certificates).map(\.serial))
+    }
+
+    /// Checks that a running member presents the certificates on its disk, and that it and another member accept each other's.
+    package func verifyServedCertificates(_ name: String) async throws(OperationError) {
+        let view = await operation.observe(.hosts)
+        guard let report = view.agents[name] else { throw OperationError(code: 4, text: "the agent on \(name) is unreachable") }
+        if let bad = report.certificates.first(where: { !$0.problem.isEmpty }) {
+            throw OperationError(code: 4, text: "\(name): certificate \(bad.name) \(bad.problem)")
+        }
+        guard report.unit?.active == "active" else {
+            return operation.console.log(
+                name, "the member is \(report.unit?.active ?? "not known"); it will use the new certificates when it starts")
+        }
+        let (prober, host) = (ConnectivityProber(operation.agents, inventory), try operation.host(name))
+        let wanted = CARole.inUse(inventory).map { role in
+            report.certificates.first { $0.name == (role == .client ? "server" : "peer") }?.serial
+        }
+        try await operation.wait(seconds: 30, "\(name) does not present its new certificate", every: .milliseconds(300)) {
+            await prober.probe(from: name, prober.ports(of: host, locally: true)).map(\.handshake.serial) == wanted
+        }
+        // A member with bad certificates cannot be a witness.
+        let witness = inventory.hosts.first { other in
+            guard other.name != name, operation.voters.contains(other.name), let agent = view.agents[other.name] else { return false }
+            return agent.unit?.active == "active" && agent.certificates.allSatisfy(\.problem.isEmpty)
+        }
+        guard let witness else { return }
+        let there = await prober.probe(from: witness.name, prober.ports(of: host))
+        if let failed = (there + (await prober.probe(from: name, prober.ports(of: witness)))).first(where: { !$0.handshake.failure.isEmpty }
+        ) {
+            throw OperationError(
+                code: 4,
+                text: "\(failed.from) and \(failed.target.host) do not accept each other's certificates: \(failed.handshake.failure)")
+        }
+        guard there.map(\.handshake.serial) == wanted else {
+            throw OperationError(code: 4, text: "the certificates that \(name) presents to \(witness.name) differ from those on its disk")
+        }
+    }
+}

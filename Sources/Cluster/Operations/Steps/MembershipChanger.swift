@@ -1,0 +1,278 @@
+// Adds, removes and moves members. An agent makes each call, and its outcome is read from the member list that several voters agree on,
+// never from the response. A removal is committed to the record before it is made.
+
+import AgentProtocol
+import Formats
+import Inventory
+import Planner
+import Protobuf
+
+package struct MembershipChanger: Sendable {
+    private let operation: OpenOperation
+    private var hosts: HostSteps { HostSteps(operation) }
+
+    package init(_ operation: OpenOperation) { self.operation = operation }
+
+    /// Makes a call through the member on `host`.
+    func call(
+        _ action: AgentPB.ChangeClusterRequest.Action, _ step: String, on host: String, id: UInt64 = 0, url: String = "", format: Int64 = 0
+    ) async throws(OperationError) {
+        try await operation.step(step, on: host, RPC.Agent.changeCluster, seconds: 20, policy: .once, changesHost: action != .testWrite) {
+            AgentPB.ChangeClusterRequest(header: $0, action: action, memberId: id, peerUrl: url, storageFormat: format)
+        }
+    }
+
+    private enum Attempt {
+        case done
+        /// Not now, for this reason.
+        case wait(String)
+        case call(AgentPB.ChangeClusterRequest.Action, id: UInt64 = 0, url: String = "")
+    }
+
+    /// Observes, and makes the call that `next` asks for, until it reports that the change is done.
+    private func converge(
+        _ step: String, _ what: String, timeout: Duration = .seconds(60), avoiding: String? = nil,
+        next: (ClusterView, [AgentPB.ListedMember]) async throws -> Attempt
+    ) async throws(OperationError) {
+        let runtime = operation.runtime
+        let (began, end) = (runtime.monotonic, runtime.deadline(timeout))
+        var (reporter, failures) = (WaitReporter(since: began), 0)
+        while true {
+            let view = await operation.probeMembers(isDetailed: true)
+            var attempt = Attempt.wait("too few voters agree on the member list")
+            do { if let list = view.agreedMembers { attempt = try await next(view, list) } } catch { throw OperationError(error) }
+            var reason = "the member list has not changed"
+            switch attempt {
+            case .done: return
+            case .wait(let why): reason = why
+            case .call(let action, let id, let url):
+                // The leader comes first, because etcd cannot forward a promotion when authentication is on.
+                let healthy = operation.voters.filter { $0 != avoiding && view.members[$0]?.isHealthy == true }
+                let candidates = healthy.filter { $0 == view.leader } + healthy.filter { $0 != view.leader }
+                guard !candidates.isEmpty else { break }
+                do throws(OperationError) {
+                    try await call(
+                        action, step, on: candidates[failures % 2 == 0 ? 0 : (failures / 2 + 1) % candidates.count], id: id, url: url)
+                } catch {
+                    // One host may lie about the lock, so the record decides whether it was lost.
+                    if error.cause == .fenced { try await operation.pass("\(step) \(runtime.monotonic)") }
+                    reason = error.text
+                }
+                failures += 1
+                if failures == 1, reason == "the member list has not changed" { continue }
+            }
+            let now = runtime.monotonic
+            guard now < end else { throw OperationError(code: 4, text: "\(what): \(reason)", cause: .catchUpFailed) }
+            if let line = reporter.line("\(what) yet, \(reason)", at: now) { operation.console.log(line) }
+            try runtime.checkInterruption(before: "\(step); \(reason)")
+            await runtime.sleep(max(.milliseconds(200), min(.seconds(5), .nanoseconds((now - began) / 10))))
+        }
+    }
+
+    // MARK: Adding
+
+    /// Adds a learner, waits until it has caught up, and promotes it if the voters then tolerate `tolerance` failures.
+    package func add(_ name: String, tolerance: Int) async throws(OperationError) {
+        let url = try operation.host(name).peerURL
+        var id: UInt64 = 0
+        // For five seconds after a change or a restart, the cluster refuses to add members.
+        try await converge("member-add", "\(name) has not been added") { _, list in
+            guard let member = list.first(where: { $0.peerUrl == url }) else { return .call(.addLearner, url: url) }
+            id = member.id
+            return .done
+        }
+        let member = Ledger.Member(name: name, peerURL: url, id: hex16(id))
+        try await operation.commit { record in
+            guard record.membership?.member(named: name)?.id != member.id, var membership = record.membership else { return }
+            membership.members = (membership.members.filter { $0.name != name } + [member]).sorted { $0.name < $1.name }
+            membership.generation += 1
+            record.membership = membership
+        }
+        try await hosts.render([name])
+        try await hosts.start([name])
+        try await promote(name, id, tolerance: tolerance)
+        try await hosts.waitUntilHealthy(name, seconds: 60)
+        try await operation.commit { record in
+            record.membership?.update(name) { $0.wasStarted = true }
+            record.membership?.generation += 1
+        }
+    }
+
+    private func promote(_ name: String, _ id: UInt64, tolerance: Int) async throws(OperationError) {
+        var (timesLevel, startup, nextPoll) = (0, StartupMonitor(), UInt64(0))
+        try await converge("member-promote", "\(name) is not a voter", timeout: operation.environment.catchUpTimeout) { view, list in
+            guard let member = list.first(where: { $0.id == id }) else {
+                throw OperationError(code: 4, text: "\(name) is no longer a member; it was removed outside this operation")
+            }
+            if !member.isLearner { return .done }
+            var reason = view.members[name]?.health.text ?? "unreachable"
+            // A server that responds may still crash each time at the same point.
+            if operation.runtime.monotonic >= nextPoll, let unit = await operation.unit(of: name) {
+                nextPoll = operation.runtime.deadline(.seconds(1))
+                if let why = startup.failureReason(unit) {
+                    throw OperationError(code: 4, text: "\(name) failed to join: \(why)", cause: .catchUpFailed)
+                }
+                reason = "the server is \(unit.summary)\(unit.lastLogSuffix)"
+            }
+            if view.members[name]?.isLearnerWithoutLogin == true {
+                // The learner cannot report its progress, but the leader refuses to promote it too early.
+                let voters = list.filter { !$0.isLearner }.map(\.id)
+                let group = view.workingGroup(among: voters)
+                let isConnected = view.members.values.allSatisfy {
+                    !group.contains($0.facts?.memberID ?? 0) || $0.peers?.contains(id) == true
+                }
+                return isConnected && group.count - (voters.count + 1) / 2 >= tolerance
+                    ? .call(.promote, id: id) : .wait("not fully connected to the other voters")
+            }
+            guard let lag = view.members.lag(of: name) else { return .wait(reason) }
+            // Twice in a row, because a member that has caught up for a moment may fall behind again.
+            timesLevel = lag <= MemberView.lagMax ? timesLevel + 1 : 0
+            guard timesLevel > 1 else { return .wait(timesLevel == 0 ? "\(lag) entries behind" : "it has only just caught up") }
+            guard view.tolerance(of: list.filter { !$0.isLearner || $0.id == id }.map(\.id)) >= tolerance else {
+                return .wait("not fully connected to the other voters; run: covey certs verify")
+            }
+            return .call(.promote, id: id)
+        }
+    }
+
+    // MARK: Removing
+
+    /// Removes a member if the remaining voters tolerate `tolerance` failures, revokes its host's certificates except those in `keeping`,
+    /// and quarantines its data.
+    package func remove(_ name: String, id: UInt64, tolerance: Int, keeping: Set<String> = [], reason: String = "removed")
+        async throws(OperationError)
+    {
+        let isRecorded = operation.record.membership?.member(named: name)?.memberID == id
+        func obstacle(_ view: ClusterView, _ list: [AgentPB.ListedMember]) -> String? {
+            guard list.contains(where: { $0.id == id && !$0.isLearner }) else { return nil }
+            let left = view.tolerance(of: list.filter { !$0.isLearner && $0.id != id }.map(\.id))
+            guard left < tolerance else { return nil }
+            return "the remaining voters " + (left < 0 ? "would have no quorum" : "could tolerate \(left) failures instead of \(tolerance)")
+                + ", because some are down or cannot reach each other. Check them: covey status"
+        }
+        // Removing the leader costs an election, which must not be a reason to keep a broken one.
+        let staying = operation.voters.filter { $0 != name }
+        do throws(OperationError) { if isRecorded { try await LeadershipTransfer(operation).moveAway(from: name, to: staying) } } catch {
+            try operation.runtime.checkInterruption(before: "removing \(name)")
+            operation.console.log(name, "\(error.text); it is removed nevertheless")
+        }
+        do throws(OperationError) {
+            try await converge("member-remove", "\(name) cannot be removed", timeout: .seconds(15)) { view, list in
+                obstacle(view, list).map { .wait($0) } ?? .done
+            }
+        } catch {
+            throw OperationError(code: operation.hasMadeChanges ? 4 : 3, text: "QUORUM: \(error.text)")
+        }
+        if isRecorded { try await operation.commit { $0.membership?.update(name) { $0.isLeaving = true } } }
+        try await converge("member-remove", "\(name) has not been removed", avoiding: name) { view, list in
+            guard list.contains(where: { $0.id == id }) else { return .done }
+            return obstacle(view, list).map { .wait($0) } ?? .call(.remove, id: id)
+        }
+        let (now, local) = (operation.runtime.now, isRecorded ? try operation.environment.certificates?.issuedToHosts() ?? [] : [])
+        try await operation.commit { record in
+            record.membership?.members.removeAll { $0.memberID == id }
+            record.membership?.generation += 1
+            record.removedMembers.append(id)
+            guard isRecorded else { return }
+            let theirs = (record.issued + local).filter {
+                $0.owner == name && $0.ca != CAKind.agent.rawValue && !keeping.contains($0.serial)
+            }
+            record.revoke(theirs, now: now)
+        }
+        if isRecorded { try await hosts.clearIfPossible(name, reason: reason) }
+    }
+
+    /// The members that an unfinished operation leaves behind: learners, and those whose removal was decided.
+    static func unfinished(_ view: ClusterView) -> [Ledger.Member] {
+        (view.ledger?.members ?? []).filter { member in
+            member.isLeaving || !member.wasStarted && view.agreedMembers?.contains { $0.id == member.memberID && !$0.isLearner } == false
+        }
+    }
+
+    /// Removes a learner that this operation has added. Its data is only a partial copy, so this needs no confirmation.
+    func removeLearner(_ name: String) async throws(OperationError) {
+        let view = await operation.probeMembers(isDetailed: true)
+        guard operation.environment.signatures.principal.isOperator,
+            let learner = Self.unfinished(view).first(where: { $0.name == name && !$0.wasStarted })
+        else { throw OperationError(code: 4, text: "\(name) was not removed again") }
+        let losses = [Loss.removeMember(name: name, id: learner.memberID), .quarantine(host: name)].map(\.key)
+        try await operation.commit { $0.operation?.losses += losses }
+        try await remove(name, id: learner.memberID, tolerance: 0, reason: "aborted")
+        operation.console.log(name, "the learner was removed")
+    }
+
+    // MARK: Moving
+
+    /// Restarts a member at its host's new address, and notifies the others.
+    package func move(_ name: String) async throws(OperationError) {
+        let host = try operation.host(name)
+        let url = host.peerURL
+        guard let id = operation.record.membership?.member(named: name)?.memberID else { return }
+        if await !operation.observe().runs(at: host) {
+            try await CertificateProvisioner(operation).provision([name], isForced: true)
+            try await MemberRestarter(operation).prepareToStop(name)
+            try await operation.commit { record in record.membership?.update(name) { $0.peerURL = url } }
+            try await hosts.render([name])
+            try await hosts.control([name], [.unmask, .enable, .restart])
+        }
+        // With one or two voters, the update needs the member itself.
+        try await converge("member-update", "\(name) has not moved") { _, list in
+            list.contains { $0.id == id && $0.peerUrl == url } ? .done : .call(.updatePeerUrl, id: id, url: url)
+        }
+        try await hosts.waitUntilHealthy(name)
+    }
+
+    /// Undoes changes of peer URLs that were made without Covey. Members keep their connections, but would dial the wrong address.
+    func restorePeerURLs() async throws(OperationError) {
+        let recorded = operation.record.membership?.members ?? []
+        try await converge("member-update", "the peer URLs differ from the cluster record") { _, list in
+            let changed = recorded.first { member in list.contains { $0.id == member.memberID && $0.peerUrl != member.peerURL } }
+            return changed.map { .call(.updatePeerUrl, id: $0.memberID, url: $0.peerURL) } ?? .done
+        }
+    }
+
+    // MARK: Authentication
+
+    package func enableAuthentication() async throws(OperationError) {
+        try await converge("enable-authentication", "authentication is not enabled") { view, _ in
+            view.members.values.allSatisfy { !$0.isHealthy || $0.isAuthenticationEnabled } ? .done : .call(.enableAuthentication)
+        }
+    }
+
+    /// The number of voters, and the failures that they tolerate according to each other.
+    func summary() async -> String {
+        let view = await operation.probeMembers(isDetailed: true)
+        guard let voters = view.agreedMembers?.filter({ !$0.isLearner }) else { return "too few voters report the membership" }
+        let tolerance = view.tolerance(of: voters.map(\.id))
+        return "voters \(voters.count), " + (tolerance < 0 ? "NO QUORUM among the connected voters" : "can lose \(tolerance)")
+    }
+}
+
+/// Moves the leadership. Success is judged by who leads afterwards, not by the response.
+package struct LeadershipTransfer: Sendable {
+    private let operation: OpenOperation
+
+    package init(_ operation: OpenOperation) { self.operation = operation }
+
+    /// If `name` leads, hands over to the healthy candidate with the most data, preferring those that stay in the inventory.
+    func moveAway(from name: String, to candidates: [String]) async throws(OperationError) {
+        let view = await operation.probeMembers()
+        guard view.leader == name, view.members[name]?.isHealthy == true else { return }
+        func rank(_ host: String) -> (Int, UInt64) {
+            (operation.inventory.voters.contains { $0.name == host } ? 1 : 0, view.members[host]?.facts?.appliedIndex ?? 0)
+        }
+        guard let target = candidates.filter({ view.members[$0]?.isHealthy == true }).max(by: { rank($0) < rank($1) }) else {
+            throw OperationError(code: 4, text: "\(name) is the leader, and there is no other healthy voter to transfer leadership to")
+        }
+        try await transfer(from: name, to: target, "leadership has not moved away from \(name)") { $0 != nil && $0 != name }
+    }
+
+    func transfer(from leader: String, to target: String, _ what: String, until isDone: (String?) -> Bool) async throws(OperationError) {
+        guard let id = operation.record.membership?.member(named: target)?.memberID else { return }
+        do throws(OperationError) { try await MembershipChanger(operation).call(.moveLeader, "move-leader", on: leader, id: id) } catch {
+            // After a timeout, the transfer may still happen.
+            if error.cause == .fenced || error.cause == .refused { throw error }
+        }
+        try await operation.wait(seconds: 15, what) { isDone(await operation.probeMembers().leader) }
+    }
+}

@@ -1,0 +1,175 @@
+// The health report of a cluster that is observed through its agents.
+
+import AgentProtocol
+import Inventory
+
+extension ClusterReport {
+    /// Clocks that differ by more than this are reported. The limit allows for the time that the reports take to arrive.
+    private static let clockSkewMax: Int64 = 30
+
+    /// `file` is the path of `inventory`, and `now` is in nanoseconds since 1970.
+    package init(_ inventory: Inventory, _ view: ClusterView, file: String, now: UInt64) {
+        var evidence = Observations(ledger: view.ledger, source: "agents of \(view.agents.keys.sorted().joined(separator: ", "))")
+        (evidence.file, evidence.applyCommand, evidence.observed) = (file, Remedy.apply.command(file: file), now)
+        evidence.generationInEffect = view.record?.inventory.inventory.generation ?? 0
+        evidence.votersInEffect = view.record?.inventory.inventory.voters.count ?? 0
+        evidence.evicted = view.record?.evicted ?? []
+        evidence.unreachableAgents = Set(view.unreachable.keys)
+        // Certificates are judged by the hosts' median clock, so that one wrong clock, even this machine's, raises no false alarm.
+        let clocks = (view.agents.values.map(\.wallClock) + [Int64(clamping: now)]).map { $0 / 1_000_000_000 }.sorted()
+        let time = clocks[clocks.count / 2]
+        var certificates: [String: Int64] = [:]
+        for (host, agent) in view.agents {
+            certificates[host] = agent.certificates.map { $0.notAfter - time }.min()
+            evidence.identities[host] = agent.agentCertificate.map { $0.notAfter - time }
+            if !agent.activeRelease.isEmpty, agent.unit?.active == "active" {
+                evidence.releases[host] = .init(runs: agent.runningRelease, next: agent.activeRelease)
+            }
+            if agent.syncTime > 0 { evidence.syncTimes[host] = agent.syncTime }
+            evidence.add(host, agent)
+            if let unit = agent.unit, unit.active != "active" {
+                let error = unit.lastError.isEmpty || evidence.findings[host] != nil ? "" : ", last error: \(unit.lastError)"
+                evidence.units[host] = "\(unit.isMasked ? "masked" : unit.active) (exit \(unit.exitStatus))\(error)"
+            }
+        }
+        evidence.certificates = certificates
+        self.init(inventory, evidence, view.members)
+        let general = remedies
+        remedies = []
+        assessRecord(inventory, view)
+        assessHosts(inventory, view, time: time)
+        let all = remedies + general.filter { !remedies.contains($0) }
+        remedies = all.filter(\.isOnHost) + all.filter { !$0.isOnHost }
+    }
+
+    private mutating func assessRecord(_ inventory: Inventory, _ view: ClusterView) {
+        guard let record = view.record else { return worsen(.unknown, "no reachable host has a valid cluster record") }
+        if inventory.digest != record.inventory.inventory.digest, inventory.generation < record.inventory.inventory.generation {
+            remedies.append(.pull)
+        }
+        if let operation = record.openOperation {
+            let state = operation.outcome.isEmpty ? "is open. If it is no longer running" : "has stopped (\(operation.outcome.reported))"
+            worsen(
+                .degraded, "operation \(operation.id) of \(operation.owner) \(state)", .resume(operation: operation.id),
+                .abort(operation: operation.id))
+        } else if record.membership?.isClosed == true {
+            worsen(.atRisk, "the cluster is closed to clients, because a recovery was not completed", .apply)
+        }
+        for fork in view.forks {
+            worsen(.atRisk, "some hosts run timeline \(fork.token), which a second recovery started", .apply)
+        }
+        if !record.pauseReason.isEmpty { notes.append("operations are paused: \(record.pauseReason)") }
+        if !record.hasRecoveryKit, record.activeMembership != nil {
+            notes.append(
+                "no recovery kit has been stored, so the CA keys exist on one machine only: \(Remedy.exportRecoveryKit.command(file: file))"
+            )
+        }
+        let healthy = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }
+        if record.inventory.inventory.enablesAuthentication, healthy.count(where: \.isAuthenticationEnabled) * 2 < healthy.count {
+            worsen(.degraded, "authentication is off, but the inventory enables it", .apply)
+        }
+        let unrecorded = view.raftVoters.count { id in view.ledger?.members.contains { $0.memberID == id } != true }
+        if unrecorded > 0 {
+            voters += unrecorded
+            quorum = voters / 2 + 1
+            tolerance = max(0, votersHealthy - quorum)
+            worsen(tolerance == 0 ? .atRisk : .degraded, "\(unrecorded) of \(voters) voters are not in the cluster record", .apply)
+        }
+        guard let listed = view.agreedMembers, let members = view.ledger?.members, record.openOperation == nil else { return }
+        if Set(listed.map { "\($0.id) \($0.peerUrl)" }) != Set(members.map { "\($0.memberID) \($0.peerURL)" })
+            || members.contains(where: { $0.isLeaving || !$0.wasStarted })
+        {
+            worsen(.degraded, "the member list differs from the cluster record, after etcdctl or an aborted operation changed it", .apply)
+        }
+    }
+
+    private mutating func assessHosts(_ inventory: Inventory, _ view: ClusterView, time: Int64) {
+        let isBusy = view.record?.openOperation != nil
+        let voters = view.ledger?.voters ?? []
+        let working = view.workingGroup(among: voters.map(\.memberID))
+        let unused = inventory.hosts.filter { view.ledger?.member(named: $0.name) == nil && view.agents[$0.name] != nil }
+        let spare = (unused.first { $0.role != .voter } ?? unused.first)?.name
+        for member in view.ledger?.members ?? [] where member.wasStarted {
+            let (name, health) = (member.name, view.members[member.name])
+            if view.record?.evicted.contains(name) == true {
+                worsen(.atRisk, "\(name) was evicted, but is still a member", .evict(host: name))
+                continue
+            }
+            guard let agent = view.agents[name] else {
+                let replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? [.enroll(host: name)]
+                guard health?.isHealthy != true else { continue }
+                // A replacement needs a quorum.
+                let remedies = [.startAgent(host: name)] + (level == .noQuorum ? [] : replacement)
+                advise("\(name) may be down, or cut off from this machine", remedies)
+                continue
+            }
+            if agent.isProvenEmpty, !isBusy {
+                if !agent.problems.contains(where: { $0.name == HealthProblem.data.rawValue }) {
+                    worsen(.atRisk, "\(name): \(HealthProblem.data.text)", .rebuild(host: name))
+                }
+            } else if health?.isHealthy == true {
+                guard health?.peers != nil, !working.contains(member.memberID) else { continue }
+                tolerance = max(0, working.count - quorum)
+                worsen(tolerance == 0 ? .atRisk : .degraded, "\(name) is not connected to all other voters", .verifyConnections)
+            } else if !agent.isRunning, !isBusy, view.dataOwner(on: name) == .currentMember {
+                advise("the server on \(name) is stopped", [.apply])
+            } else if !isBusy, votersHealthy >= quorum, !agent.problems.contains(where: { $0.verdict == .fail }),
+                agent.certificates.allSatisfy(\.problem.isEmpty)
+            {
+                advise("if \(name) does not recover", [.verifyConnections, .apply, .rebuild(host: name)])
+            }
+        }
+        for (name, agent) in view.agents.sorted(by: { $0.key < $1.key }) {
+            let isMember = view.ledger?.member(named: name) != nil
+            if !isMember, agent.isRunning, view.dataOwner(on: name) == .formerMember {
+                worsen(.degraded, "\(name) is no longer a member, but its server is running", .apply)
+            }
+            if !agent.recordProblem.isEmpty {
+                worsen(isMember ? .atRisk : .degraded, "\(name): \(agent.recordProblem)", .checkDisk(host: name), .apply)
+            }
+            if isMember, !isBusy, view.lacksRevocations(name) {
+                worsen(.degraded, "\(name) has not received the latest revocations yet", .apply)
+            }
+            if let reason = view.invalidRecords[name] {
+                worsen(
+                    .degraded, "\(name) reports an invalid cluster record (\(reason)); if it was tampered with", .apply, .evict(host: name))
+            }
+            if let listed = inventory.hosts.first(where: { $0.name == name })?.address, listed != agent.address {
+                drift.append("\(name) responds at \(agent.address), not at \(listed)")
+            }
+            if isMember, agent.needsRestart, agent.isRunning, !isBusy {
+                let remedy = voters.count > 1 ? Remedy.apply : .restart(host: name)
+                drift.append("\(name) still runs with its previous settings: \(remedy.command(file: file))")
+            }
+            if isMember, agent.isRenewalFailing {
+                worsen(.degraded, "\(name): certificate renewal \(agent.renewal)", .renewCertificates(host: name))
+            }
+            if let file = agent.file, !file.problem.isEmpty || !file.isSettled && !file.message.isEmpty {
+                notes.append("\(name): \(file.path) \(file.problem.isEmpty ? file.message : "ignored: \(file.problem)")")
+            }
+        }
+        assessClocks(view, time: time)
+        if !inventory.renewsOnHosts, !CARole.inUse(inventory).isEmpty {
+            notes.append("certificates do not renew automatically (spec.tls.renewal); before they expire, run: covey certs renew")
+        }
+    }
+
+    private mutating func assessClocks(_ view: ClusterView, time: Int64) {
+        let clocks = view.agents.mapValues { $0.wallClock / 1_000_000_000 }.sorted { $0.key < $1.key }
+        guard clocks.count > 1, clocks.contains(where: { abs($0.value - time) > Self.clockSkewMax }) else { return }
+        let own = Int64((observed ?? 0) / 1_000_000_000)
+        for (name, clock) in clocks {
+            // The majority may be the ones that are wrong.
+            let (skew, other) = abs(clock - time) > Self.clockSkewMax ? (clock - time, "") : (clock - own, " compared with this machine's")
+            guard abs(skew) > Self.clockSkewMax else { continue }
+            let text = "the clock of \(name) is \(Self.age(abs(skew))) \(skew > 0 ? "ahead" : "behind")\(other)"
+            worsen(.degraded, text, .synchronizeClock(host: name))
+        }
+    }
+
+    /// Adds advice for a problem that already counts towards the health level.
+    private mutating func advise(_ what: String, _ remedies: [Remedy]) {
+        reasons.append("\(what): \(remedies.text(file: file))")
+        self.remedies += remedies.filter { !self.remedies.contains($0) }
+    }
+}

@@ -1,0 +1,192 @@
+// One observation of a cluster: the newest verified record, and what each host reports about itself. A conclusion about the cluster needs
+// the record or the agreement of several hosts.
+
+import AgentProtocol
+import Inventory
+
+package struct ClusterView: Sendable {
+    /// Nil if neither a host nor this machine has a valid one.
+    package var record: VerifiedRecord?
+    /// The timelines of verified records that compete with `record`.
+    package var forks: [AgentPB.Timeline] = []
+    /// The highest ballot that is known to be genuine.
+    package var highestBallot = AgentPB.Ballot()
+    /// The sanitized reports of the hosts that responded.
+    package var agents: [String: AgentPB.ObserveResponse] = [:]
+    /// The reason, for each host that did not respond.
+    package var unreachable: [String: String] = [:]
+    /// The verified record of each host that has one.
+    package var records: [String: VerifiedRecord] = [:]
+    /// The reason, for each host whose record is not valid.
+    package var invalidRecords: [String: String] = [:]
+    package var members: [String: MemberView] = [:]
+
+    package init() {}
+
+    package var ledger: Ledger? { record?.membership }
+
+    /// Throws unless the cluster has been bootstrapped.
+    package func activeMembership() throws(Refusal) -> Ledger {
+        if let membership = record?.activeMembership { return membership }
+        try checkRecordIsKnown()
+        throw Refusal("CLUSTER", "the cluster does not exist yet", "Create it", .apply)
+    }
+
+    /// Throws if the cluster may have a record that this view lacks.
+    package func checkRecordIsKnown() throws(Refusal) {
+        if agents.isEmpty {
+            let (host, reason) = unreachable.min { $0.key < $1.key } ?? ("", "")
+            throw Refusal(
+                "AGENTS", "no agent is reachable, so the cluster's state is unknown (\(host): \(reason))",
+                "Check this machine's network. Enroll the hosts, or start their agents", .enroll(host: host), .startAgent(host: host))
+        }
+        if record == nil, let (host, agent) = agents.filter({ !$0.value.recordProblem.isEmpty }).min(by: { $0.key < $1.key }) {
+            throw Refusal("RECORD", "\(host): \(agent.recordProblem)", "Check its disks", .checkDisk(host: host))
+        }
+        guard record == nil, let (host, reason) = invalidRecords.min(by: { $0.key < $1.key }) else { return }
+        throw Refusal(
+            "RECORD", "\(host) has a record that cannot be verified: \(reason)",
+            "If the cluster's CAs were lost and replaced, take the cluster over: covey enroll --reclaim")
+    }
+
+    /// Throws if the host's agent is enrolled at another address.
+    package func checkAddress(of host: Inventory.Host) throws(Refusal) {
+        guard let address = agents[host.name]?.address, address != host.address else { return }
+        throw Refusal(
+            "HOSTS", "\(host.name) is enrolled at \(address), but the inventory has \(host.address)",
+            "If the host has moved, enroll it there. If this file is outdated, fetch the one in effect", .enroll(host: host.name), .pull)
+    }
+
+    /// Refuses if most voters run, but do not let their agents log in. They may well be serving.
+    package func checkMembersAcceptAgents() throws(Refusal) {
+        guard let ledger, ledger.voters.isMajority({ members[$0.name]?.isLoginRefused == true }) else { return }
+        throw Refusal("AUTH", "authentication is on, and the agents cannot log in to their members", MemberView.loginAdvice(ledger.cluster))
+    }
+
+    /// Whether the host's member serves, and was started with this address.
+    package func runs(at host: Inventory.Host) -> Bool {
+        ledger?.member(named: host.name)?.peerURL == host.peerURL && members[host.name]?.isHealthy == true
+            && agents[host.name]?.needsRestart == false
+    }
+
+    /// The member list that Raft has, if two healthy voters report the same one (or the only voter does). Needs a detailed probe.
+    package var agreedMembers: [AgentPB.ListedMember]? {
+        guard let voters = ledger?.voters else { return nil }
+        let lists = voters.compactMap { members[$0.name] }.filter(\.isHealthy).compactMap(\.members)
+        let needed = min(2, max(1, voters.count { !$0.isLeaving }))
+        func support(_ list: [AgentPB.ListedMember]) -> Int { lists.count { $0.elementsEqual(list, by: Self.isSame) } }
+        guard let best = lists.max(by: { support($0) < support($1) }), support(best) >= needed else { return nil }
+        return lists.contains { support($0) >= support(best) && !$0.elementsEqual(best, by: Self.isSame) } ? nil : best
+    }
+
+    /// The voters according to the members themselves, or to the record if they do not agree. Clients can add voters without Covey.
+    package var raftVoters: [UInt64] { agreedMembers?.filter { !$0.isLearner }.map(\.id) ?? ledger?.voters.map(\.memberID) ?? [] }
+
+    /// Ignores the name, which a new member publishes a moment after it has joined.
+    private static func isSame(_ a: AgentPB.ListedMember, _ b: AgentPB.ListedMember) -> Bool {
+        (a.id, a.peerUrl, a.isLearner) == (b.id, b.peerUrl, b.isLearner)
+    }
+
+    /// The largest group of these members that are healthy and all connected to each other. Needs a detailed probe.
+    package func workingGroup(among ids: [UInt64]) -> [UInt64] {
+        var connectivity = PeerConnectivity()
+        for view in members.values where view.isHealthy {
+            if let id = view.facts?.memberID, ids.contains(id), let peers = view.peers { connectivity.seen[id] = peers }
+        }
+        return connectivity.group(among: Array(connectivity.seen.keys))
+    }
+
+    /// How many more failures a cluster of these voters tolerates; negative without a quorum. `stopped` counts as failed.
+    package func tolerance(of voters: [UInt64], stopped: UInt64? = nil) -> Int {
+        workingGroup(among: voters.filter { $0 != stopped }).count - (voters.count / 2 + 1)
+    }
+
+    /// The leader that most healthy members name.
+    package var leader: String? {
+        let ids = members.values.filter(\.isHealthy).compactMap(\.facts?.leaderID)
+        let best = ids.filter { $0 != 0 }.max { a, b in (ids.count { $0 == a }, a) < (ids.count { $0 == b }, b) }
+        return ledger?.members.first { $0.memberID == best }?.name
+    }
+
+    /// Refuses a file that lists none of the voters of a running cluster, because it is probably a copy that kept the UID. To end the
+    /// cluster's timeline, it must list most of them.
+    package func checkIsDescribed(by inventory: Inventory, isEnding: Bool = false) throws(Refusal) {
+        guard let record, let membership = record.activeMembership else { return }
+        let voters = record.hosts.filter { membership.member(named: $0.name)?.wasStarted == true }
+        let listed = voters.filter { host in inventory.hosts.contains { $0.name == host.name && $0.address == host.address } }
+        guard isEnding ? !voters.isMajority(listed.contains) : listed.isEmpty, voters.isMajority({ $0.address == agents[$0.name]?.address })
+        else { return }
+        let missing = voters.filter { !listed.contains($0) }.map { "\($0.name) (\($0.address))" }.joined(separator: ", ")
+        throw Refusal(
+            "HOSTS", "cluster \(record.uid) runs on \(missing), which this file does not list",
+            "If it should describe another cluster, delete its metadata.uid and change its name. To move this cluster, keep its hosts "
+                + "in the file as spares. To fetch the inventory that is in effect", .pull)
+    }
+
+    /// Whether the host still accepts certificates that the newest record revokes.
+    package func lacksRevocations(_ host: String) -> Bool {
+        guard let record, let held = records[host], held != record else { return false }
+        return !Set(record.revoked.map(\.serial)).isSubset(of: held.revoked.map(\.serial))
+    }
+
+    /// Nil if the host has no data, or did not report any.
+    package func dataOwner(on host: String) -> ClusterRecord.DataOwner? {
+        guard let data = agents[host]?.data, data.state == .present else { return nil }
+        return record?.content.owner(of: data, on: host) ?? .unknown
+    }
+
+    /// The current or last operation, with the progress that its coordinator reported.
+    package var operation: AgentPB.Operation? {
+        guard var operation = record?.operation else { return nil }
+        guard operation.state == "open" else { return operation }
+        operation.changed = max(operation.changed, agents.values.map(\.lastStep).max() ?? 0)
+        let reports = agents.values.map { AgentPB.Operation(progress: $0.progress) }.filter { $0.parsedStatus?.operation == operation.id }
+        operation.progress = reports.max { $0.parsedStatus?.number ?? 0 < $1.parsedStatus?.number ?? 0 }?.progress ?? ""
+        return operation
+    }
+
+    /// Stores a member's report, unless it comes from another member than the one that the record has on this host.
+    package mutating func add(_ report: AgentPB.MemberReport, of host: String) {
+        let view = MemberView(report)
+        guard let facts = view.facts, let membership = record?.activeMembership else { return members[host] = view }
+        if facts.clusterID == membership.timeline.clusterId, facts.memberID == membership.member(named: host)?.memberID {
+            members[host] = view
+        } else {
+            members[host] = MemberView(health: .down("its server is not a member of the current timeline"))
+        }
+    }
+
+    /// Verifies the records and promises in `agents`, and selects the newest record. `known` is the newest one from before.
+    package mutating func selectRecord(_ verifier: RecordVerifier, known: VerifiedRecord?) {
+        (records, invalidRecords) = ([:], [:])
+        let reports = agents.sorted { $0.key < $1.key }
+        for (host, report) in reports {
+            guard let signed = report.record, !signed.payload.isEmpty else { continue }
+            do throws(RecordError) {
+                if let same = records.values.first(where: { $0.signed == signed }) {
+                    records[host] = same
+                } else {
+                    records[host] = try verifier.verify(signed)
+                }
+            } catch {
+                invalidRecords[host] = error.description
+            }
+        }
+        let held = records.sorted { $0.key < $1.key }.map(\.value)
+        let all = (known.map { [$0] } ?? []) + held
+        let heads = all.filter { one in !all.contains { $0 != one && $0.content.order(relativeTo: one.content) == .newer } }
+        // Of competing timelines, the one on the most hosts continues.
+        func support(_ one: VerifiedRecord) -> Int { held.count { $0.membership?.token == one.membership?.token } }
+        record = heads.max { support($0) < support($1) } ?? all.first
+        forks = []
+        for timeline in heads.compactMap(\.activeMembership?.timeline) where timeline.token != ledger?.token && !forks.contains(timeline) {
+            forks.append(timeline)
+        }
+        highestBallot = all.map(\.ballot).max() ?? AgentPB.Ballot()
+        for (_, report) in reports where report.promise?.ballot.map({ $0 > highestBallot }) == true {
+            guard let (ballot, coordinator) = verifier.verify(report.promise) else { continue }
+            // An agent can sign any epoch, so its ballot counts only within one that an operator has started.
+            if coordinator.isOperator || ballot.isSameEpoch(as: highestBallot) { highestBallot = ballot }
+        }
+    }
+}

@@ -1,0 +1,398 @@
+// Computes a `ChangePlan` from the desired state and a detailed view of the cluster. It has no side effects.
+//
+// Dead members are removed first, because they only weaken the quorum. Then new members are added one by one as learners and promoted.
+// Live members are removed last, the leader after the others. Whatever an interrupted operation or etcdctl left behind is planned like
+// any other difference, so no state needs a special repair command.
+
+import AgentProtocol
+import Formats
+import Inventory
+
+package struct DesiredState: Sendable, Equatable {
+    package struct Release: Sendable, Equatable {
+        package var name: String
+        package var sha256: String
+        package var isUnsigned: Bool
+
+        package init(name: String, sha256: String, isUnsigned: Bool) {
+            (self.name, self.sha256, self.isUnsigned) = (name, sha256, isUnsigned)
+        }
+    }
+
+    package var inventory: Inventory
+    /// Nil if members may keep their current release.
+    package var release: Release?
+    package var overrides = SafetyCheckOverrides()
+    /// The IDs of members to remove and add again on the same host.
+    package var rebuilds: Set<UInt64> = []
+    package var acceptsEvenCount = false
+
+    package init(inventory: Inventory) { self.inventory = inventory }
+}
+
+package struct ChangePlanner {
+    private let desired: DesiredState
+    private let view: ClusterView
+    private var plan: ChangePlan
+    /// The IDs of the voters, and of the healthy ones among them, after the steps planned so far.
+    private var voters: [UInt64] = []
+    private var healthy: [UInt64] = []
+
+    private var inventory: Inventory { desired.inventory }
+    private var tolerance: Int { healthy.count - (voters.count / 2 + 1) }
+
+    package static func plan(_ desired: DesiredState, _ view: ClusterView) throws(Refusal) -> ChangePlan {
+        var planner = ChangePlanner(desired: desired, view: view, plan: ChangePlan(kind: .nothing, ledger: view.ledger))
+        try view.checkRecordIsKnown()
+        try view.checkIsDescribed(by: desired.inventory)
+        try view.checkMembersAcceptAgents()
+        try checkInventoryIsCurrent(desired.inventory, view.record?.content)
+        planner.plan.leftOut = view.unreachable.keys.sorted()
+        if let membership = view.record?.activeMembership {
+            try planner.planChange(membership)
+        } else {
+            try planner.planBootstrap()
+        }
+        return planner.plan
+    }
+
+    /// Refuses a file that would revert newer changes. Commands that edit the inventory raise its generation, and users may do the same.
+    package static func checkInventoryIsCurrent(_ inventory: Inventory, _ record: ClusterRecord?) throws(Refusal) {
+        guard let record else { return }
+        if let host = inventory.hosts.first(where: { record.evicted.contains($0.name) }) {
+            throw Refusal(
+                "HOSTS", "\(host.name) was evicted, and its name cannot be used again",
+                "Give a reinstalled host a new name, or fetch the inventory that is in effect", .pull)
+        }
+        let current = record.inventory.inventory
+        guard record.activeMembership != nil, inventory.digest != current.digest else { return }
+        let what: String
+        if inventory.generation < current.generation {
+            let own = inventory.generation == 0 ? "has no generation" : "is generation \(inventory.generation)"
+            what = "this inventory \(own), but generation \(current.generation)"
+        } else if inventory.generation == current.generation, current.generation > 0, !record.isGenerationAutomatic {
+            what = "another inventory with the same generation, \(current.generation),"
+        } else {
+            return
+        }
+        throw Refusal(
+            "GENERATION", "\(what) is in effect: applying this file would revert newer changes",
+            "To apply it anyway, set metadata.generation: \(current.generation + 1). To fetch the inventory that is in effect", .pull)
+    }
+
+    private mutating func append(_ action: ChangePlan.Action, losses: [Loss] = [], tolerance during: Int? = nil) {
+        plan.steps.append(.init(action: action, votersAfter: voters.count, tolerance: max(0, during ?? tolerance), losses: losses))
+    }
+
+    private func checkCount() throws(Refusal) {
+        let count = inventory.voters.count
+        guard count % 2 == 0, !desired.acceptsEvenCount else { return }
+        // An even count that the cluster already has is not the plan's fault.
+        if let record = view.record, record.activeMembership != nil || !record.evicted.isEmpty,
+            count == record.inventory.inventory.voters.count || count == record.membership?.voters.count
+        {
+            return
+        }
+        throw Refusal(
+            "COUNT", "\(count) voters tolerate no more failures than \(count - 1)", "Use an odd number of voters, or pass --accept-even.")
+    }
+
+    /// Checks that a host can take a new member, and plans to quarantine the data of its former one.
+    private mutating func admit(_ host: Inventory.Host, isLeaving: Bool = false) throws(Refusal) {
+        let name = host.name
+        guard let agent = view.agents[name] else {
+            throw Refusal(
+                "AGENTS", "the agent on \(name) is unreachable: \(view.unreachable[name] ?? "it was not contacted")",
+                "Start the agent, or enroll the host", .startAgent(host: name), .enroll(host: name))
+        }
+        try view.checkAddress(of: host)
+        guard agent.data?.state == .absent || agent.data?.state == .present, agent.unit != nil else {
+            throw Refusal(
+                "DATA", "it is unknown whether \(name) has member data: \(agent.data?.reason ?? "it did not report any")",
+                "Check its disks",
+                .checkDisk(host: name))
+        }
+        if agent.isProvenEmpty || isLeaving { return }
+        switch view.dataOwner(on: name) {
+        case .currentMember: return
+        case .formerMember: break
+        case .unknown, nil:
+            // The other members have the data of an existing cluster. A new one must not replace data that may be the only copy.
+            guard view.record?.activeMembership != nil, !agent.isRunning || view.records[name] != nil else {
+                throw Refusal(
+                    "DATA", "\(name) has data that belongs to no known cluster" + (agent.isRunning ? ", and a server is using it" : ""),
+                    agent.isRunning
+                        ? "Do not remove that data. To manage a running etcd cluster, use covey adopt. Otherwise choose "
+                            + "other hosts, or another storage.dataDir."
+                        : "If the data is no longer needed, move it out of the data directory on \(name).")
+            }
+        }
+        appendClear(name)
+    }
+
+    private mutating func appendClear(_ name: String) {
+        if !plan.steps.contains(where: { $0.action == .clear(name) }) { append(.clear(name), losses: [.quarantine(host: name)]) }
+    }
+
+    // MARK: Bootstrap
+
+    private mutating func planBootstrap() throws(Refusal) {
+        try checkCount()
+        let names = inventory.voters.map(\.name)
+        if let pending = view.ledger, pending.members.map(\.peerURL).sorted() != inventory.voters.map(\.peerURL).sorted() {
+            append(.endTimeline(pending.timeline), losses: [.endTimeline(token: pending.token)])
+            for name in names where view.dataOwner(on: name) == .currentMember { appendClear(name) }
+        }
+        for host in inventory.voters { try admit(host) }
+        plan.kind = .bootstrap
+        // The steps so far concern no working cluster.
+        for index in plan.steps.indices { plan.steps[index].tolerance = inventory.tolerance }
+        let hadData = view.ledger == nil && view.record?.endedTimelines.contains { $0.clusterId != 0 } == true
+        voters = names.indices.map { UInt64($0) }
+        healthy = voters
+        append(.bootstrap(names), losses: hadData ? [.emptyCluster] : [])
+        if inventory.enablesAuthentication { append(.enableAuthentication) }
+    }
+
+    // MARK: An existing cluster
+
+    private mutating func planChange(_ membership: Ledger) throws(Refusal) {
+        let listed = view.agreedMembers
+        voters = view.raftVoters
+        healthy = membership.members.filter { view.members[$0.name]?.isHealthy == true }.map(\.memberID).filter(voters.contains)
+
+        var leaving = membership.members.filter { isLeaving($0, listed) }
+        let staying = membership.members.filter { !leaving.contains($0) }
+        // Members that were added with etcdctl, or by an operation that stopped before it could record them.
+        leaving += (listed ?? []).filter { one in !membership.members.contains { $0.memberID == one.id } }.map {
+            Ledger.Member(name: hex16($0.id), peerURL: $0.peerUrl, id: hex16($0.id))
+        }
+        let joining = inventory.voters.filter { host in !staying.contains { $0.name == host.name && $0.wasStarted } }
+        let moving = staying.filter { member in
+            let wanted = inventory.voters.first { $0.name == member.name }?.peerURL
+            return member.wasStarted
+                && (member.peerURL != wanted || listed?.contains { $0.id == member.memberID && $0.peerUrl != wanted } == true)
+        }
+        let remaining = staying.filter(\.wasStarted)
+        try checkHosts(remaining)
+        plan.differences = remaining.flatMap { member in
+            (view.agents[member.name]?.differences ?? []).map { .init(host: member.name, found: $0) }
+        }
+
+        let changesMembers = !leaving.isEmpty || !joining.isEmpty
+        if healthy.isEmpty, moving.count > 1, remaining.allSatisfy({ moving.contains($0) || view.agents[$0.name] == nil }) {
+            for host in inventory.voters { try view.checkAddress(of: host) }
+            throw Refusal(
+                "QUORUM", "all reachable members have new addresses, so they cannot find each other",
+                "Recreate the cluster from the most recent data, which loses nothing if every host is reachable", .recover)
+        }
+        if changesMembers || !moving.isEmpty {
+            let needed = (tolerance < 0 ? membership.members : remaining).filter { !moving.contains($0) }
+            planRepairs(needed)
+            // Without a quorum, the members that have moved are needed, too.
+            if listed == nil, changesMembers || !plan.steps.isEmpty { for member in moving { try planMove(member) } }
+            if !plan.steps.isEmpty { return plan.kind = .repair }
+        }
+
+        for timeline in view.forks { append(.endTimeline(timeline), losses: [.endTimeline(token: timeline.token)]) }
+        for name in view.agents.keys.sorted() where membership.member(named: name) == nil && view.dataOwner(on: name) == .formerMember {
+            // A host that cannot write its audit log performs no step.
+            if view.agents[name]?.recordProblem.isEmpty == true { appendClear(name) }
+        }
+        for member in moving { try planMove(member) }
+        if !plan.steps.isEmpty { plan.kind = .change }
+        if changesMembers {
+            try checkCount()
+            try checkQuorum(membership, remaining, hasList: listed != nil)
+            try planMembership(leaving, joining, remaining)
+        }
+        try planRefresh(remaining)
+    }
+
+    private func isLeaving(_ member: Ledger.Member, _ listed: [AgentPB.ListedMember]?) -> Bool {
+        guard let host = inventory.voters.first(where: { $0.name == member.name }) else { return true }
+        if member.isLeaving || desired.rebuilds.contains(member.memberID) { return true }
+        let entry = listed?.first { $0.id == member.memberID }
+        if listed != nil && entry == nil { return true }
+        guard let agent = view.agents[member.name] else { return false }
+        if !member.wasStarted {
+            // A learner that has run before cannot start again without its data.
+            return host.peerURL != member.peerURL || entry?.name.isEmpty == false && view.dataOwner(on: member.name) != .currentMember
+        }
+        // A host that was reinstalled, or whose disk was replaced.
+        return agent.isProvenEmpty && listed != nil
+    }
+
+    private func checkHosts(_ members: [Ledger.Member]) throws(Refusal) {
+        for member in members {
+            guard let agent = view.agents[member.name] else { continue }
+            if ["covey", "etcd"].contains(agent.engine), agent.engine != inventory.engine.name {
+                throw Refusal(
+                    "ENGINE",
+                    "the data on \(member.name) was written by engine \(agent.engine), "
+                        + "but the inventory specifies \(inventory.engine.name)",
+                    "To keep it, set engine: \(agent.engine). To change it", .migrate(engine: inventory.engine.name))
+            }
+            if let wrong = agent.differences.first(where: { $0.kind == .file && !$0.remedy.isEmpty }) {
+                throw Refusal("SETTINGS", wrong.what, "Correct the file on \(member.name), then run", .apply)
+            }
+        }
+    }
+
+    /// Plans to start the members that are stopped, if there are any. A membership change needs them.
+    private mutating func planRepairs(_ members: [Ledger.Member]) {
+        for member in members where !healthy.contains(member.memberID) && !repair(of: member.name).summary.isEmpty {
+            append(.repair(member.name, repair(of: member.name)))
+        }
+    }
+
+    private func repair(of name: String) -> ChangePlan.HostRepair {
+        guard view.dataOwner(on: name) == .currentMember else { return .init() }
+        // The host of an unfinished addition reports no differences.
+        if view.ledger?.member(named: name)?.wasStarted == false { return .init(unit: view.agents[name]?.isRunning == false) }
+        let kinds = (view.agents[name]?.differences ?? []).filter(\.remedy.isEmpty).map(\.kind)
+        return .init(certificates: kinds.contains(.certificate), unit: kinds.contains(.unit))
+    }
+
+    private func checkQuorum(_ membership: Ledger, _ remaining: [Ledger.Member], hasList: Bool) throws(Refusal) {
+        let missing = membership.voters.filter { !healthy.contains($0.memberID) }.map(\.name)
+        guard tolerance >= 0, hasList else {
+            guard let first = missing.first else {
+                throw Refusal("MEMBERS", "the members report different member lists", "Try again", .apply)
+            }
+            throw Refusal(
+                "QUORUM", "\(healthy.count) of \(voters.count) voters are healthy: membership cannot be changed",
+                "Bring back one of \(missing.joined(separator: ", ")). If that is impossible",
+                view.agents[first] == nil ? .startAgent(host: first) : .verifyConnections, .recover)
+        }
+        guard !desired.overrides.checks.contains(SafetyCheck.quorum.rawValue),
+            let name = remaining.first(where: { !healthy.contains($0.memberID) })?.name
+        else { return }
+        throw Refusal(
+            "QUORUM", "\(name) should stay a member, but is \(view.members[name]?.health.text ?? "unknown")", "Repair or remove it first",
+            view.agents[name] == nil ? .startAgent(host: name) : .rebuild(host: name), .remove(hosts: missing))
+    }
+
+    private mutating func planMembership(
+        _ leaving: [Ledger.Member], _ joining: [Inventory.Host], _ remaining: [Ledger.Member]
+    ) throws(Refusal) {
+        if let release = desired.release, !joining.isEmpty, let old = remaining.first(where: { !runsRelease($0.name) }) {
+            throw Refusal(
+                "ARTIFACT", "the plan changes the membership, but \(old.name) does not run \(release.name) yet",
+                "Upgrade and change the membership in two separate runs of covey apply.")
+        }
+        plan.kind = .change
+        for host in joining { try admit(host, isLeaving: leaving.contains { $0.name == host.name }) }
+        for host in joining { append(.prepare(host.name)) }
+        let live = leaving.filter { healthy.contains($0.memberID) }
+        // A member that is rebuilt on its own host has to be removed before it can be added.
+        let isRebuilt = { (member: Ledger.Member) in joining.contains { $0.name == member.name } }
+        for member in leaving.filter({ !live.contains($0) }) + live.filter(isRebuilt) { try planRemoval(member) }
+        for (index, host) in joining.enumerated() {
+            let (id, before) = (view.ledger?.member(named: host.name)?.memberID, tolerance)
+            // The ID of a new member is not known yet, and that of an interrupted addition may already count.
+            if id.map(voters.contains) != true {
+                voters.append(UInt64(index))
+                healthy.append(UInt64(index))
+            }
+            append(.add(host.name), tolerance: min(before, tolerance))
+        }
+        let last = live.filter { !isRebuilt($0) }
+        for member in last.filter({ $0.name != view.leader }) + last.filter({ $0.name == view.leader }) { try planRemoval(member) }
+    }
+
+    private mutating func planRemoval(_ member: Ledger.Member) throws(Refusal) {
+        let (id, before) = (member.memberID, tolerance)
+        let isDead = !healthy.contains(id) && member.wasStarted
+        voters.removeAll { $0 == id }
+        healthy.removeAll { $0 == id }
+        guard tolerance >= 0 else {
+            throw Refusal("MARGIN", "removing \(member.name) would lose quorum", "Add another member first.")
+        }
+        let hasHost = view.ledger?.member(named: member.name) != nil && view.agents[member.name]?.isProvenEmpty == false
+        append(
+            .remove(member.name, id: id, isDead: isDead),
+            losses: [.removeMember(name: member.name, id: id)] + (hasHost ? [.quarantine(host: member.name)] : []),
+            tolerance: min(before, tolerance))
+    }
+
+    private mutating func planMove(_ member: Ledger.Member) throws(Refusal) {
+        guard let host = inventory.voters.first(where: { $0.name == member.name }) else { return }
+        guard view.agents[host.name] != nil else {
+            throw Refusal(
+                "AGENTS", "\(host.name) moves to \(host.peerURL), but its agent is unreachable", "Enroll it at its new address",
+                .enroll(host: host.name))
+        }
+        try view.checkAddress(of: host)
+        guard host.peerURL.hasPrefix("https:") == member.peerURL.hasPrefix("https:") else {
+            throw Refusal("MEMBERS", "peer TLS cannot be switched on or off in a running cluster", "Revert spec.tls.peerCA.mode.")
+        }
+        if view.runs(at: host) { return append(.move(host.name)) }
+        let during = healthy.count { $0 != member.memberID } - (voters.count / 2 + 1)
+        guard during >= 0 || voters.count <= 2 || !healthy.contains(member.memberID) else {
+            throw Refusal("MARGIN", "restarting \(host.name) at its new address would lose quorum", "Bring the other members back first.")
+        }
+        append(.move(host.name), losses: voters.count <= 2 ? [.outage] : [], tolerance: during)
+        if !healthy.contains(member.memberID) { healthy.append(member.memberID) }
+    }
+
+    // MARK: Files, releases and settings
+
+    private func runsRelease(_ name: String) -> Bool {
+        guard let release = desired.release else { return true }
+        guard let agent = view.agents[name] else { return false }
+        return [agent.runningRelease, agent.activeRelease].allSatisfy { wanted in
+            agent.releases.contains { $0.name == wanted && $0.sha256 == release.sha256 }
+        }
+    }
+
+    private mutating func planRefresh(_ members: [Ledger.Member]) throws(Refusal) {
+        let names = members.map(\.name)
+        let moved = plan.moving
+        let mayRestart = voters.count > 1 && names.contains { view.agents[$0]?.needsRestart == true && !moved.contains($0) }
+        // This comes first, because publishing opens a recovered cluster to clients.
+        if inventory.enablesAuthentication, view.members.values.contains(where: { $0.isHealthy && !$0.isAuthenticationEnabled }) {
+            if plan.kind == .nothing { plan.kind = .refresh }
+            append(.enableAuthentication)
+        }
+        let isStale =
+            view.record?.inventory.inventory.digest != inventory.digest || view.ledger?.isClosed == true
+            || view.record?.inventory.inventory.generation ?? 0 < inventory.generation
+            || view.agents.contains { name, agent in
+                names.contains(name)
+                    && (agent.inventoryDigest != inventory.digest.hex || view.records[name] == nil || !agent.recordProblem.isEmpty
+                        || view.lacksRevocations(name))
+            }
+        if plan.kind == .change || isStale || mayRestart || plan.differences.contains(where: \.isRepaired) {
+            if plan.kind == .nothing { plan.kind = .refresh }
+            append(.publish)
+        }
+        for name in names where !repair(of: name).summary.isEmpty && !moved.contains(name) { append(.repair(name, repair(of: name))) }
+        let restarting = Impact.restarting(among: voters.count)
+        let during = min(tolerance, restarting.tolerance ?? 0)
+        if let release = desired.release {
+            let behind = names.filter { !runsRelease($0) }
+            for name in behind.filter({ $0 != view.leader }) + behind.filter({ $0 == view.leader }) {
+                guard view.agents[name] != nil else {
+                    throw Refusal(
+                        "AGENTS", "the agent on \(name) is unreachable, so its member cannot be upgraded to \(release.name)", "Start it",
+                        .startAgent(host: name))
+                }
+                if plan.kind != .change { plan.kind = .roll }
+                append(.roll(name, release: release.name), losses: restarting.losses, tolerance: during)
+            }
+        }
+        if mayRestart { append(.restart, losses: restarting.losses, tolerance: during) }
+        plan.unhealthyMembers = names.filter { !moved.contains($0) }.compactMap(unhealthy)
+    }
+
+    private func unhealthy(_ name: String) -> ChangePlan.UnhealthyMember? {
+        guard let agent = view.agents[name] else {
+            return .init(host: name, what: "agent is unreachable, so the host's files were not checked")
+        }
+        let isHealthy = view.members[name]?.isHealthy == true
+        let findings = agent.problems.filter { HealthProblem(rawValue: $0.name)?.blocksNothingToDo(isHealthy: isHealthy) == true }
+        if !findings.isEmpty { return .init(host: name, what: findings.map(\.evidence).joined(separator: "; ")) }
+        return isHealthy ? nil : .init(host: name, what: "member is not serving", mayBeStarting: true)
+    }
+}

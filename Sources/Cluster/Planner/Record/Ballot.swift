@@ -1,0 +1,67 @@
+// Ballots, the identities that sign them, and the interface to the signature algorithm.
+
+import AgentProtocol
+import Protobuf
+
+/// An operator or an agent, named by the common name in its certificate.
+package enum Principal: Sendable, Hashable, CustomStringConvertible {
+    /// The name is empty for the operator who holds the CA keys.
+    case `operator`(String)
+    case agent(host: String)
+
+    package init?(commonName: String) {
+        if commonName == "operator" {
+            self = .operator("")
+        } else if commonName.hasPrefix("operator:") {
+            self = .operator(String(commonName.dropFirst("operator:".count)))
+        } else if commonName.hasPrefix("agent:") {
+            self = .agent(host: String(commonName.dropFirst("agent:".count)))
+        } else {
+            return nil
+        }
+    }
+
+    /// The common name.
+    package var description: String {
+        switch self {
+        case .operator(let name): name.isEmpty ? "operator" : "operator:\(name)"
+        case .agent(let host): "agent:\(host)"
+        }
+    }
+
+    package var isOperator: Bool { if case .operator = self { true } else { false } }
+}
+
+package struct RecordError: Error, Equatable, CustomStringConvertible {
+    package var description: String
+
+    package init(_ description: String) { self.description = description }
+}
+
+/// Signs with this process's identity, and verifies signatures against the cluster's agent CA.
+package protocol SignatureScheme: Sendable {
+    var principal: Principal { get }
+    func sign(_ message: [UInt8]) throws(RecordError) -> AgentPB.Signature
+    /// The signer and the serial number of its certificate; nil if the signature is invalid. Validity dates are ignored, so that wrong
+    /// clocks cannot invalidate a record.
+    func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> (principal: Principal, serial: String)?
+}
+
+extension AgentPB.Ballot: Comparable {
+    package static func < (a: Self, b: Self) -> Bool { (a.era, a.epoch, a.round, a.nonce) < (b.era, b.epoch, b.round, b.nonce) }
+
+    package func isSameEpoch(as other: Self) -> Bool { (era, epoch) == (other.era, other.epoch) }
+
+    /// The next higher ballot that `coordinator` may use.
+    package func successor(for coordinator: Principal, nonce: UInt64) -> Self {
+        var next = Self(epoch: epoch, nonce: nonce, coordinator: coordinator.description, era: era)
+        if coordinator.isOperator { next.epoch = min(epoch, .max - 1) + 1 } else { next.round = min(round, .max - 1) + 1 }
+        return next
+    }
+
+    package func signed(by scheme: any SignatureScheme, uid: String) throws(RecordError) -> AgentPB.SignedBallot {
+        AgentPB.SignedBallot(ballot: self, signature: try scheme.sign(message(uid)))
+    }
+
+    func message(_ uid: String) -> [UInt8] { Array("covey ballot \(uid)\0".utf8) + encoded() }
+}

@@ -1,0 +1,177 @@
+// The cluster record: everything that has been decided about a cluster (ADR 30). Each record is signed, names the digest of its parent,
+// and takes effect when a majority of the voters' hosts have accepted it. Anything else that a host reports is only an observation.
+
+import AgentProtocol
+import Digest
+import Inventory
+import JSON
+import Primitives
+import Protobuf
+
+package struct ClusterRecord: Sendable, Equatable {
+    package var uid: String
+    /// Identifies the chain. A cluster has a second one only if it was restored after all copies of its record were lost.
+    package var origin: UInt64 = 0
+    package var sequence: UInt64 = 0
+    /// The SHA-256 of the previous record; empty for the first.
+    package var parent: [UInt8] = []
+    /// The ballot of the coordinator that wrote the record.
+    package var ballot = AgentPB.Ballot()
+    /// The inventory in effect.
+    package var inventory: InventoryDocument
+    /// A command set the inventory's generation, so the user may edit the file without raising it.
+    package var isGenerationAutomatic = false
+    /// The current timeline and its members; nil before the bootstrap and after decommissioning.
+    package var membership: Ledger?
+    /// A host stops a server that belongs to one of these timelines.
+    package var endedTimelines: [AgentPB.Timeline] = []
+    /// The IDs of the members that were removed from the current timeline. A host stops a server that has one of them.
+    package var removedMembers: [UInt64] = []
+    /// The certificates that were issued to hosts, so that any operator can revoke them.
+    package var issued: [AgentPB.IssuedCertificate] = []
+    package var revoked: [AgentPB.IssuedCertificate] = []
+    /// The names of hosts that are no longer trusted.
+    package var evicted: [String] = []
+    /// Why operations are refused; empty if they are allowed.
+    package var pauseReason = ""
+    package var hasRecoveryKit = false
+    /// The current or the last operation. Its `inventory` is in `target`.
+    package var operation: AgentPB.Operation?
+    /// The inventory that the open operation puts into effect; otherwise the one in effect.
+    package var target: InventoryDocument
+
+    package init(uid: String, inventory: InventoryDocument) {
+        (self.uid, self.inventory, target) = (uid, inventory, inventory)
+    }
+
+    package var openOperation: AgentPB.Operation? { operation?.state == "open" ? operation : nil }
+
+    /// The membership, once the bootstrap has been verified.
+    package var activeMembership: Ledger? { membership?.state == .active ? membership : nil }
+
+    /// The hosts of which a majority must accept a record.
+    package var acceptors: [String] {
+        if let forced = openOperation?.acceptors, !forced.isEmpty { return forced }
+        if let activeMembership { return activeMembership.voters.map(\.name) }
+        return membership?.members.map(\.name) ?? target.inventory.voters.map(\.name)
+    }
+
+    /// Every host that belongs to the cluster, including members that no inventory lists.
+    package var hosts: [Inventory.Host] {
+        var all = target.inventory.hosts
+        let clientPort = all.first?.clientPort ?? 2379
+        for host in inventory.inventory.hosts + (membership?.members.map { $0.host(clientPort: clientPort) } ?? [])
+        where !all.contains(where: { $0.name == host.name }) {
+            all.append(host)
+        }
+        return all.filter { !evicted.contains($0.name) }
+    }
+
+    package func allows(_ loss: Loss) -> Bool { openOperation?.losses.contains(loss.key) == true }
+
+    package func hasEnded(_ token: String) -> Bool { endedTimelines.contains { $0.token == token } }
+
+    /// Ends a timeline. If it is the current one, the cluster has no members afterwards.
+    package mutating func end(_ timeline: AgentPB.Timeline) {
+        if !hasEnded(timeline.token) { endedTimelines.append(timeline) }
+        if membership?.token == timeline.token { (membership, removedMembers) = (nil, []) }
+    }
+
+    /// Moves certificates to the revocation list, and forgets those that expired long ago, allowing for a wrong clock.
+    package mutating func revoke(_ certificates: [AgentPB.IssuedCertificate], now: Int64) {
+        for var certificate in certificates where !revoked.contains(where: { $0.serial == certificate.serial }) {
+            certificate.revoked = now
+            revoked.append(certificate)
+        }
+        let serials = Set(revoked.map(\.serial))
+        let horizon = now - 365 * 86_400
+        issued.removeAll { serials.contains($0.serial) || $0.notAfter < horizon }
+        revoked.removeAll { $0.notAfter < horizon }
+    }
+
+    // MARK: Whose data
+
+    package enum DataOwner: Sendable, Equatable {
+        /// The data is that of the host's member in the current timeline.
+        case currentMember
+        /// The record says that the data's timeline has ended, or that its member was removed.
+        case formerMember
+        case unknown
+    }
+
+    /// Judges by the IDs in the write-ahead log if it is readable, and otherwise by the timeline for which the server was started.
+    package func owner(of data: AgentPB.MemberData, on host: String) -> DataOwner {
+        let member = membership?.member(named: host)
+        guard data.memberId != 0 else {
+            if hasEnded(data.token) { return .formerMember }
+            guard let membership, membership.token == data.token else { return .unknown }
+            return member == nil ? .formerMember : .currentMember
+        }
+        if let membership, membership.timeline.clusterId == data.clusterId {
+            if member?.memberID == data.memberId { return .currentMember }
+            return removedMembers.contains(data.memberId) ? .formerMember : .unknown
+        }
+        if endedTimelines.contains(where: { $0.clusterId == data.clusterId || $0.clusterId == 0 && $0.token == data.token }) {
+            return .formerMember
+        }
+        // The IDs of a new cluster are not known until its bootstrap has been verified.
+        return membership?.state == .pending && membership?.token == data.token && member != nil ? .currentMember : .unknown
+    }
+
+    // MARK: Order
+
+    package enum Order: Sendable {
+        case older, same, newer
+        /// Two recoveries started different timelines, and neither knew of the other.
+        case forked
+    }
+
+    /// Within a chain, ballots decide, so the record of a coordinator that has lost the lock never wins.
+    package func order(relativeTo other: ClusterRecord) -> Order {
+        let (own, theirs) = (activeMembership?.token, other.activeMembership?.token)
+        let (endsOther, isEnded) = (theirs.map(hasEnded) ?? false, own.map(other.hasEnded) ?? false)
+        let areUnrelated = own != theirs && own != nil && theirs != nil && !endsOther && !isEnded
+        if origin != other.origin {
+            if endsOther != isEnded { return endsOther ? .newer : .older }
+            if (own == nil) != (theirs == nil) { return own == nil ? .older : .newer }
+        }
+        if areUnrelated, origin != other.origin || min(ballot.era, other.ballot.era) > 0 { return .forked }
+        if ballot != other.ballot { return ballot > other.ballot ? .newer : .older }
+        return sequence == other.sequence ? .same : sequence > other.sequence ? .newer : .older
+    }
+
+    // MARK: Encoding
+
+    package var payload: [UInt8] {
+        var operation = operation
+        operation?.inventory = target == inventory ? "" : target.text
+        return AgentPB.Record(
+            uid: uid, sequence: sequence, parent: parent, ballot: ballot, inventory: inventory.text,
+            isGenerationAutomatic: isGenerationAutomatic, membership: membership?.json.text() ?? "", endedTimelines: endedTimelines,
+            removedMembers: removedMembers, issued: issued, revoked: revoked, evicted: evicted, pauseReason: pauseReason,
+            hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin
+        ).encoded()
+    }
+
+    package init(payload: [UInt8]) throws(RecordError) {
+        do {
+            let wire = try AgentPB.Record(decoding: payload)
+            self.init(uid: wire.uid, inventory: try InventoryDocument(parsing: wire.inventory))
+            (origin, sequence, parent, ballot) = (wire.origin, wire.sequence, wire.parent, wire.ballot ?? AgentPB.Ballot())
+            (isGenerationAutomatic, endedTimelines, removedMembers) = (wire.isGenerationAutomatic, wire.endedTimelines, wire.removedMembers)
+            (issued, revoked, evicted) = (wire.issued, wire.revoked, wire.evicted)
+            (pauseReason, hasRecoveryKit, operation) = (wire.pauseReason, wire.hasRecoveryKit, wire.operation)
+            if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
+            operation?.inventory = ""
+            membership = Ledger(text: wire.membership)
+            if membership == nil && !wire.membership.isEmpty { throw RecordError("its membership is invalid") }
+        } catch {
+            throw RecordError("the record cannot be decoded: \(error)")
+        }
+    }
+
+    /// The bytes that are signed.
+    package static func message(_ payload: [UInt8]) -> [UInt8] { Array("covey record\0".utf8) + payload }
+
+    package static func digest(_ payload: [UInt8]) -> [UInt8] { SHA256Digest.hash(payload) }
+}

@@ -1,0 +1,56 @@
+// What an operation gives up. The operator confirms the losses of a plan, they become part of the signed record, and agents refuse any
+// destructive step that is not listed there.
+
+import Formats
+
+package enum Loss: Sendable, Hashable {
+    case removeMember(name: String, id: UInt64)
+    case quarantine(host: String)
+    /// The cluster has no quorum for a while.
+    case outage
+    /// All members of the timeline are stopped for good.
+    case endTimeline(token: String)
+    /// A cluster that had data is bootstrapped again.
+    case emptyCluster
+    /// A resumed operation tolerates fewer failures than the plan that was confirmed.
+    case lowerTolerance(Int)
+
+    /// The form in which a record lists the loss.
+    package var key: String {
+        switch self {
+        case .removeMember(_, let id): "remove \(hex16(id))"
+        case .quarantine(let host): "quarantine \(host)"
+        case .outage: "outage"
+        case .endTimeline(let token): "end \(token)"
+        case .emptyCluster: "empty"
+        case .lowerTolerance(let count): "tolerance \(count)"
+        }
+    }
+
+    package var text: String {
+        switch self {
+        case .removeMember(let name, let id): "REMOVES member \(name) (\(hex16(id)))"
+        case .quarantine(let host): "QUARANTINES the data on \(host)"
+        case .outage: "STOPS the quorum: the cluster is unavailable meanwhile"
+        case .endTimeline(let token): "ENDS timeline \(token): its members are stopped and can never rejoin"
+        case .emptyCluster: "creates a NEW, EMPTY cluster in place of one that had data"
+        case .lowerTolerance(let count): "LOWERS the fault tolerance to \(count), below the plan that was confirmed"
+        }
+    }
+}
+
+/// What the operator agrees to by starting an operation.
+package struct Impact: Sendable, Equatable {
+    package var losses: [Loss]
+    /// The lowest number of further failures that the cluster tolerates during the operation; nil if the operation does not affect it.
+    package var tolerance: Int?
+
+    package init(losses: [Loss] = [], tolerance: Int? = nil) { (self.losses, self.tolerance) = (losses, tolerance) }
+
+    /// Of restarting one of `voters` healthy members at a time.
+    package static func restarting(among voters: Int) -> Impact {
+        Impact(losses: voters > 2 ? [] : [.outage], tolerance: max(0, voters - 1 - (voters / 2 + 1)))
+    }
+
+    package var text: String { losses.isEmpty ? "" : "This operation:\n" + losses.map { "  ! \($0.text)\n" }.joined() }
+}

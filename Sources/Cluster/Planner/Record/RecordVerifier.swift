@@ -1,0 +1,104 @@
+// Verifies records and ballots. A record is valid if an operator signed it, or if a majority of the hosts did and it differs from the last
+// operator-signed record only as `UnattendedPolicy` allows. Decisions take a `VerifiedRecord`, so no unverified one can reach them.
+
+import AgentProtocol
+
+@dynamicMemberLookup
+package final class VerifiedRecord: Sendable, Equatable {
+    package let content: ClusterRecord
+    package let signed: AgentPB.SignedRecord
+    package let digest: [UInt8]
+
+    fileprivate init(_ content: ClusterRecord, _ signed: AgentPB.SignedRecord) {
+        (self.content, self.signed, digest) = (content, signed, ClusterRecord.digest(signed.payload))
+    }
+
+    /// For a record that this machine verified before it stored it. It stays valid when the signer's CA is rotated.
+    package convenience init(stored signed: AgentPB.SignedRecord) throws(RecordError) {
+        self.init(try ClusterRecord(payload: signed.payload), signed)
+    }
+
+    /// Signs a record as an operator.
+    package convenience init(signing content: ClusterRecord, with scheme: any SignatureScheme) throws(RecordError) {
+        guard scheme.principal.isOperator else { throw RecordError("\(scheme.principal) cannot sign a record alone") }
+        let payload = content.payload
+        self.init(content, AgentPB.SignedRecord(payload: payload, signatures: [try scheme.sign(ClusterRecord.message(payload))]))
+    }
+
+    package subscript<Value>(dynamicMember path: KeyPath<ClusterRecord, Value>) -> Value { content[keyPath: path] }
+
+    package static func == (a: VerifiedRecord, b: VerifiedRecord) -> Bool { a === b || a.digest == b.digest }
+
+    /// Assembles a child that hosts have signed.
+    package func child(_ payload: [UInt8], endorsedBy signatures: [AgentPB.Signature]) -> AgentPB.SignedRecord {
+        let isBasis = signed.basis.isEmpty
+        return AgentPB.SignedRecord(
+            payload: payload, signatures: signatures, basis: isBasis ? signed.payload : signed.basis,
+            basisSignature: isBasis ? signed.signatures.first : signed.basisSignature)
+    }
+}
+
+package struct RecordVerifier: Sendable {
+    private let uid: String
+    private let scheme: any SignatureScheme
+    /// The newest record that the reader has verified. Its revocations apply.
+    private let known: VerifiedRecord?
+
+    package init(uid: String, scheme: any SignatureScheme, known: VerifiedRecord?) {
+        (self.uid, self.scheme, self.known) = (uid, scheme, known)
+    }
+
+    package func verify(_ signed: AgentPB.SignedRecord) throws(RecordError) -> VerifiedRecord {
+        if let known, known.signed.payload == signed.payload { return known }
+        guard signed.signatures.count <= Self.signaturesMax else { throw RecordError("the record has too many signatures") }
+        let message = ClusterRecord.message(signed.payload)
+        let signers = Set(signed.signatures.compactMap { signer($0, message) })
+        // Nothing is decoded before a signature has been checked.
+        if signed.basis.isEmpty {
+            guard signed.signatures.count == 1, signers.first?.isOperator == true else {
+                throw RecordError("the record is not signed by an operator of this cluster")
+            }
+            return VerifiedRecord(try decode(signed.payload), signed)
+        }
+        guard let signature = signed.basisSignature, signer(signature, ClusterRecord.message(signed.basis))?.isOperator == true else {
+            throw RecordError("the record is not based on one that an operator of this cluster signed")
+        }
+        let basis = try decode(signed.basis)
+        guard basis.acceptors.isMajority({ signers.contains(.agent(host: $0)) }) else {
+            throw RecordError("the record is not signed by a majority of the hosts")
+        }
+        let record = try decode(signed.payload)
+        try UnattendedPolicy.check(record, follows: basis)
+        guard record.acceptors.isMajority({ signers.contains(.agent(host: $0)) }) else {
+            throw RecordError("the record is not signed by a majority of its own voters' hosts")
+        }
+        return VerifiedRecord(record, signed)
+    }
+
+    /// The ballot, if the coordinator that it names has signed it.
+    package func verify(_ signed: AgentPB.SignedBallot?) -> (ballot: AgentPB.Ballot, coordinator: Principal)? {
+        guard let ballot = signed?.ballot, let signature = signed?.signature, let signer = signer(signature, ballot.message(uid)),
+            signer.description == ballot.coordinator
+        else { return nil }
+        return (ballot, signer)
+    }
+
+    private static let signaturesMax = 16
+
+    private func decode(_ payload: [UInt8]) throws(RecordError) -> ClusterRecord {
+        let record = try ClusterRecord(payload: payload)
+        guard record.uid == uid else { throw RecordError("the record belongs to cluster \(record.uid), not \(uid)") }
+        return record
+    }
+
+    private func signer(_ signature: AgentPB.Signature, _ message: [UInt8]) -> Principal? {
+        guard let (principal, serial) = scheme.signer(of: signature, over: message) else { return nil }
+        if case .agent(let host) = principal, known?.evicted.contains(host) == true { return nil }
+        return known?.revoked.contains { $0.serial == serial } == true ? nil : principal
+    }
+}
+
+extension Collection {
+    /// Whether more than half of the elements satisfy the predicate.
+    package func isMajority(_ predicate: (Element) -> Bool) -> Bool { count(where: predicate) > count / 2 }
+}

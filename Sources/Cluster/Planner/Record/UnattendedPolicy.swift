@@ -1,0 +1,62 @@
+// What hosts may decide without an operator: to bootstrap the first timeline, to add members, and to put a newer inventory into effect.
+// They can never remove a member, end a timeline, confirm a loss, or change who is trusted.
+
+import AgentProtocol
+import Primitives
+
+package enum UnattendedPolicy {
+    /// Throws unless hosts alone could have derived `record` from its ancestor `basis`.
+    package static func check(_ record: ClusterRecord, follows basis: ClusterRecord) throws(RecordError) {
+        func require(_ condition: Bool, _ change: String) throws(RecordError) {
+            if !condition { throw RecordError("only an operator may \(change)") }
+        }
+        try require(record.ballot.isSameEpoch(as: basis.ballot) && record.ballot.round > 0, "start a new epoch")
+        try require(basis.pauseReason.isEmpty, "change a paused cluster")
+        try require(basis.openOperation?.isOwnedByAgent ?? true, "take over an operator's operation")
+        var expected = basis
+        (expected.sequence, expected.parent, expected.ballot) = (record.sequence, record.parent, record.ballot)
+        (expected.inventory, expected.target, expected.isGenerationAutomatic) =
+            (record.inventory, record.target, record.isGenerationAutomatic)
+        (expected.membership, expected.operation) = (record.membership, record.operation)
+        try require(record == expected, "end a timeline, or change which certificates and hosts are trusted")
+        try require(record.sequence > basis.sequence && record.sequence - basis.sequence < 1 << 32, "skip records")
+        guard let operation = record.operation else { throw RecordError("the record has no operation") }
+        try require(operation.isOwnedByAgent && operation.arguments.isEmpty, "run this operation, or override a safety check")
+        try require(operation.losses.isEmpty && operation.acceptors.isEmpty, "confirm a loss")
+        try require(isWellFormed(operation, record), "write such a record")
+
+        let members = record.membership?.members ?? []
+        let ids = members.map(\.memberID).filter { $0 != 0 }
+        try require(Set(ids).count == ids.count && Set(members.map(\.name)).count == members.count, "record a member twice")
+        try require(!members.contains { record.evicted.contains($0.name) }, "admit an evicted host")
+        guard let before = basis.membership else {
+            return try require(basis.endedTimelines.isEmpty || record.membership == nil, "bootstrap a cluster that existed before")
+        }
+        guard let after = record.membership, after.token == before.token else { throw RecordError("only an operator may end a timeline") }
+        try require(before.state == .pending || after.state == .active && after.clusterID == before.clusterID, "change the cluster ID")
+        try require(after.generation >= before.generation, "lower the generation")
+        try require(after.isClosed == before.isClosed, "open or close the cluster")
+        for old in before.members {
+            let new = after.member(named: old.name)
+            let isKept =
+                new?.peerURL == old.peerURL && (old.id.isEmpty || new?.id == old.id) && (!old.wasStarted || new?.wasStarted == true)
+            try require(isKept, "remove or move \(old.name)")
+        }
+        try require(after.members.filter(\.isLeaving) == before.members.filter(\.isLeaving), "remove a member")
+    }
+
+    /// Commands print these fields and calculate with them, so a lying coordinator must not be able to choose them freely.
+    private static func isWellFormed(_ operation: AgentPB.Operation, _ record: ClusterRecord) -> Bool {
+        func isID(_ text: String) -> Bool { text.isEmpty || text.utf8.count == 16 && Hexadecimal.decode(text) != nil }
+        let membership = record.membership
+        let numbers = [operation.began, operation.changed, operation.tolerance, membership?.generation ?? 0, membership?.bootstrapped ?? 0]
+        return numbers.allSatisfy { $0 == $0.bounded } && operation.id.hasPrefix(operation.kind) && isPlainName(operation.id)
+            && operation.owner == record.ballot.coordinator && ["open", "done", "failed", "aborted"].contains(operation.state)
+            && (operation.completed + [operation.outcome, operation.plan]).allSatisfy { $0 == $0.reported }
+            && operation.completed.count < 100
+            && operation.progress.isEmpty && (operation.state == "open" || record.target == record.inventory)
+            && membership.map {
+                $0.cluster == record.inventory.inventory.name && isID($0.clusterID) && $0.members.allSatisfy { isID($0.id) }
+            } != false
+    }
+}

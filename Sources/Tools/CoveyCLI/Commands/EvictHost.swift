@@ -1,0 +1,84 @@
+// `covey host evict`: removes a compromised host with `HostEviction`, and lists the secrets that Covey cannot rotate.
+
+import CLI
+import Certificates
+import ClusterIO
+import Inventory
+import Operations
+import Planner
+
+extension Subcommand {
+    static let evictHost = Subcommand.onCluster(
+        Command(
+            "evict", "NAME", "remove a compromised host without its cooperation, and revoke its credentials",
+            description: """
+                The host is never contacted. Its certificates and intermediate CAs are revoked, its member is removed, and the other
+                hosts are checked to reject its credentials. An open operation or a pause does not delay this. The name cannot be used
+                again. Afterwards, a checklist shows what the host knew that Covey cannot rotate.
+                """,
+            options: CommonOptions.standard + [
+                CommonOptions.yes,
+                Option("rotate-cas", .bool, "Also rotate the peer and client CAs at once. Every client then needs a new certificate."),
+            ])
+    ) { command, session throws(OperationError) in try await command.evict(session) }
+}
+
+extension ClusterCommand {
+    fileprivate func evict(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+        guard let name = words.first else { throw OperationError(code: 2, text: "specify the host to evict") }
+        let rotates = values.bool("rotate-cas")
+        if rotates, session.identity.caSet == nil {
+            throw OperationError(code: 3, text: "--rotate-cas needs the CA keys. Nothing was changed. To evict \(name) from here, omit it")
+        }
+        try await HostEviction.run(name, session.coordinator)
+        var rotated: [CARole] = []
+        defer { TerminalOutput.data(checklist(name, session.reader.record?.inventory.inventory ?? inventory, rotated: rotated)) }
+        guard rotates else { return 0 }
+        for role in [CARole.peer, .client] where CARotationProcedure.obstacle(CAKind(role), inventory) == nil {
+            // A rotation that is under way is completed first, because the host may have had an intermediate of its new CA.
+            let isUnderWay = try CARotationProcedure.store(CAKind(role), in: directory).previous != nil
+            for _ in 0..<(isUnderWay ? 2 : 1) {
+                let rotation = try CARotationProcedure(CAKind(role), in: directory, quietPeriod: 0, waived: [], isCompromised: true)
+                try await session.coordinator.run(rotation)
+            }
+            rotated.append(role)
+        }
+        return 0
+    }
+
+    private func checklist(_ name: String, _ inventory: Inventory, rotated: [CARole]) -> String {
+        let option = file.path == Remedy.defaultFile ? "" : " -f \(file.path)"
+        var items = [
+            "Data: \(name) could read and change every key. Rotate the secrets that the cluster stores, and check for changes.",
+            "etcd users, roles and passwords: it could change them as root. Review them (etcdctl user list, etcdctl role list), and set "
+                + "new passwords.",
+            "The login file /etc/covey/backup/\(inventory.name).login, if the hosts have one: change that password on each of them.",
+        ]
+        if inventory.backup != nil {
+            items.append(
+                "Backup targets: replace their credentials on the other hosts, and check the backups: covey backup verify\(option)")
+        }
+        for role in CARole.allCases {
+            let settings = role.settings(inventory)
+            if settings.isNone {
+                items.append("The \(role.rawValue) ports have no TLS, so only a firewall can keep \(name) out.")
+            } else if settings.externalDirectory != nil {
+                items.append("The \(role.rawValue) certificates of \(name) are from an external CA, and still work. Revoke them there.")
+            } else if rotated.contains(role) {
+                if role == .client { items.append("Clients: the old CA is no longer trusted. Give each the new CA and a new certificate.") }
+            } else if role == .client {
+                let action = settings.files == nil ? "covey certs rotate-ca client\(option)" : "replace the CA in spec.tls.clientCA"
+                items.append(
+                    "Clients that check no revocation list still accept \(name) as a server, but only under its own name and address, "
+                        + "localhost and its extra SANs. If clients connect to any of those, such as a shared load balancer name or a "
+                        + "local proxy: \(action)")
+            }
+        }
+        if !rotated.isEmpty { items.append("Store a new recovery kit: \(Remedy.exportRecoveryKit.command(file: file.path))") }
+        items.append(
+            "Add a replacement under a new name: list it in \(file.path), then covey enroll HOST\(option) and "
+                + "covey member add HOST\(option)"
+        )
+        return "\(name) was evicted. What Covey cannot do for you:\n" + items.map { "  [ ] \($0)\n" }.joined()
+    }
+}

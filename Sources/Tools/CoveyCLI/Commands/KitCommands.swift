@@ -1,0 +1,146 @@
+// `covey kit export` and `covey kit import`: write the recovery kit, and restore an operator's machine from it.
+
+import CLI
+import Certificates
+import ClusterIO
+import Crypto
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+
+extension Subcommand {
+    static let exportKit = Subcommand.onInventory(
+        Command(
+            "export", CommonOptions.inventory, "write the cluster's CAs, UID and inventory to one encrypted file",
+            description: """
+                Anyone who can decrypt the file gets full control of the cluster with `covey kit import`. Keep it off this machine.
+                Without --to, the file is encrypted to the backup recipients. If there are none, a key is generated and printed once.
+                Standard tools can also decrypt it: age -d -i KEY FILE | tar x
+                """,
+            options: CommonOptions.standard + [
+                Option("to", .list, "Public keys (age1...) to encrypt the file to, as printed by `age-keygen`."),
+                Option("output-file", .text, "The file to write. Default: NAME-recovery-kit.age, beside the inventory."),
+                Option("stored", .bool, "Write nothing, and confirm that the existing kit has been stored safely."),
+            ]),
+        unusedOptions: [.conflicts("stored", "to", "output-file")]
+    ) { command in
+        command.reportingFailureSync { () throws(OperationError) in try command.exportKit() }
+    }
+
+    static let importKit = Subcommand(
+        Command(
+            "import", "FILE", "restore the CAs, and the inventory if it is missing, from a recovery kit",
+            description: """
+                Also reads the ca-keys.tar.age file of a backup. Existing CAs and inventories are never overwritten, and hooks are
+                not restored. Afterwards, use the CAs on only one machine.
+                """,
+            options: CommonOptions.standard + [
+                Option("identity", .text, shorthand: "i", "Identity file that decrypts it, as written by `age-keygen`.", required: true)
+            ])
+    ) { typed in
+        do {
+            try KitImport(values: typed.values).run(typed.arguments)
+            return 0
+        } catch {
+            let failure = OperationError(error)
+            TerminalOutput.problem(failure.text, of: typed.name)
+            return failure.code
+        }
+    }
+}
+
+extension ClusterCommand {
+    fileprivate func exportKit() throws(OperationError) -> Int32 {
+        _ = try uid
+        if values.bool("stored") { return run { _, session throws(OperationError) in try await Self.recordKit(session) } }
+        let recipients = try values.list("to").map { text throws(OperationError) in
+            guard let recipient = AgeRecipient(text) else {
+                throw OperationError(
+                    code: 2, text: "\"\(text)\" is not a public key; expected age1 followed by 58 characters, as printed by `age-keygen`")
+            }
+            return recipient
+        }
+        let path = values.text("output-file")
+        let kit = try RecoveryKit.export(self, to: path.isEmpty ? nil : path, recipients: recipients)
+        if values.asJSON {
+            TerminalOutput.json([
+                "file": .string(kit.path), "recipients": .array(kit.recipients.map { .string($0.description) }),
+                "identity": kit.identity.map { .string($0.secretText) } ?? .null,
+            ])
+        } else {
+            TerminalOutput.data("\(kit.path)\n")
+            TerminalOutput.error(kit.identityNotice)
+        }
+        TerminalOutput.error(
+            "Exported the recovery kit of \(inventory.name), encrypted to \(kit.recipients.map(\.description).joined(separator: ", ")).\n"
+                + "Keep it off this machine. To use it: covey kit import \(kit.path) --identity KEY\n")
+        return run { command, session in
+            do throws(OperationError) { return try await Self.recordKit(session) } catch {
+                let confirm = Remedy.exportRecoveryKit.command(file: command.file.path) + " --stored"
+                session.console.log("! the kit is complete, but the cluster has not recorded that. Run later: \(confirm)\n\(error.text)")
+                return 0
+            }
+        }
+    }
+
+    private static func recordKit(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+        let view = await session.reader.observe(.hosts)
+        _ = try session.coordinator.checking { try view.activeMembership() }
+        if view.record?.hasRecoveryKit != true {
+            try await session.coordinator.run(RecordUpdate(["kit", "stored"]) { $0.hasRecoveryKit = true }, view: view)
+        }
+        session.console.log("the cluster records that its recovery kit is stored")
+        return 0
+    }
+}
+
+private struct KitImport {
+    let values: OptionValues
+
+    func run(_ arguments: [String]) throws {
+        guard let source = arguments.first else { throw OperationError(code: 2, text: "specify one file written by covey kit export") }
+        let identities: [AgeIdentity]
+        do { identities = try AgeIdentity.load(values.text("identity")) } catch { throw OperationError(code: 2, text: "\(error)") }
+        let path = values.text("file")
+        let existing: InventoryDocument?, document: InventoryDocument, directory: StateDirectory
+        do {
+            let kit = try RecoveryKit(encrypted: try PKIFileSystem.read(source), identities, source: source)
+            existing = try PKIFileSystem.exists(path) ? InventoryFile.read(path).document : nil
+            document = try inventory(existing, kit)
+            directory = try StateDirectory(values.text("state-dir"), cluster: document.inventory.name, uid: kit.uid)
+            try kit.install(in: directory, of: document.inventory)
+        } catch { throw OperationError(code: 3, text: "\(error). Nothing was changed") }
+        TerminalOutput.error("Imported the CAs of \(document.inventory.name) into \(directory.pki).\n")
+        if let existing {
+            if existing != document {
+                try OperatorFiles(inventoryPath: path, directory: directory).replaceInventory(existing, with: document)
+                TerminalOutput.error("added metadata.uid to \(path)\n")
+            }
+        } else {
+            try PKIFileSystem.write(Array(document.text.utf8), to: path, mode: 0o644)
+            TerminalOutput.error("Wrote \(path), without hooks. If the cluster has changed since: \(Remedy.pull.command(file: path))\n")
+        }
+        // Loading the CAs issues this machine's certificates, which read-only commands only renew.
+        do { for event in try ClusterCAs(directory, document.inventory).events { TerminalOutput.error("\(event)\n") } } catch {
+            throw OperationError(text: "cannot issue certificates for this machine: \(error)")
+        }
+    }
+
+    /// The inventory to use with the kit. A file without a UID gets the kit's only if the two have a host in common.
+    private func inventory(_ existing: InventoryDocument?, _ kit: RecoveryKit) throws -> InventoryDocument {
+        let path = values.text("file")
+        guard let existing else {
+            guard let own = try kit.inventory() else { throw OperationError(text: "\(path) does not exist, and the kit has no inventory") }
+            return own
+        }
+        guard existing.inventory.uid == nil else { return existing }
+        let addresses = try kit.inventory()?.inventory.hosts.map(\.address) ?? []
+        guard existing.inventory.hosts.contains(where: { addresses.contains($0.address) }) else {
+            throw OperationError(
+                text: "\(path) has no metadata.uid; if it describes the kit's cluster, add `uid: \(kit.uid)` under metadata")
+        }
+        return try existing.withUID(kit.uid)
+    }
+}

@@ -1,0 +1,51 @@
+// `covey pull`: replaces an outdated inventory file with the inventory that is in effect.
+
+import CLI
+import ClusterIO
+import Inventory
+import JSON
+import Linux
+import Operations
+
+extension Subcommand {
+    static let pull = Subcommand.onCluster(
+        Command(
+            "pull", CommonOptions.inventory, "replace the inventory file with the inventory that is in effect",
+            description: "Shows the difference, and keeps the old file as FILE.bak. Hooks are not fetched, because they run locally.",
+            options: CommonOptions.standard)
+    ) { command, session throws(OperationError) in
+        let (path, old) = (command.file.path, command.file.document)
+        let pulled = try await session.pull()
+        let difference = pulled.map { lineDifference(from: old.text, to: $0.text) } ?? []
+        if command.values.asJSON {
+            TerminalOutput.json([
+                "file": .string(path), "isChanged": .bool(pulled != nil), "difference": .array(difference.map { .string($0) }),
+            ])
+        }
+        guard let pulled else {
+            TerminalOutput.data("\(path) is the inventory that is in effect\n")
+            return 0
+        }
+        TerminalOutput.data(difference.map { $0 + "\n" }.joined())
+        TerminalOutput.data("\(path) is now generation \(pulled.inventory.generation); the old file is \(path).bak\n")
+        if !old.inventory.hooks.isEmpty { TerminalOutput.data("Copy spec.hooks from the old file to keep your hooks.\n") }
+        return 0
+    }
+
+    private static func lineDifference(from old: String, to new: String) -> [String] {
+        let difference = new.split(separator: "\n").difference(from: old.split(separator: "\n"))
+        return (difference.removals + difference.insertions).map { change in
+            switch change {
+            case .remove(_, let line, _): "- \(line)"
+            case .insert(_, let line, _): "+ \(line)"
+            }
+        }
+    }
+}
+
+extension OperatorSession {
+    /// Replaces the inventory file after saving it as FILE.bak. Nil if it is already the one in effect.
+    func pull() async throws(OperationError) -> InventoryDocument? {
+        try await coordinator.pull { old in try FileSystem.write(Array(old.text.utf8), to: coordinator.file + ".bak", mode: 0o600) }
+    }
+}

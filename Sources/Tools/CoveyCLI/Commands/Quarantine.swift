@@ -1,0 +1,79 @@
+// `covey quarantine`: lists the data that operations have moved aside, and rebuilds the cluster from one entry.
+
+import AgentProtocol
+import CLI
+import ClusterIO
+import Formats
+import Inventory
+import JSON
+import Operations
+import Planner
+import Primitives
+import Protobuf
+
+extension Subcommand {
+    static let listQuarantine = Subcommand.onCluster(
+        Command(
+            "ls", CommonOptions.inventory, "list the quarantined data on each host",
+            description: "Exit codes: 0 done, 1 a host is unreachable.", options: CommonOptions.standard)
+    ) { command, session throws(OperationError) in
+        let (planner, view) = (RecoveryPlanner(session.coordinator), await session.reader.observe(.hosts))
+        let hosts = view.agents.keys.sorted()
+        var failures = view.unreachable.sorted { $0.key < $1.key }.map { "\($0.key) is unreachable: \($0.value)" }
+        var list = TableOutput(["HOST", "ENTRY", "QUARANTINED", "REASON", "OPERATION", "MEMBER", "SIZE"])
+        for (host, result) in zip(hosts, await hosts.concurrentResults { try await planner.quarantine(on: $0) }) {
+            switch result {
+            case .failure(let error): failures.append(error.text)
+            case .success(let entries):
+                for entry in entries {
+                    let (member, cluster) = (hex16(entry.data?.memberId ?? 0), hex16(entry.data?.clusterId ?? 0))
+                    list.add(
+                        [
+                            host, entry.name, UTCTime.stamp(entry.time), entry.reason, entry.operation, member,
+                            ByteSizeFormatter.format(entry.bytes),
+                        ],
+                        [
+                            "host": .string(host), "entry": .string(entry.name), "path": .string(entry.path), "time": .number(entry.time),
+                            "reason": .string(entry.reason), "operation": .string(entry.operation), "memberID": .string(member),
+                            "clusterID": .string(cluster), "bytes": .number(entry.bytes),
+                        ])
+                }
+            }
+        }
+        if command.values.asJSON {
+            TerminalOutput.json(["entries": list.json, "failures": .array(failures.map { .string($0) })])
+        } else {
+            TerminalOutput.data(list.isEmpty ? "no reachable host has quarantined data\n" : list.text)
+        }
+        for failure in failures { TerminalOutput.problem(failure, of: command.name) }
+        return failures.isEmpty ? 0 : 1
+    }
+
+    static let restoreQuarantine = Subcommand.onCluster(
+        Command(
+            "restore", "HOST ENTRY", "replace the cluster's data with a copy of quarantined data",
+            description: """
+                Shows what will be lost and asks for confirmation. The current data is quarantined in turn, the old members can
+                never rejoin, and the revision is bumped so that every watch restarts.
+                Exit codes: 0 done, 3 refused and nothing changed, 4 stopped midway.
+                """, options: CommonOptions.standard + [CommonOptions.yes, CommonOptions.exclude, CommonOptions.catchUpTimeout])
+    ) { command, session throws(OperationError) in
+        guard command.words.count == 2 else {
+            throw OperationError(code: 2, text: "specify HOST ENTRY, as `covey quarantine ls` prints them")
+        }
+        let (host, entry, planner) = (command.words[0], command.words[1], RecoveryPlanner(session.coordinator))
+        try session.exclude(command.values.list("exclude"))
+        let view = try await session.observeForRecovery()
+        guard session.agents.hosts.contains(host) else {
+            throw OperationError(code: 2, text: "\(host) is not a host in \(command.file.path)")
+        }
+        let (recovery, revision) = try await planner.recovery(from: entry, on: host, view)
+        let current = await planner.lastRevision(view).map { "The cluster's current data, at revision \($0), is quarantined." }
+        session.console.show(
+            "\(command.inventory.name) will be restored from \(entry) on \(host), which holds at most revision \(revision).\n"
+                + "  - LOST: everything that is not in that data. \(current ?? "No reachable host has current data.")\n"
+                + UnreachableHostsNotice.confirmationText(view))
+        try await session.coordinator.run(recovery, view: view)
+        return 0
+    }
+}

@@ -1,0 +1,31 @@
+// Renews the operator's own certificates for read-only commands, and reports missing CA keys.
+
+import AgentAPI
+import Certificates
+import ClusterIO
+import Crypto
+import Inventory
+import Linux
+import Operations
+
+extension ClusterCAs {
+    /// Read-only commands renew too, or an operator who runs no others for a month would lose access.
+    package static func renewOperator(_ directory: StateDirectory, _ inventory: Inventory) {
+        guard FileSystem.isAccessible(operatorDirectory(directory) + "/agent.crt"), areOnThisMachine(directory) else { return }
+        do throws(PKIError) {
+            for event in try ClusterCAs(directory, inventory).events { ProgressLog(inventory).log(event) }
+        } catch {
+            // The command may still work with the existing certificates.
+            ProgressLog(inventory).log("the operator's certificates cannot be renewed: \(error)")
+        }
+    }
+}
+
+extension OperatorCertificateGrant {
+    package static let missingCAKeysFailure = OperationError(
+        code: 3,
+        text:
+            "this command needs the CA keys; run it on the machine where `covey enroll` was first run, "
+            + "or restore them here: covey kit import FILE"
+    )
+}

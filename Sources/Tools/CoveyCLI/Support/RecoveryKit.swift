@@ -1,0 +1,164 @@
+// Everything about a cluster that only the operator's machine has, in one encrypted tar file. Every backup contains one as well.
+//
+//     ca/agent-ca.crt, ca/agent-ca.key, ...    the CAs that are trusted now; their certificates carry the cluster's UID
+//     ca/issued, ca/revoked                    the indexes of certificates
+//     cluster.yaml                             the inventory; a backup has its own copy instead
+
+import BackupModel
+import Certificates
+import ClusterIO
+import Crypto
+import Inventory
+import Linux
+import Operations
+import Planner
+import Primitives
+
+struct RecoveryKit {
+    let uid: String
+    private let files: [OperatorBundleFile]
+
+    // MARK: Writing
+
+    static func files(of directory: StateDirectory) throws(PKIError) -> [OperatorBundleFile] {
+        var files: [OperatorBundleFile] = []
+        for name in try PKIFileSystem.perform({ () throws(SystemError) in try FileSystem.names(in: directory.pki) }) where isIncluded(name)
+        {
+            files.append(OperatorBundleFile(OperatorBundleFile.caDirectory + name, try PKIFileSystem.read("\(directory.pki)/\(name)")))
+        }
+        return files
+    }
+
+    private static func isIncluded(_ name: String) -> Bool {
+        ["issued", "revoked", "reclaimed"].contains(name) || [".crt", ".key", ".operators"].contains(where: name.hasSuffix)
+    }
+
+    static func encrypted(_ files: [OperatorBundleFile], to recipients: [AgeRecipient]) -> [UInt8] {
+        let archive = OperatorBundleFile.write(files, at: BackupTimestamp(nanoseconds: Int64(Clock.wall())))
+        let encryptor = AgeEncryptor(to: recipients)
+        var ciphertext: [UInt8] = []
+        encryptor.encrypt(archive.rawSpan, into: &ciphertext)
+        encryptor.finish(into: &ciphertext)
+        return ciphertext
+    }
+
+    /// A kit that was written to a file.
+    struct Export {
+        var path: String
+        var recipients: [AgeRecipient]
+        /// The identity that was generated because there were no recipients. It is stored nowhere.
+        var identity: AgeIdentity?
+
+        var identityNotice: String {
+            identity.map {
+                "This key decrypts \(path). It is shown only once; save it in a file or a password manager, apart from the kit:\n"
+                    + "\($0.secretText)\n"
+            } ?? ""
+        }
+    }
+
+    /// Never overwrites a file. Without `path`, the kit is written beside the inventory; without `recipients`, it is encrypted to those of
+    /// the backups, or to a new identity.
+    static func export(_ command: ClusterCommand, to path: String? = nil, recipients: [AgeRecipient] = []) throws(OperationError) -> Export
+    {
+        guard ClusterCAs.areOnThisMachine(command.directory) else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        do {
+            var export = Export(path: try path ?? unusedPath(command), recipients: recipients)
+            guard try !PKIFileSystem.exists(export.path) else {
+                throw OperationError(code: 3, text: "\(export.path) already exists and will not be overwritten")
+            }
+            if recipients.isEmpty { export.recipients = (command.inventory.backup?.recipients ?? []).compactMap { AgeRecipient($0) } }
+            if export.recipients.isEmpty {
+                let identity = AgeIdentity.generate()
+                (export.identity, export.recipients) = (identity, [identity.recipient])
+            }
+            let inventory = OperatorBundleFile(OperatorBundleFile.inventory, Array(command.file.document.text.utf8))
+            try PKIFileSystem.write(
+                encrypted(try files(of: command.directory) + [inventory], to: export.recipients), to: export.path, mode: 0o600)
+            try PKIFileSystem.syncParent(of: export.path)
+            return export
+        } catch { throw OperationError(error) }
+    }
+
+    private static func unusedPath(_ command: ClusterCommand) throws(PKIError) -> String {
+        let parent = command.file.path.lastIndex(of: "/").map { String(command.file.path[...$0]) } ?? ""
+        let stem = "\(parent)\(command.inventory.name)-recovery-kit"
+        var (path, number) = (stem + ".age", 1)
+        while try PKIFileSystem.exists(path) {
+            number += 1
+            path = "\(stem)-\(number).age"
+        }
+        return path
+    }
+
+    /// A failure is only reported, because the cluster exists, and status reminds of the kit until one has been stored.
+    static func writeAfterBootstrap(_ command: ClusterCommand, _ session: OperatorSession) {
+        guard session.identity.caSet != nil, session.reader.record?.hasRecoveryKit != true else { return }
+        let again = Remedy.exportRecoveryKit.command(file: command.file.path)
+        do throws(OperationError) {
+            let kit = try export(command)
+            session.console.log("wrote the recovery kit \(kit.path). Copy it off this machine, then confirm that: \(again) --stored")
+            TerminalOutput.error(kit.identityNotice)
+        } catch { session.console.log("! the recovery kit was not written: \(error.text). To try again: \(again)") }
+    }
+
+    // MARK: Reading
+
+    init(encrypted ciphertext: [UInt8], _ identities: [AgeIdentity], source: String) throws(PKIError) {
+        var archive: [UInt8] = []
+        do throws(AgeError) {
+            let decryptor = AgeDecryptor(identities)
+            try decryptor.decrypt(ciphertext.rawSpan, into: &archive)
+            try decryptor.finish(into: &archive)
+        } catch { throw .library(what: source, reason: error.description) }
+        guard let files = OperatorBundleFile.read(archive), let kit = RecoveryKit(files) else {
+            throw .library(what: source, reason: "is not a recovery kit")
+        }
+        self = kit
+    }
+
+    /// Finds the kit among the files of a backup; nil if there is none.
+    init?(_ files: [OperatorBundleFile]) {
+        let path = OperatorBundleFile.caDirectory + "agent-ca"
+        // Files without a readable agent CA are not a kit.
+        guard files.contains(where: { $0.name == path + ".key" }), let pem = files.first(where: { $0.name == path + ".crt" })?.bytes,
+            let uid = (try? Certificate.chain(pem: pem))?.first?.clusterUID, Hexadecimal.decode(uid)?.count == 16
+        else { return nil }
+        (self.uid, self.files) = (uid, files)
+    }
+
+    /// The inventory without its hooks; nil if the kit has none.
+    func inventory() throws(InventoryDocument.Failure) -> InventoryDocument? {
+        guard let file = files.first(where: { $0.name == OperatorBundleFile.inventory }) else { return nil }
+        return try InventoryDocument(parsing: String(decoding: file.bytes, as: UTF8.self), name: "the kit's inventory").withoutHooks
+            .withUID(uid)
+    }
+
+    /// Installs all CAs or none, because their directory gets its final name last.
+    func install(in directory: StateDirectory, of inventory: Inventory, onlyClientCA: Bool = false) throws(PKIError) {
+        guard inventory.uid == uid else {
+            throw .library(
+                what: "the recovery kit of cluster \(uid)", reason: "does not belong to cluster \(inventory.uid ?? inventory.name)")
+        }
+        guard try !PKIFileSystem.exists(directory.pki) else {
+            throw .library(what: directory.pki, reason: "already exists, and CAs are never overwritten; move it aside if it is not needed")
+        }
+        let staging = "\(directory.pki).\(Hexadecimal.encode(SecureRandom.bytes(4)))"
+        defer { bestEffort { try FileSystem.removeFlatDirectory(staging) } }
+        try directory.create()
+        try PKIFileSystem.makeDirectories(staging)
+        for file in files where file.name.hasPrefix(OperatorBundleFile.caDirectory) {
+            let name = String(file.name.dropFirst(OperatorBundleFile.caDirectory.count))
+            guard !name.utf8.contains(UInt8(ascii: "/")), Self.isIncluded(name) else { continue }
+            if onlyClientCA, !name.hasPrefix("client-ca."), !["issued", "revoked"].contains(name) { continue }
+            try PKIFileSystem.write(file.bytes, to: "\(staging)/\(name)", mode: name.hasSuffix(".crt") ? 0o644 : 0o600)
+        }
+        if !onlyClientCA {
+            _ = try CertificateAuthority(
+                certificate: Certificate.load(staging + "/agent-ca.crt")[0],
+                key: PrivateKey.load(staging + "/agent-ca.key", mustBePrivate: true))
+        }
+        try PKIFileSystem.rename(staging, to: directory.pki)
+        try PKIFileSystem.syncParent(of: directory.pki)
+    }
+}

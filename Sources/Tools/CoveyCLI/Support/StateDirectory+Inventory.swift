@@ -1,0 +1,40 @@
+// Matches inventory files with state directories by UID, because two clusters may have the same name.
+
+import Certificates
+import ClusterIO
+import Inventory
+import Operations
+import Planner
+
+extension StateDirectory {
+    init(_ base: String, of inventory: Inventory) throws(OperationError) {
+        do { try self.init(base, cluster: inventory.name, uid: inventory.uid) } catch { throw OperationError(error) }
+    }
+
+    /// The inventory's UID. Throws, with advice, if it has none.
+    func uid(of file: InventoryFile) throws(OperationError) -> String {
+        guard let uid = file.inventory.uid else { throw missingUID(in: file) }
+        return uid
+    }
+
+    /// Throws if an inventory without a UID would use the CAs and certificates of a cluster that has one.
+    func checkOwner(_ file: InventoryFile) throws(OperationError) {
+        if uid != nil, file.inventory.uid == nil { throw missingUID(in: file) }
+    }
+
+    func missingUID(in file: InventoryFile) -> OperationError {
+        let name = file.inventory.name
+        guard let pinned = uid else {
+            let enroll = "covey enroll" + (file.path == Remedy.defaultFile ? "" : " -f \(file.path)")
+            return OperationError(
+                code: 3,
+                text: "\(file.path) has no metadata.uid, and this machine has not enrolled the hosts of \(name).\nFor a new cluster, "
+                    + "run: \(enroll)\nFor an existing cluster, use its inventory, or: covey kit import FILE")
+        }
+        return OperationError(
+            code: 3,
+            text: "\(file.path) has no metadata.uid, and \(root) belongs to an existing cluster named \(name). Nothing was changed.\n"
+                + "If the file describes that cluster, add `uid: \(pinned)` under metadata. For a new cluster, add "
+                + "`uid: \(ClusterCommand.newUID())`.")
+    }
+}

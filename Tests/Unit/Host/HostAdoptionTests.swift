@@ -1,0 +1,137 @@
+// A member that was set up without Covey: which files the agent writes for it, and how it moves to Covey's unit and back.
+
+import AgentCore
+import AgentProtocol
+import JSON
+import Linux
+import TestSupport
+import Testing
+
+@testable import Agent
+@testable import Host
+@testable import Planner
+
+@Suite struct HostAdoptionTests {
+    private static let text = """
+        metadata: {name: main}
+        spec:
+          server: {engine: etcd, binary: /nowhere/etcd}
+          storage: {dataDir: /var/lib/etcd/default}
+          hosts:
+            kv1: {address: 10.0.0.1, unit: etcd.service}
+            kv2: {address: 10.0.0.2, unit: etcd.service}
+            kv3: {address: 10.0.0.3, unit: etcd.service}
+
+        """
+    private static let walked = text.replacing("engine: etcd", with: "engine: covey")
+
+    private let directory = temporaryDirectory("adopted")
+    private let backend = RecordingBackend()
+    private let host: ManagedHost
+    private var header: AgentPB.StepHeader { host.header }
+    private var configuration: String { directory + "/etc/covey/main/server.yaml" }
+    private var units: AdoptedUnitRegistry { AdoptedUnitRegistry(directories: host.paths.agent) }
+
+    init() throws {
+        backend.name = "systemd"
+        host = ManagedHost.make(directory, backend)
+        try host.begin(Self.text, membership: .active(Self.text))
+        try FileSystem.makeDirectories(directory + "/var/lib/etcd/default/member/wal")
+        // Covey's own unit is not running. The agent observes etcd's unit once the files have been rendered.
+        try render(Self.text)
+        backend.process = 4711
+    }
+
+    private func render(_ text: String) throws {
+        _ = try host.render(text)
+    }
+
+    @Test func `an adopted member gets records but no server configuration`() throws {
+        #expect(try units.name("main") == "etcd.service")
+        #expect(try !FileSystem.exists(configuration) && FileSystem.exists(directory + "/etc/covey/main/cluster.yaml"))
+        #expect(!backend.calls.contains { ["start", "stop", "restart", "mask"].contains($0) }, "\(backend.calls)")
+        let seen = try host.observe()
+        #expect(seen.data?.state == .present && !seen.needsRestart)
+        #expect(seen.differences.filter { $0.kind == .file && !$0.what.contains("client") } == [])
+        // Its data belongs to the user its unit names, and not to the one our server runs as.
+        host.machine.serverOwner = (4711, 4711)
+        #expect(try host.observe().differences.filter { $0.what.contains("is not owned by the server's user") } == [])
+    }
+
+    @Test func `an inventory change cannot take over a running adopted member`() throws {
+        let refusal = try #require(throws: AgentError.self) { try render(Self.walked) }
+        #expect(
+            refusal.message.contains("runs under the unit etcd.service") && refusal.message.contains("covey migrate"), "\(refusal.message)")
+        #expect(try units.name("main") == "etcd.service" && !FileSystem.exists(configuration))
+    }
+
+    @Test func `a stopped adopted member can move to Covey's unit and back`() throws {
+        backend.process = 0
+        try render(Self.walked)
+        #expect(try units.name("main") == nil && FileSystem.exists(configuration))
+        let tmpfiles = directory + "/etc/tmpfiles.d/covey-main.conf"
+        #expect(try FileSystem.exists(tmpfiles))
+        try render(Self.text)
+        #expect(try units.name("main") == "etcd.service")
+        // A tmpfiles.d entry would change the data's owner to Covey's user at the next boot.
+        #expect(try !FileSystem.exists(tmpfiles))
+    }
+
+    @Test func `a fenced unit gets an unsatisfiable start condition, which unfencing removes`() throws {
+        let dropIn = directory + "/etc/systemd/system/etcd.service.d/50-covey.conf"
+        try units.setFenced("etcd.service", "main", true)
+        #expect(try units.isFenced("etcd.service"))
+        #expect(String(decoding: try FileSystem.read(dropIn), as: UTF8.self).contains("\nConditionPathExists=/etc/covey/main/"))
+        try units.setFenced("etcd.service", "main", false)
+        #expect(try !units.isFenced("etcd.service") && !FileSystem.exists(directory + "/etc/systemd/system/etcd.service.d"))
+    }
+
+    @Test func `only a trusted process that owns the peer port is reported`() throws {
+        func write(_ text: String, _ path: String, mode: UInt32 = 0o644) throws {
+            try FileSystem.makeDirectories(FileSystem.parent(of: directory + path), mode: 0o755)
+            try FileSystem.write(Array(text.utf8), to: directory + path, mode: mode)
+            try FileSystem.setMode(directory + path, mode)
+        }
+        try FileSystem.setMode(directory, 0o755)
+        try write("", "/bin/etcd", mode: 0o755)
+        try write("", "/bin/writable", mode: 0o777)
+        try write("", "/pki/public")
+        try write("", "/pki/secret", mode: 0o600)
+        try FileSystem.makeSymbolicLink(directory + "/pki/link", to: "secret")
+        try write("0: 00000000:094C 00000000:0000 0A 0:0 0:0 0 0 0 77 1\n", "/proc/net/tcp")
+        let system = "/system.slice/etcd.service"
+        let user = "/user.slice/user@1000.service/etcd.service"
+        for (pid, inode, group, binary) in [
+            (1, 77, system, "etcd"), (2, 78, system, "etcd"), (3, 77, user, "etcd"), (4, 77, system, "writable"),
+        ] {
+            try write("etcd\0--name=p\(pid)\0", "/proc/\(pid)/cmdline")
+            try write("", "/proc/\(pid)/environ")
+            try write("0::\(group)\n", "/proc/\(pid)/cgroup")
+            try write("PPid:\t1\nUid:\t4711\t4711\nGid:\t4711\t4711\n", "/proc/\(pid)/status")
+            try FileSystem.makeDirectories(directory + "/proc/\(pid)/fd")
+            try FileSystem.makeSymbolicLink(directory + "/proc/\(pid)/fd/3", to: "socket:[\(inode)]")
+            try FileSystem.makeSymbolicLink(directory + "/proc/\(pid)/exe", to: "\(directory)/bin/\(binary)")
+        }
+        let command = HostAdoptionSubcommand(directories: host.paths.agent, executableOwner: try FileSystem.status(directory).user)
+        let response = try command.inspect(JSONValue(parsing: #"{"peerPort": 2380}"#))
+        #expect(response["processes"]?.array?.map { EtcdProcess($0)?.settings["name"] } == ["p1"])
+        #expect(response["rejected"]?.array?.count == 2)
+
+        func prepare(_ file: String, data: String = "/data") throws {
+            try command.prepare(
+                JSONValue(parsing: #"{"cluster":"main","peerPort":2380,"files":{"peer.key":"\#(file)"},"data":["\#(data)"]}"#))
+        }
+        try prepare("/pki/public")
+        for file in ["/pki/secret", "/pki/link", "/pki/../pki/public"] { #expect(throws: (any Error).self) { try prepare(file) } }
+        #expect(throws: (any Error).self) { try prepare("/pki/public", data: #"/data\nExecStartPre=/bin/evil"#) }
+    }
+
+    @Test func `a configuration file is parsed as etcd parses it`() throws {
+        let text = "name: kv1\nlisten-client-urls: https://a:1\nclient-transport-security:\n  cert-file: /a\n  client-cert-auth: true\n"
+        #expect(
+            try HostAdoptionSubcommand.settings(Array(text.utf8)) == [
+                "name": "kv1", "listen-client-urls": "https://a:1", "client-transport-security.cert-file": "/a",
+                "client-transport-security.client-cert-auth": "true",
+            ])
+    }
+}

@@ -1,0 +1,182 @@
+// The common sequence of every step on a host, tested with steps that exist only here.
+
+import AgentCore
+import AgentProtocol
+import JSON
+import Linux
+import TestSupport
+import Testing
+
+@testable import Agent
+@testable import Host
+@testable import Planner
+
+/// Writes a word into a file of the cluster's records.
+private struct Remember: AgentCommand {
+    static let name = "remember"
+    var word: String
+
+    init(_ word: String) { self.word = word }
+    init?(_ json: JSONValue) {
+        guard let word = json["word"]?.string else { return nil }
+        self.word = word
+    }
+    var json: JSONValue { .object([.init("word", .string(word))]) }
+}
+
+private func file(_ host: ManagedHost) -> String { host.paths.records + "/word" }
+private func read(_ host: ManagedHost) -> String {
+    (try? FileSystem.read(file(host))).map { String(decoding: $0, as: UTF8.self) } ?? ""
+}
+
+private struct RememberStep: JSONCommandStep, SynchronousStep {
+    typealias Payload = Remember
+
+    private let request: AuthorizedRequest<CommandRequest<Remember>>
+    let host: ManagedHost
+
+    init(_ request: AuthorizedRequest<CommandRequest<Remember>>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
+
+    func alreadyDone() -> String? { read(host) == request.payload().word ? "known" : nil }
+    func act() throws(AgentError) -> String {
+        try host.machine.perform { () throws(SystemError) in
+            try FileSystem.write(Array(request.payload().word.utf8), to: file(host), mode: 0o600)
+        }
+        return "learnt \(request.payload().word)"
+    }
+    func verify() throws(AgentError) {
+        guard read(host) != "lost" else { throw AgentError(.failed, "it does not stay there") }
+    }
+    var facts: JSONValue { .object([.init("length", .number(request.payload().word.count))]) }
+}
+
+/// Holds a long step's work until the test opens it.
+private final class LongStepGate: Sendable {
+    static let shared = LongStepGate()
+    let arrival = AsyncStream.makeStream(of: Void.self)
+    let opening = AsyncStream.makeStream(of: Void.self)
+
+    func pass() async {
+        arrival.continuation.finish()
+        for await _ in opening.stream {}
+    }
+}
+
+/// The same as a long-running step, which runs off the host's thread.
+private struct LongRememberStep: JSONCommandStep, LongRunningStep {
+    typealias Payload = Remember
+
+    private let request: AuthorizedRequest<CommandRequest<Remember>>
+    let host: ManagedHost
+
+    init(_ request: AuthorizedRequest<CommandRequest<Remember>>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
+
+    func alreadyDone() -> String? { read(host) == request.payload().word ? "known" : nil }
+    func begin() -> String { request.payload().word }
+    static func work(_ plan: String) async throws(AgentError) -> [UInt8] {
+        if plan == "slow" { await LongStepGate.shared.pass() }
+        if plan == "nothing" { throw AgentError(.unavailable, "there is nothing to learn") }
+        return Array(plan.utf8)
+    }
+    func finish(_ product: [UInt8]) throws(AgentError) -> String {
+        try host.machine.perform { () throws(SystemError) in try FileSystem.write(product, to: file(host), mode: 0o600) }
+        return "learnt"
+    }
+}
+
+@Suite struct HostStepTests {
+    private let host: ManagedHost
+    private var header: AgentPB.StepHeader { host.header }
+
+    init() throws {
+        host = ManagedHost.make(temporaryDirectory("step"), RecordingBackend())
+    }
+
+    private func remember(_ word: String, by caller: String = "operator") throws -> CommandResponse {
+        try host.step(RememberStep.self, CommandRequest(Remember(word), header: header), by: caller)
+    }
+
+    private var phases: [String] {
+        ((try? StepJournal.tail(host.paths.journal, 10)) ?? []).compactMap { line in
+            guard let json = try? JSONValue(parsing: line), json["step"]?.string == "remember" else { return nil }
+            return json["phase"]?.string
+        }
+    }
+
+    @Test func `a step is journaled, checked, executed once and verified`() throws {
+        try host.begin()
+        let first = try remember("salt")
+        #expect(first.isChanged && first.evidence == "learnt salt" && first.facts["length"]?.int64 == 4)
+        #expect(phases == ["intent", "done"])
+        let second = try remember("salt")
+        #expect(!second.isChanged && second.evidence == "known")
+        #expect(throws: AgentError(.failed, "it does not stay there")) { try remember("lost") }
+        #expect(phases.last == "failed")
+    }
+
+    @Test func `unauthorized callers and callers without the lock cannot run steps`() throws {
+        #expect(throws: AgentError.self, "there is no operation") { try remember("salt") }
+        try host.begin()
+        #expect(failure { try remember("salt", by: "agent:kv2") }?.kind == .denied)
+        let old = CommandRequest(Remember("salt"), header: header)
+        try host.begin()
+        #expect(failure { try host.step(RememberStep.self, old) }?.kind == .fenced)
+        #expect(read(host).isEmpty)
+    }
+
+    @Test func `a JSON command round-trips, and an invalid one is rejected`() throws {
+        let sent = CommandRequest(Remember("salt"), header: header)
+        #expect(try CommandRequest<Remember>(decoding: sent.encoded()) == sent)
+        #expect(CommandRequest<Remember>.method.path == "/coveyagentpb.Commands/remember")
+        let response = CommandResponse(isChanged: true, evidence: "x", facts: .object([.init("a", .number(1))]))
+        #expect(try CommandResponse(decoding: response.encoded()) == response)
+        try host.begin()
+        var empty = CommandRequest<Remember>()
+        empty.header = header
+        #expect(throws: AgentError.self) { try host.step(RememberStep.self, empty) }
+        #expect(phases == [], "nothing was begun")
+    }
+
+    @Test func `a long step does not block the host, and its result counts only while the lock is held`() async throws {
+        try host.begin()
+        let (root, header) = (host.paths.root, header)
+        let agent = HostActor { .make(root) }
+        @Sendable func remember(_ word: String) async throws -> CommandResponse {
+            try await agent.run(
+                LongRememberStep.self, CommandRequest(Remember(word), header: header), by: Caller(.operator(""), address: ""))
+        }
+        #expect(try await remember("salt") == CommandResponse(isChanged: true, evidence: "learnt"))
+        #expect(try await remember("salt") == CommandResponse(isChanged: false, evidence: "known"))
+        await #expect(throws: AgentError(.unavailable, "there is nothing to learn")) { try await remember("nothing") }
+        let slow = Task { try await remember("slow") }
+        for await _ in LongStepGate.shared.arrival.stream {}
+        await #expect(throws: AgentError(.unavailable, "kv1: remember is already in progress")) { try await remember("pepper") }
+        try await agent.run { try $0.begin() }
+        LongStepGate.shared.opening.continuation.finish()
+        let error = await #expect(throws: AgentError.self) { try await slow.value }
+        #expect(error?.kind == .fenced && read(host) == "salt" && phases.last == "failed")
+    }
+
+    @Test func `an operation's progress is available while it is open`() throws {
+        func progress(_ number: Int64, _ waiting: String, of operation: String = "a") throws -> OperationStatus {
+            var status = OperationStatus()
+            (status.operation, status.number, status.waiting) = (operation, number, waiting)
+            status.record(.init("QUORUM", .waits, "there was an election 3 s ago"))
+            status.record(.init("QUORUM", .passed, String(repeating: "x", count: 9_000)))
+            return try #require(OperationStatus(status.json))
+        }
+        func known() throws -> OperationStatus? { AgentPB.Operation(progress: try host.observe().progress).parsedStatus }
+
+        #expect(throws: AgentError.self) { try host.updateProgress(try progress(1, "early"), from: .operator("")) }
+        try host.begin()
+        #expect(try known() == nil)
+        try host.updateProgress(try progress(2, "kv4 has not caught up yet"), from: .operator(""))
+        try host.updateProgress(try progress(1, "overtaken"), from: .operator(""))
+        #expect(try known()?.waiting == "kv4 has not caught up yet")
+        #expect(try known()?.checks.map(\.state) == [.passed] && known()?.checks.first?.details.count == 500)
+        #expect(throws: AgentError.self) { try host.updateProgress(try progress(3, "", of: "b"), from: .operator("")) }
+        #expect(throws: AgentError.self) { try host.updateProgress(try progress(3, "false"), from: .agent(host: "kv2")) }
+        try host.end()
+        #expect(try known() == nil)
+    }
+}
