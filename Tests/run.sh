@@ -179,11 +179,10 @@ python_fault_tests() {
     return "$code"
 }
 python_background_tests() { python_tests 5 2 'background and not serial'; }
-swift_fleet_tests() { swift_tests 0 '^OperationsTests\.FleetTests\b'; }
-swift_operations_tests() { swift_tests 0 '^OperationsTests\.(?!FleetTests\b)'; }
+swift_operations_tests() { swift_tests 0 '^OperationsTests\.'; }
 swift_background_tests() { swift_tests 5 '^(ClientTests|RaftTransportTests|EtcdctlTests)\.'; }
 
-# The debug build and the simulator need only CPU time, so they run at the lowest priority while other parts wait for their servers.
+# The debug build and the simulators need only CPU time, so they run at the lowest priority while other parts wait for their servers.
 declare -A idle_jobs
 # start_when_idle NAME COMMAND...
 start_when_idle() {
@@ -210,7 +209,11 @@ part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/
 part "fuzz targets compile" check_fuzz_targets
 part "unit tests" swift test --skip-build --parallel --skip "$external"
 start_when_idle simulation .build/release/covey-sim --seeds "${SEEDS:-1..$(thorough && echo 2000 || echo 500)}"
-part "integration tests in Swift" concurrently swift_fleet_tests swift_operations_tests swift_background_tests
+start_when_idle operations .build/release/covey-opsim --seeds "${SEEDS:-1..$(thorough && echo 1000 || echo 200)}"
+start_when_idle defects .build/release/covey-opsim --seeds 1..1000 --break all
+part "integration tests in Swift" concurrently swift_operations_tests swift_background_tests
 part "simulation" wait_for simulation
+part "simulation of operations" wait_for operations
+part "the simulation of operations finds planted defects" wait_for defects
 
 finish

@@ -1,0 +1,90 @@
+// A light model of the members: one timeline with its member list, a leader while a majority is connected, and a count of writes.
+
+import AgentProtocol
+
+/// A member's data directory.
+struct MemberDisk {
+    var cluster: RaftModel
+    var member: UInt64
+    var revision: Int64
+    /// The member list as of that revision.
+    var members: [AgentPB.ListedMember] = []
+}
+
+final class RaftModel {
+    let id: UInt64
+    let token: String
+    /// The timeline whose data this one started from.
+    let origin: RaftModel?
+    var members: [AgentPB.ListedMember]
+    /// The members that have been promoted, or were there from the start.
+    var formerVoters: Set<UInt64>
+    var leader: UInt64 = 0
+    var term: UInt64 = 1
+    var revision: Int64
+    /// The number of writes that clients have had acknowledged in this timeline.
+    var clientWrites = 0
+    var isAuthenticationEnabled = false
+
+    init(id: UInt64, token: String, members: [AgentPB.ListedMember], origin: RaftModel? = nil, revision: Int64 = 1) {
+        (self.id, self.token, self.members, self.origin, self.revision) = (id, token, members, origin, revision)
+        formerVoters = Set(members.map(\.id))
+        isAuthenticationEnabled = origin?.isAuthenticationEnabled ?? false
+    }
+
+    var voters: [UInt64] { members.filter { !$0.isLearner }.map(\.id) }
+
+    /// The hosts whose servers run a member of this timeline.
+    func running(_ hosts: [SimulatedHost]) -> [SimulatedHost] {
+        hosts.filter { host in host.isServerReady && host.disk?.cluster === self && members.contains { $0.id == host.disk?.member } }
+    }
+
+    /// The running members that reach each other. A sole voter needs no network.
+    func connected(_ hosts: [SimulatedHost]) -> [SimulatedHost] {
+        let (running, voters) = (running(hosts), voters)
+        if let sole = running.first(where: { voters == [$0.disk?.member] }), sole.isPartitioned { return [sole] }
+        return running.filter { !$0.isPartitioned }
+    }
+
+    /// How many more failures the timeline tolerates; negative without a quorum.
+    func tolerance(_ hosts: [SimulatedHost]) -> Int {
+        let voters = voters
+        return connected(hosts).count { voters.contains($0.disk?.member ?? 0) } - (voters.count / 2 + 1)
+    }
+
+    /// Elects a leader and replicates, as far as the network allows. Returns the members that have the leader's log.
+    @discardableResult
+    func settle(_ hosts: [SimulatedHost]) -> [SimulatedHost] {
+        guard tolerance(hosts) >= 0 else {
+            leader = 0
+            return []
+        }
+        let group = connected(hosts)
+        if !voters.contains(leader) || !group.contains(where: { $0.disk?.member == leader }) {
+            leader = group.compactMap(\.disk?.member).first(where: voters.contains) ?? 0
+            term += 1
+        }
+        for host in group {
+            host.disk?.revision = revision
+            host.disk?.members = members
+            if let index = members.firstIndex(where: { $0.id == host.disk?.member }) { members[index].name = host.name }
+        }
+        return group
+    }
+
+    func report(of host: SimulatedHost, _ hosts: [SimulatedHost], isDetailed: Bool) -> AgentPB.MemberReport {
+        let serves = settle(hosts).contains { $0 === host }
+        let (id, index) = (host.disk?.member ?? 0, UInt64(host.disk?.revision ?? 0))
+        var report = AgentPB.MemberReport(
+            state: serves ? .healthy : .unhealthy, reason: serves ? "" : "no leader", memberId: id, clusterId: self.id,
+            leaderId: serves ? leader : 0,
+            term: term, raftIndex: index % 1_000_000, appliedIndex: index % 1_000_000, revision: Int64(index), version: "3.6.0",
+            isLearner: !voters.contains(id))
+        guard isDetailed else { return report }
+        let group = connected(hosts)
+        report.knowsPeers = true
+        if group.contains(where: { $0 === host }) { report.peers = group.compactMap(\.disk?.member).filter { $0 != id } }
+        if serves { (report.members, report.knowsAlarms, report.isAuthenticationEnabled) = (members, true, isAuthenticationEnabled) }
+        return report
+    }
+}

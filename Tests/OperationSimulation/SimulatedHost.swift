@@ -1,0 +1,212 @@
+// A host: its files, its service manager and its member's disk, under the production `RecordAcceptor` and `MemberGuard`.
+
+import AgentCore
+import AgentProtocol
+import Inventory
+import Planner
+
+final class SimulatedHost: HostSystem {
+    unowned let world: World
+    let name: String
+    let uid: String
+    var address: String
+    /// The address at which the agent listens; it follows `address` when the host is enrolled again.
+    var enrolledAddress: String
+
+    var isPoweredOn = true
+    /// The hardware is gone. Only a new installation brings the host back.
+    var isDestroyed = false
+    var isAgentRunning = true
+    /// Cut off from the other hosts.
+    var isPartitioned = false
+    var isStateDiskFull = false
+    var areDisksUnreadable = false
+    var clockOffset: Int64 = 0
+    var liar: Liar?
+
+    var files: [StateFile: [UInt8]] = [:]
+    var ownInventory: InventoryDocument?
+    var revokedSerials: Set<String> = []
+    var intermediates: [AgentPB.CertificateState] = []
+    var hasCertificates = false
+    var hasRelease = false
+    var rendered: (inventory: Inventory, membership: Ledger)?
+    var admitsClients = false
+
+    var service = AgentPB.UnitState(active: "inactive")
+    /// The settings that the running server was started with.
+    private var runningSettings: Int64 = 0
+    private var readyAt: UInt64 = 0
+
+    var disk: MemberDisk?
+    var label = ""
+    var staged: MemberDisk?
+    var quarantined: [MemberDisk] = []
+
+    private var acceptors: [String: RecordAcceptor] = [:]
+    /// The step that is being executed.
+    var step: AuthorizedStep?
+
+    init(_ world: World, name: String, address: String, uid: String) {
+        (self.world, self.name, self.address, enrolledAddress, self.uid) = (world, name, address, address, uid)
+    }
+
+    var signatures: SimulatedSignatures { SimulatedSignatures(principal: .agent(host: name), uid: uid, defect: world.defect) }
+    var memberGuard: MemberGuard { MemberGuard(host: name, self) }
+    var isServerReady: Bool { isPoweredOn && service.mainProcess > 0 && world.scheduler.now >= readyAt }
+    var isResponsive: Bool { isPoweredOn && isAgentRunning && address == enrolledAddress }
+
+    /// `ballot` matters only for the planted defect, which gives each coordinator an acceptor of its own.
+    func acceptor(for ballot: AgentPB.Ballot? = nil) -> RecordAcceptor {
+        let key = world.defect == .noFencing ? ballot.map { "\($0.nonce)" } ?? "" : ""
+        if let acceptor = acceptors[key] { return acceptor }
+        let record = HostRecord(name: name, address: enrolledAddress, port: HostRecord.defaultPort, cluster: World.name, uid: uid)
+        let acceptor = RecordAcceptor(record, self, signatures)
+        _ = try? acceptor.record()  // reads the files now; a failure is reported by every later call
+        acceptors[key] = acceptor
+        return acceptor
+    }
+
+    /// The agent loses what it has in memory.
+    func restartAgent() {
+        (acceptors, isAgentRunning) = ([:], true)
+        maintain()
+    }
+
+    /// The agent's periodic work.
+    func maintain() {
+        guard isResponsive, liar == nil else { return }
+        acceptor().retryStoring()
+        // Like the agent, this tries again later.
+        if let record = try? acceptor().record() { _ = try? memberGuard.stopRetiredServer(record.content) }
+    }
+
+    func powerOff() {
+        isPoweredOn = false
+        stopServer()
+    }
+
+    func powerOn() {
+        guard !isDestroyed, !isPoweredOn else { return }
+        isPoweredOn = true
+        if service.isEnabled, !service.isMasked, disk != nil { startServer() }
+        restartAgent()
+    }
+
+    func reinstall() {
+        stopServer()
+        (files, intermediates, hasCertificates, hasRelease, rendered, revokedSerials) = ([:], [], false, false, nil, [])
+        (disk, staged, quarantined, label, service) = (nil, nil, [], "", AgentPB.UnitState(active: "inactive"))
+        (isDestroyed, isPoweredOn, enrolledAddress) = (false, true, address)
+        restartAgent()
+    }
+
+    // MARK: The server
+
+    func stopServer() { (service.active, service.mainProcess) = ("inactive", 0) }
+
+    func startServer() {
+        guard service.mainProcess == 0 else { return }
+        service.active = "failed"
+        guard let rendered, hasCertificates, hasRelease, let me = rendered.inventory.hosts.first(where: { $0.name == name }),
+            me.address == address
+        else { return }
+        if disk == nil { disk = world.createData(for: self, rendered.membership) }
+        // A member that was removed exits.
+        guard let disk, disk.cluster.members.contains(where: { $0.id == disk.member }) else { return }
+        if disk.cluster.token != rendered.membership.token, rendered.membership.state == .pending {
+            world.violation("\(name) started a new cluster on the data of \(disk.cluster.token)")
+        }
+        (service.active, service.mainProcess) = ("active", Int32(1 + world.dice.below(1 << 30)))
+        runningSettings = rendered.inventory.snapshotEntries
+        readyAt = world.scheduler.now + 150_000_000
+    }
+
+    func needsRestart(for inventory: Inventory?) -> Bool {
+        service.mainProcess > 0 && (inventory ?? rendered?.inventory)?.snapshotEntries != runningSettings
+    }
+
+    // MARK: HostSystem
+
+    func read(_ file: StateFile) throws(AgentError) -> [UInt8]? {
+        guard areDisksUnreadable else { return files[file] }
+        if world.defect == .unreadableIsAbsent { return nil }
+        throw AgentError(.failed, "Input/output error")
+    }
+
+    func write(_ bytes: [UInt8], to file: StateFile) throws(AgentError) {
+        if file != .recordCopy { try audit(AuditEntry?.none) }
+        files[file] = bytes
+    }
+
+    func audit(_ entry: AuditEntry) throws(AgentError) { try audit(.some(entry)) }
+
+    func audit(_ entry: AuditEntry?) throws(AgentError) {
+        if isStateDiskFull { throw AgentError(.failed, "No space left on device") }
+    }
+
+    func writeDerivedFiles(_ record: ClusterRecord) throws(AgentError) {
+        revokedSerials = world.defect == .revokeLeavesOnly ? [] : Set(record.revoked.map(\.serial))
+        admitsClients = record.activeMembership?.isClosed == false
+    }
+
+    func inventoryFile() -> InventoryDocument? { ownInventory }
+    func unit() throws(AgentError) -> AgentPB.UnitState { service }
+    func needsRestart() throws(AgentError) -> Bool { needsRestart(for: nil) }
+    func labelData(token: String) throws(AgentError) { label = token }
+
+    func control(_ action: AgentPB.ControlRequest.Action) throws(AgentError) {
+        if [.start, .restart].contains(action), service.isMasked { throw AgentError(.refused, "the unit is masked") }
+        if [.stop, .restart].contains(action) { world.checkingTolerance(of: disk?.cluster, step, "stopped \(name)") { stopServer() } }
+        if [.start, .restart].contains(action) { startServer() }
+        if [.enable, .disable].contains(action) { service.isEnabled = action == .enable }
+        if [.mask, .unmask].contains(action) { service.isMasked = action == .mask }
+        world.version += 1
+    }
+
+    func memberData() -> AgentPB.MemberData {
+        if areDisksUnreadable {
+            return AgentPB.MemberData(state: world.defect == .unreadableIsAbsent ? .absent : .unknown, reason: "Input/output error")
+        }
+        guard let disk else { return AgentPB.MemberData(state: .absent, token: label) }
+        return AgentPB.MemberData(state: .present, token: label, clusterId: disk.cluster.id, memberId: disk.member)
+    }
+
+    func quarantine(reason: String, operation: String) throws(AgentError) -> String {
+        guard let data = disk else { return "" }
+        // A learner's data is only a partial copy.
+        if data.cluster.formerVoters.contains(data.member) { world.requireConfirmation(of: .quarantine(host: name), step) }
+        quarantined.append(data)
+        (disk, label) = (nil, "")
+        world.version += 1
+        return "quarantine/\(quarantined.count - 1)"
+    }
+}
+
+/// A keyed checksum in place of ECDSA. A process can sign only as itself.
+struct SimulatedSignatures: SignatureScheme {
+    let principal: Principal
+    let uid: String
+    let defect: PlantedDefect?
+
+    private func checksum(_ certificate: [UInt8], _ message: [UInt8]) -> [UInt8] {
+        var hasher = Hasher()
+        if defect != .sharedIdentity { hasher.combine(uid) }
+        certificate.withUnsafeBytes { hasher.combine(bytes: $0) }
+        message.withUnsafeBytes { hasher.combine(bytes: $0) }
+        return withUnsafeBytes(of: hasher.finalize()) { Array($0) }
+    }
+
+    func sign(_ message: [UInt8]) -> AgentPB.Signature {
+        let certificate = Array(principal.description.utf8)
+        return AgentPB.Signature(certificate: certificate, value: checksum(certificate, message))
+    }
+
+    func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> (principal: Principal, serial: String)? {
+        let isBallot = message.starts(with: "covey ballot".utf8)
+        guard signature.value == checksum(signature.certificate, message) || defect == (isBallot ? .unsignedEpochs : .unsignedRecords)
+        else { return nil }
+        let name = String(decoding: signature.certificate, as: UTF8.self)
+        return Principal(commonName: name).map { ($0, "serial of \(name)") }
+    }
+}
