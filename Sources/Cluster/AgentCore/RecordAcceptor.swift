@@ -27,6 +27,8 @@ package final class RecordAcceptor {
     /// Why the files could not be read. The host then takes part in nothing, because it may have promised anything.
     private var readFailures: (record: String?, promise: String?) = ("not read yet", "not read yet")
     private var readFailure: String? { readFailures.promise ?? readFailures.record }
+    /// No copy of the record is intact, and reading one has failed. It may be newer than any that arrives, so it is not overwritten.
+    private var isRecordInaccessible = false
     /// Why the last write failed.
     private var writeFailure: String?
     /// Whether `stored` is on the disk.
@@ -176,7 +178,8 @@ package final class RecordAcceptor {
                 throw AgentError(.denied, "\(host.name): \(error)")
             }
         }
-        (stored, readFailures.record) = (record, nil)
+        stored = record
+        if !isRecordInaccessible { readFailures.record = nil }
         store(record, after: previous)
         return record
     }
@@ -184,7 +187,7 @@ package final class RecordAcceptor {
     /// Repeats a write that failed, and restores files that were lost. The agent calls it periodically.
     package func retryStoring() {
         load()
-        guard let stored else { return }
+        guard let stored, !isRecordInaccessible else { return }
         // A copy that cannot be read is written again, which repairs it or reports the error.
         let lost = [StateFile.record, .recordCopy].filter { (try? system.read($0)) != stored.signed.encoded() }
         guard writeFailure != nil || !lost.isEmpty else { return }
@@ -204,11 +207,12 @@ package final class RecordAcceptor {
         }
         let bytes = record.signed.encoded()
         attempt { () throws(AgentError) in
+            if isRecordInaccessible { throw AgentError(.failed, "the stored one cannot be read") }
             try system.audit(Self.auditEntry(record, after: previous))
             try system.write(bytes, to: .record)
         }
         isDurable = failure == nil
-        attempt { () throws(AgentError) in try system.write(bytes, to: .recordCopy) }
+        if !isRecordInaccessible { attempt { () throws(AgentError) in try system.write(bytes, to: .recordCopy) } }
         attempt { () throws(AgentError) in try system.writeDerivedFiles(record.content) }
         writeFailure = failure.map { "cannot store the cluster record: \($0)" }
     }
@@ -304,7 +308,7 @@ package final class RecordAcceptor {
     /// Returns why the record is unknown. One intact copy is enough.
     private func loadRecord() -> String? {
         var failure: String?
-        var intact = 0
+        var (intact, hasReadError) = (0, false)
         for file in [StateFile.record, .recordCopy] {
             do {
                 guard let bytes = try system.read(file) else { continue }
@@ -314,9 +318,11 @@ package final class RecordAcceptor {
                 intact += 1
             } catch {
                 failure = "cannot read the cluster record: \(error)"
+                if error is AgentError { hasReadError = true }
             }
         }
-        guard stored != nil else { return failure }
+        isRecordInaccessible = hasReadError && intact == 0
+        guard stored != nil, !isRecordInaccessible else { return failure }
         if intact < 2 { writeFailure = "a copy of the cluster record is missing or damaged" }
         return nil
     }

@@ -10,13 +10,17 @@ import Testing
 private final class MemoryHost: HostSystem {
     var files: [StateFile: [UInt8]] = [:]
     var isFull = false
+    var isUnreadable = false
     var auditLog: [AuditEntry] = []
     var file: InventoryDocument?
     var data = Fixture.data(101)
     var state = AgentPB.UnitState(active: "active", mainProcess: 1)
     var actions: [AgentPB.ControlRequest.Action] = []
 
-    func read(_ file: StateFile) -> [UInt8]? { files[file] }
+    func read(_ file: StateFile) throws(AgentError) -> [UInt8]? {
+        if isUnreadable { throw AgentError(.failed, "Input/output error") }
+        return files[file]
+    }
     func write(_ bytes: [UInt8], to file: StateFile) throws(AgentError) {
         if isFull { throw AgentError(.failed, "No space left on device") }
         files[file] = bytes
@@ -100,6 +104,16 @@ private func failure<Value>(_ body: () throws -> Value) throws -> AgentError.Kin
         #expect(try step(start(), epoch: 1) == .failed)
         (system.files[.promise], system.files[.recordCopy]) = (nil, nil)
         #expect(try failure { try start().record() } == .unavailable && step(start(), epoch: 1) == .failed)
+    }
+
+    @Test func `a record that cannot be read for a while is not replaced with an older one`() throws {
+        let newest = try start().learn(opened(2))
+        system.isUnreadable = true
+        let agent = start()
+        #expect(try failure { try agent.accept(opened(1)) } == .refused)
+        agent.retryStoring()
+        system.isUnreadable = false
+        #expect(try agent.record() == newest && start().record() == newest)
     }
 
     @Test func `other clusters, other hosts and evicted agents are denied`() throws {
