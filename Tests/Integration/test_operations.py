@@ -9,6 +9,7 @@ import urllib.request
 
 import pytest
 
+from harness.addresses import free_ports
 from harness.agents import AGENT_METRICS_PORT, Deployment, Process, server_setting, until, write_script
 
 LATER_ETCD = [pytest.param(kind, marks=pytest.mark.requires(kind)) for kind in ("etcd36", "etcd37")]
@@ -161,8 +162,27 @@ def test_inventory_stays_in_step_with_a_replacement_and_a_member_can_move(env, d
     listed = operator.ctl("member", "list")
     assert "%s:%d" % (new, cluster.n3.ports["peer"]) in listed and old + ":" not in listed
     assert operator.member_ids() == members and cluster.n3.quarantine() == []
+
+    for host, port in zip((cluster.n1, cluster.n3, cluster.n4), free_ports(3)):
+        operator.edit("client: %d," % host.ports["client"], "client: %d," % port)
+        host.ports["client"] = port
+    operator.covey("apply", "--soak", "0s")
+    operator.wait_until_healthy(["n1", "n3", "n4"])
     assert "Nothing to do" in operator.covey("apply")
     operator.expect_keys()
+
+
+@pytest.mark.thorough
+def test_client_tls_is_switched_on_and_off(env, directory):
+    cluster = Deployment(env, directory, tls="{clientCA: {mode: none}}").bootstrap()
+    operator = cluster.operator
+    for setting, scheme in ((None, "https:"), ("{clientCA: {mode: none}}", "http:")):
+        operator.configure(tls=setting)
+        operator.covey("enroll", "n4", *cluster.remote_shell)
+        operator.covey("apply", "--soak", "0s")
+        operator.wait_until_healthy()
+        assert operator.client_variables()["ETCDCTL_ENDPOINTS"].startswith(scheme)
+        operator.expect_keys()
 
 
 @pytest.mark.thorough

@@ -144,6 +144,25 @@ def test_removed_member_that_still_runs_is_not_healthy_and_is_stopped(env, direc
     operator.expect_keys()
 
 
+def test_record_follows_raft_when_its_own_majority_is_lost(env, directory):
+    cluster = Deployment(env, directory, voters=4)
+    operator = cluster.operator
+    operator.configure(policy="{quietTime: 1s, evenVoters: true}")
+    cluster.bootstrap()
+    members = operator.member_ids()
+    cluster.n4.kill()
+    removal = ("member", "remove", "%x" % members["n4"])
+    until(lambda: operator.ctl(*removal, host=cluster.n1, code=(0, 1)).code == 0 or "n4" not in operator.member_ids(), "n4 is still a member")
+    cluster.n3.kill()
+    until(lambda: operator.status()["votersHealthy"] == 2, "n1 and n2 do not serve")
+    assert "has quorum" in operator.covey("recover", "plan")
+    assert "CONTINUES without n3, n4" in operator.covey("member", "remove", "n3", "n4", code=3)
+    operator.covey("member", "remove", "n3", "n4", "--yes")
+    operator.wait_until_healthy(["n1", "n2"])
+    assert operator.member_ids() == {name: members[name] for name in ("n1", "n2")}
+    operator.expect_keys()
+
+
 def test_one_recovered_voter_is_not_healthy_until_the_others_have_rejoined(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, lost = cluster.operator, [cluster.n2, cluster.n3]
@@ -154,6 +173,7 @@ def test_one_recovered_voter_is_not_healthy_until_the_others_have_rejoined(env, 
     report = operator.wait_for_status("AT-RISK", ["n1"])
     assert any("1 of the 3 voters" in reason for reason in report["reasons"])
     operator.ctl("put", "after", "recovery")
+    assert "covey member remove n2 n3" in operator.covey("member", "replace", "n2", "n4", code=3)
 
     for host in lost:
         host.start()
@@ -162,6 +182,23 @@ def test_one_recovered_voter_is_not_healthy_until_the_others_have_rejoined(env, 
     for host in lost:
         assert len(host.quarantine()) == 1
         assert operator.ctl("get", "after", host=host).stdout == "after\nrecovery\n"
+    operator.expect_keys()
+
+
+@pytest.mark.thorough
+def test_abandoned_hosts_are_the_last_resort_if_the_survivor_is_lost(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, abandoned = cluster.operator, [cluster.n2, cluster.n3]
+    for host in abandoned:
+        host.kill()
+    recover(operator, operator.wait_for_status("NO-QUORUM"))
+    cluster.n1.lose_data()
+    for host in abandoned:
+        host.start()
+        until(lambda: host.record() == cluster.n1.record() and not host.server_pid(), host.name + " has not stopped its old member")
+    assert "CERTAIN DATA LOSS" in operator.covey("recover", "plan")
+    recover(operator, operator.wait_for_status("NO-QUORUM"))
+    operator.wait_until_healthy()
     operator.expect_keys()
 
 
@@ -228,6 +265,12 @@ def test_decommissioned_data_comes_back_from_quarantine(env, directory):
     operator.wait_until_healthy()
     operator.expect_keys()
     assert all(entry in cluster.host(name).quarantine() for name, (entry,) in entries.items())
+
+    # No revision is used twice, although the data that had the higher ones is out of sight.
+    revision = operator.status()["revision"]
+    operator.covey("decommission", "--yes")
+    operator.covey("quarantine", "restore", "n2", entries["n2"][0], "--yes")
+    assert operator.wait_until_healthy()["revision"] > revision + 1000
 
 
 # Authentication

@@ -376,6 +376,7 @@ def test_recovery_kit_replaces_a_lost_laptop(env, directory):
     assert "covey kit export" in operator.covey("status")
     operator.covey("kit", "export", "--stored")
     assert "recovery kit" not in operator.covey("status")
+    alice = cluster.add_operator("alice")
     shutil.rmtree(operator.directory)
 
     for name, key in (("wrong.key", AGE_IDENTITY), ("kit.key", identity + "\n")):
@@ -388,6 +389,13 @@ def test_recovery_kit_replaces_a_lost_laptop(env, directory):
     laptop.covey("member", "replace", "n2", "n4", "--yes")
     laptop.wait_until_healthy(["n1", "n3", "n4"])
     laptop.expect_keys()
+
+    # The kit is older than this operator.
+    assert "alice" in laptop.covey("operator", "ls")
+    credentials = alice.client_credentials()
+    laptop.covey("operator", "revoke", "alice")
+    alice.covey("pause", "--reason", "revoked", code=3)
+    assert not cluster.n1.accepts("client", credentials)
 
 
 def test_cluster_is_reclaimed_without_a_kit_and_without_an_outage(env, directory):

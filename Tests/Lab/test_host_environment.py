@@ -71,8 +71,8 @@ def test_a_clock_that_is_weeks_ahead_causes_no_renewal(testbed):
     generations = ["sh", "-c", f"readlink {CONFIG}/tls; ls -d {CONFIG}/tls-*"]
     before = host.text(*generations)
     with skewed_clock(fleet, host, 25 * 86_400 + 3_600):
-        # Several rounds of the agent's periodic checks.
-        time.sleep(60)
+        refusal = "this host's clock is 25d ahead"
+        until(lambda: refusal in fleet.operate("status", status=(0, 11, 12)), 90, f"{host.name} has not refused to renew")
         output = fleet.operate("status", status=11)
         expect(f"the clock of {host.name} is 25 d ahead" in output, f"status does not report the clock:\n{output}")
         expect(host.text(*generations) == before, f"{host.name} has renewed its certificates:\n{host.text(*generations)}")

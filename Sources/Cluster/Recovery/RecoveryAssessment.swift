@@ -46,6 +46,10 @@ package struct RecoveryAssessment: Sendable, Equatable {
     package let voters: [VoterRecoveryState]
     /// The members with data of this cluster, the best first.
     package let ranked: [VoterRecoveryState]
+    /// The unreachable hosts among those that decide the cluster record, and how many of them it needs. Without a majority, no operation
+    /// can start the members, whatever data they have.
+    package var absentAcceptors: [String] = []
+    package var acceptorsLacking = 0
 
     /// `reports` has one entry for each voter. `cluster` is the ID of the cluster to recover; nil selects the ID that most voters have.
     package init(_ reports: [VoterRecoveryState], cluster: ClusterID? = nil) {
@@ -53,7 +57,7 @@ package struct RecoveryAssessment: Sendable, Equatable {
         self.voters = reports.map { voter in
             guard let offlineState = voter.offlineState, offlineState.cluster != wanted else { return voter }
             var voter = voter
-            voter.offlineState = nil
+            (voter.offlineState, voter.isRunning) = (nil, false)
             voter.problem = "it has the data of another cluster, \(offlineState.cluster)"
             return voter
         }
@@ -87,6 +91,7 @@ package struct RecoveryAssessment: Sendable, Equatable {
         let present = voters.filter { $0.canVote && ($0.offlineState.map { !$0.isFenced } ?? $0.isRunning) }
         // Two members can communicate as long as one of them is where the other expects it.
         if present.count >= max(2, needed), present.allSatisfy(\.isCutOff) { return .lacks(1, of: unreachable.map(\.name)) }
+        if present.count >= needed, acceptorsLacking > 0 { return .lacks(acceptorsLacking, of: absentAcceptors) }
         if present.count >= needed { return .hasQuorum(start: present.filter { !$0.isRunning }.map(\.name)) }
         if ranked.isEmpty && present.isEmpty && unreachable.isEmpty { return .noData }
         return .lacks(needed - present.count, of: unreachable.map(\.name))

@@ -133,7 +133,7 @@ import Testing
             ([900, 901], true), ([-900, -901], true), ([0, 900], false), ([900, nil], false), ([900, 901, nil], true), ([], false),
         ] as [([Int64?], Bool)])
     func `renewal stops only if most hosts respond and disagree with this clock`(_ offsets: [Int64?], _ isStopped: Bool) {
-        #expect((MemberCertificateRenewal.clockProblem(offsets) != nil) == isStopped)
+        #expect((RenewalRules.clockProblem(offsets) != nil) == isStopped)
     }
 
     // MARK: The agent's certificate

@@ -48,6 +48,20 @@ import Testing
         try expect([1, 2, 3], [.endTimeline(fork)], [1], [.endTimeline(token: "t9")]) { $0.forks = [fork] }
     }
 
+    @Test func `a member that the quorum needs moves after the dead one is replaced`() throws {
+        var view = try Fixture.view()
+        view.disconnect("kv2")
+        (view.agents["kv3"]?.needsRestart, view.agents["kv3"]?.needsMove) = (true, true)
+        let replacement: [ChangePlan.Action] = [.prepare("kv4"), .remove("kv2", id: 102, isDead: true), .add("kv4")]
+        #expect(try plan([1, 3, 4], from: view).steps.map(\.action) == replacement + [.move("kv3"), .publish])
+        #expect(try refusal { try plan([1, 2, 3], from: view) } == "MARGIN")
+    }
+
+    @Test(arguments: ["dataDir", "walDir"]) func `the directories of existing members cannot change`(setting: String) throws {
+        let changed = try Fixture.document(generation: 2, spec: "storage: {\(setting): /srv/other}").inventory
+        #expect(try refusal { try ChangePlanner.plan(DesiredState(inventory: changed), Fixture.view()) } == "DATA")
+    }
+
     @Test func `an unsafe change is refused`() throws {
         let table: [(check: String, voters: [Int], change: Change)] = [
             ("QUORUM", [1, 3, 4], { $0.stop("kv3") }),

@@ -18,8 +18,6 @@ struct MemberCertificateRenewal: Sendable {
 
     /// In nanoseconds.
     private static let verificationTimeout: UInt64 = 30_000_000_000
-    /// In seconds. Certificates are backdated by as much.
-    private static let clockOffsetMax: Int64 = 300
 
     func run() async {
         await repeatForever {
@@ -32,7 +30,7 @@ struct MemberCertificateRenewal: Sendable {
         // A crash may have come between a switch and its verification.
         if let pending = await agent.run({ $0.certificates.pendingRenewal() }) { return try await verify(pending) }
         guard await !agent.run({ $0.certificates.dueKinds().isEmpty }) else { return }
-        if let problem = Self.clockProblem(await clockOffsets()) { throw AgentError(.refused, problem) }
+        if let problem = RenewalRules.clockProblem(await clockOffsets()) { throw AgentError(.refused, problem) }
         if let pending = try await agent.run({ host throws(AgentError) in try host.certificates.renewIfDue() }) {
             try await verify(pending)
         }
@@ -46,17 +44,6 @@ struct MemberCertificateRenewal: Sendable {
                 host, RPC.Agent.describe, AgentPB.DescribeRequest(), seconds: 5, policy: .probe)
             return facts.map { Int64(Clock.wall() / 1_000_000_000) - $0.wallClock / 1_000_000_000 }
         }
-    }
-
-    /// A wrong clock would issue certificates that the other members reject. Of two medians the smaller counts, so that one host with a
-    /// wrong clock cannot stop the renewals of two others.
-    static func clockProblem(_ offsets: [Int64?]) -> String? {
-        guard offsets.isMajority({ $0 != nil }) else { return nil }
-        let sorted = offsets.compactMap(\.self).sorted()
-        let (low, high) = (sorted[(sorted.count - 1) / 2], sorted[sorted.count / 2])
-        guard low > clockOffsetMax || high < -clockOffsetMax else { return nil }
-        let offset = low > 0 ? "\(CertificateExpiryWarning.span(low)) ahead of" : "\(CertificateExpiryWarning.span(-high)) behind"
-        return "this host's clock is \(offset) those of the other hosts; synchronize it"
     }
 
     private func verify(_ pending: PendingRenewal) async throws(AgentError) {

@@ -220,6 +220,7 @@ package enum AgentPB {
         package var hasRecoveryKit: Bool = false
         package var operation: AgentPB.Operation? = nil
         package var origin: UInt64 = 0
+        package var revisionFloor: Int64 = 0
 
         package init() {}
         package init(
@@ -227,7 +228,7 @@ package enum AgentPB {
             isGenerationAutomatic: Bool = false, membership: String = "", endedTimelines: [AgentPB.Timeline] = [],
             removedMembers: [UInt64] = [], issued: [AgentPB.IssuedCertificate] = [], revoked: [AgentPB.IssuedCertificate] = [],
             evicted: [String] = [], pauseReason: String = "", hasRecoveryKit: Bool = false, operation: AgentPB.Operation? = nil,
-            origin: UInt64 = 0
+            origin: UInt64 = 0, revisionFloor: Int64 = 0
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -245,6 +246,7 @@ package enum AgentPB {
             self.hasRecoveryKit = hasRecoveryKit
             self.operation = operation
             self.origin = origin
+            self.revisionFloor = revisionFloor
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -266,12 +268,14 @@ package enum AgentPB {
                 case 14: try reader.read(&hasRecoveryKit)
                 case 15: try reader.read(&operation)
                 case 16: try reader.read(&origin)
+                case 17: try reader.read(&revisionFloor)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(17, revisionFloor)
             writer.field(16, origin)
             writer.field(15, operation)
             writer.field(14, hasRecoveryKit)
@@ -309,6 +313,7 @@ package enum AgentPB {
                 FieldDescriptor(14, "has_recovery_kit", .bool),
                 FieldDescriptor(15, "operation", .message({ AgentPB.Operation.descriptor }), .explicit),
                 FieldDescriptor(16, "origin", .uint64),
+                FieldDescriptor(17, "revision_floor", .int64),
             ])
     }
 
@@ -1229,6 +1234,7 @@ package enum AgentPB {
         package var releases: [AgentPB.ReleaseState] = []
         package var activeRelease: String = ""
         package var runningRelease: String = ""
+        package var needsMove: Bool = false
         package var auditCount: UInt64 = 0
         package var auditHead: String = ""
         package var auditDamage: String = ""
@@ -1244,8 +1250,8 @@ package enum AgentPB {
             certificates: [AgentPB.CertificateState] = [], agentCertificate: AgentPB.CertificateState? = nil,
             intermediates: [AgentPB.CertificateState] = [], renewal: String = "", isRenewalFailing: Bool = false,
             clientTrustDigests: [String] = [], peerTrustDigests: [String] = [], releases: [AgentPB.ReleaseState] = [],
-            activeRelease: String = "", runningRelease: String = "", auditCount: UInt64 = 0, auditHead: String = "",
-            auditDamage: String = ""
+            activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false, auditCount: UInt64 = 0,
+            auditHead: String = "", auditDamage: String = ""
         ) {
             self.host = host
             self.address = address
@@ -1281,6 +1287,7 @@ package enum AgentPB {
             self.releases = releases
             self.activeRelease = activeRelease
             self.runningRelease = runningRelease
+            self.needsMove = needsMove
             self.auditCount = auditCount
             self.auditHead = auditHead
             self.auditDamage = auditDamage
@@ -1323,6 +1330,7 @@ package enum AgentPB {
                 case 40: try reader.read(&releases)
                 case 41: try reader.read(&activeRelease)
                 case 42: try reader.read(&runningRelease)
+                case 43: try reader.read(&needsMove)
                 case 50: try reader.read(&auditCount)
                 case 51: try reader.read(&auditHead)
                 case 52: try reader.read(&auditDamage)
@@ -1335,6 +1343,7 @@ package enum AgentPB {
             writer.field(52, auditDamage)
             writer.field(51, auditHead)
             writer.field(50, auditCount)
+            writer.field(43, needsMove)
             writer.field(42, runningRelease)
             writer.field(41, activeRelease)
             writer.field(40, releases)
@@ -1408,6 +1417,7 @@ package enum AgentPB {
                 FieldDescriptor(40, "releases", .message({ AgentPB.ReleaseState.descriptor }), .repeated),
                 FieldDescriptor(41, "active_release", .string),
                 FieldDescriptor(42, "running_release", .string),
+                FieldDescriptor(43, "needs_move", .bool),
                 FieldDescriptor(50, "audit_count", .uint64),
                 FieldDescriptor(51, "audit_head", .string),
                 FieldDescriptor(52, "audit_damage", .string),

@@ -54,9 +54,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 
     package func fingerprint(_ role: CARole) -> String? { cas.localCA(CAKind(role)).map { Hexadecimal.encode($0.certificate.fingerprint) } }
 
-    package func issuedToHosts() throws(OperationError) -> [AgentPB.IssuedCertificate] {
-        try entries(cas.issuedIndex).filter { !$0.owner.hasPrefix(OperatorCertificateGrant.owner("")) && $0.owner != Self.kubeadmOwner }
-    }
+    package func issued() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.issuedIndex) }
 
     package func revoked() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.revoked) }
 

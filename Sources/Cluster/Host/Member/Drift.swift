@@ -51,7 +51,7 @@ package struct Drift {
             seen.differences.append(.init(kind: .file, what: error.message, remedy: "correct it on \(machine.name), then run covey apply"))
             return
         }
-        seen.needsRestart = server.needsRestart(unit, wanted)
+        (seen.needsRestart, seen.needsMove) = (server.needsRestart(unit, wanted), server.needsMove(unit, wanted))
         guard ledger.state == .active, ledger.members.contains(where: { $0.name == machine.name && $0.wasStarted }) else { return }
         seen.differences += wanted.compactMap(difference)
         let overriding = machine.fileErrors.reporting(else: []) { try overridingUnits() }

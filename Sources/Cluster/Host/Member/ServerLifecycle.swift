@@ -86,6 +86,13 @@ package final class ServerLifecycle {
         return began.settings != files.flatMap { Self.settings($0.text) }
     }
 
+    /// Whether the server was started with another client URL than these files have, or will have.
+    package func needsMove(_ unit: AgentPB.UnitState, _ files: [RenderedFile]) -> Bool {
+        guard !files.isEmpty, let began = recordRunningSettings(unit, files) else { return false }
+        let isClientURL = { (line: String) in line.hasPrefix("listen-client-urls") }
+        return began.settings.filter(isClientURL) != files.flatMap { Self.settings($0.text) }.filter(isClientURL)
+    }
+
     /// Called periodically, because an agent may have been killed between writing a unit's file and reloading systemd. A reload without
     /// effect is not repeated until the unit has been up to date again.
     package func reloadUnitsIfNeeded() {

@@ -46,11 +46,11 @@ package final class ClusterReader: Sendable {
     }
 
     /// Adds the record's hosts to the pool, and returns those to contact. An unreachable host is tried at each address that the record has
-    /// for it: that of an open operation may be wrong. `tried` has the addresses that did not respond, by host.
+    /// for it, because a move may be half done. `tried` has the addresses that did not respond, by host.
     private func followRecord(skipping tried: [String: Set<String>] = [:]) -> [String] {
         agents.exclude(record?.evicted ?? [])
         guard let record else { return [] }
-        let all = record.hosts + record.inventory.inventory.hosts
+        let all = record.hosts + record.inventory.inventory.hosts + record.content.memberHosts
         return record.hosts.map(\.name).filter { name in
             guard agents.address(of: name).map({ tried[name]?.contains($0) == true }) ?? true,
                 let next = all.first(where: { $0.name == name && tried[name]?.contains($0.address) != true })

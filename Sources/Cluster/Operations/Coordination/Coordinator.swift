@@ -166,6 +166,10 @@ package struct Coordinator: Sendable {
             impact.losses.removeAll { resuming.losses.contains($0.key) }
             if let tolerance = impact.tolerance, tolerance < resuming.tolerance { impact.losses.append(.lowerTolerance(tolerance)) }
         }
+        let substitutes = proposal.acceptors.isEmpty && environment.signatures.principal.isOperator ? view.substituteVoters : nil
+        if substitutes != nil {
+            impact.losses.append(.bypassHosts(view.ledger?.voters.map(\.name).filter { view.agents[$0] == nil } ?? []))
+        }
         if !proposal.isImpactShown || impact.losses != proposal.impact.losses { console.show(impact.text) }
         try await console.confirm(impact)
         environment.runtime.deferSignals(true)
@@ -175,11 +179,11 @@ package struct Coordinator: Sendable {
             "\(kind)-\(hex16(environment.runtime.random()).suffix(6))", impact.losses.map(\.key), impact.tolerance
         )
         let revoked = try environment.certificates?.revoked() ?? []
-        // Enrollment works without the lock, so its certificates are recorded now, for other operators to revoke.
-        let enrolled = try environment.certificates?.issuedToHosts().filter { $0.ca == CAKind.agent.rawValue } ?? []
+        // These certificates are issued without the lock. They are recorded now, so that any machine can revoke them.
+        let enrolled = try environment.certificates?.issued().filter { $0.ca == CAKind.agent.rawValue || !$0.belongsToHost } ?? []
         let takeover: OperationLock.Request.Takeover = resuming.map { .operation($0.id) } ?? (proposal.isEmergency ? .always : .never)
         let request = OperationLock.Request(
-            takeover: takeover, requiresAllHosts: proposal.requiresAllHosts, startsEra: !proposal.acceptors.isEmpty)
+            takeover: takeover, requiresAllHosts: proposal.requiresAllHosts, startsEra: !proposal.acceptors.isEmpty || substitutes != nil)
         let lock = try await OperationLock.acquire(request, view, reader, environment) { head, ballot in
             var record = head ?? ClusterRecord(uid: uid, inventory: proposal.target ?? document)
             var operation = AgentPB.Operation(id: id, kind: kind, state: "open", began: now, acceptors: proposal.acceptors)
@@ -193,6 +197,7 @@ package struct Coordinator: Sendable {
             record.issued += enrolled.filter { !known.contains($0.serial) }
             let unwanted = revoked + record.issued.filter { record.evicted.contains($0.owner) }
             if !unwanted.isEmpty { record.revoke(unwanted, now: now) }
+            if let substitutes, record.membership?.token == view.ledger?.token { record.membership?.setVoters(substitutes) }
             proposal.change(&record)
             return record
         }

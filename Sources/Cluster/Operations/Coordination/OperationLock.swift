@@ -17,6 +17,7 @@ actor OperationLock {
         var takeover = Takeover.never
         /// Every acceptor must take part, and not only a majority.
         var requiresAllHosts = false
+        /// The previous acceptors have no say, and their promises are outranked.
         var startsEra = false
     }
 
@@ -109,7 +110,7 @@ actor OperationLock {
         } catch {
             throw isContended ? OperationError(code: 5, text: error.text) : error
         }
-        try await commit(record)
+        try await commit(record, after: request.startsEra ? nil : head?.content)
     }
 
     private func checkQuorum(
@@ -128,7 +129,8 @@ actor OperationLock {
             text: "the agents of \(needed) of \(acceptors.count) voters are needed, but:\n"
                 + missing.map { "  \($0): \(reasons[$0] ?? "it has no cluster record")\n" }.joined()
                 + "Nothing was changed. Next: \(remedies.text(file: environment.files.inventoryPath))"
-                + (request.startsEra ? "\nTo continue without a host, switch it off and add: --exclude HOST" : ""), remedies: remedies)
+                + (record.hasForcedAcceptors ? "\nTo continue without a host, switch it off and add: --exclude HOST" : ""),
+            remedies: remedies)
     }
 
     // MARK: Commits
@@ -137,10 +139,11 @@ actor OperationLock {
     func commit(_ change: @Sendable (inout ClusterRecord) -> Void) async throws(OperationError) {
         guard var record = head?.content else { throw OperationError(text: "the lock has no record") }
         change(&record)
-        try await commit(record)
+        try await commit(record, after: head?.content)
     }
 
-    private func commit(_ content: ClusterRecord) async throws(OperationError) {
+    /// A majority of the acceptors of `previous` must agree, too.
+    private func commit(_ content: ClusterRecord, after previous: ClusterRecord?) async throws(OperationError) {
         if let failure { throw failure }
         var content = content
         (content.sequence, content.parent, content.ballot) = (head.map { $0.sequence + 1 } ?? 0, head?.digest ?? [], ballot)
@@ -148,7 +151,7 @@ actor OperationLock {
         content.operation?.changed = environment.runtime.now
         do throws(OperationError) {
             let record = try await sign(content)
-            try await replicate(record, to: Self.quorums(content, after: head?.content))
+            try await replicate(record, to: Self.quorums(content, after: previous))
             head = record
             reader.remember(record)
         } catch {

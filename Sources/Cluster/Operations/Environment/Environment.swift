@@ -140,8 +140,8 @@ package protocol CertificateIssuer: Sendable {
     func bundle(_ role: CARole) -> [UInt8]
     /// The SHA-256 of the issuing CA's certificate; nil if its key is not on this machine.
     func fingerprint(_ role: CARole) -> String?
-    /// Every unexpired certificate that this machine has issued to hosts, including their agents'.
-    func issuedToHosts() throws(OperationError) -> [AgentPB.IssuedCertificate]
+    /// Every unexpired certificate that this machine has issued.
+    func issued() throws(OperationError) -> [AgentPB.IssuedCertificate]
     /// Certificates that were revoked on this machine, such as the former identity of a host that was enrolled again.
     func revoked() throws(OperationError) -> [AgentPB.IssuedCertificate]
     /// Presents certificates with these serial numbers to the ports of the hosts. Returns a line for each port that does not reject them.

@@ -250,8 +250,10 @@ package final class ApplyProcedure: Procedure {
             }
             let repairs = Phase("repair \(name)", repair.summary) {
                 if repair.certificates { try await certificates.provision([name], isForced: true) }
-                if repair.unit, operation.record.membership?.isClosed == true { try await hosts.prepareFirstMember(name) }
-                if repair.unit { try await hosts.start([name]) }
+                if repair.unit {
+                    try await hosts.prepareToStart(name)
+                    try await hosts.start([name])
+                }
                 if repair.certificates { try await certificates.verifyServedCertificates(name) }
             }
             guard name == units.last, plan.kind != .repair || plan.moving.isEmpty else { return [repairs] }

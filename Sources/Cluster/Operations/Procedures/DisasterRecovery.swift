@@ -118,6 +118,8 @@ package struct DisasterRecovery: EmergencyProcedure {
         phases += [
             Phase("place", (olds.isEmpty ? "" : "old data quarantined on \(shown), ") + "new data activated on \(spec.host)") {
                 for name in olds where name != spec.host { try await hosts.clearIfPossible(name, reason: reason) }
+                // Once others have joined, a fresh copy would be a second cluster with the same IDs.
+                guard operation.record.membership?.members.count == 1 else { return }
                 guard
                     try await operation.execute(StageRecoveryDataCommand(spec), on: spec.host, seconds: Self.dataTimeout).facts.bool == true
                 else {
@@ -195,8 +197,8 @@ package struct DisasterRecovery: EmergencyProcedure {
 
     /// The certificates of hosts that were reinstalled, or that the inventory no longer lists. Whoever has their disks could use them.
     private func strayCertificates(_ operation: OpenOperation, _ view: ClusterView) throws(OperationError) -> [AgentPB.IssuedCertificate] {
-        let all = operation.record.issued + (try operation.environment.certificates?.issuedToHosts() ?? [])
-        return all.filter { certificate in
+        let all = operation.record.issued + (try operation.environment.certificates?.issued() ?? [])
+        return all.filter(\.belongsToHost).filter { certificate in
             guard let host = view.agents[certificate.owner] else {
                 return !operation.inventory.hosts.contains { $0.name == certificate.owner }
             }
@@ -225,11 +227,12 @@ package struct DisasterRecovery: EmergencyProcedure {
 
     private func startFirstMember(_ operation: OpenOperation) async throws(OperationError) {
         let (name, hosts) = (spec.host, HostSteps(operation))
-        try await hosts.prepareFirstMember(name)
+        try await hosts.prepareToStart(name)
         try await hosts.start(operation.voters)
         try await hosts.waitUntilHealthy(name, seconds: 3_600)
-        // A full store refuses writes, and only clients can free its space.
         let facts = await operation.probeMembers().members[name]?.facts
+        try await operation.commit { $0.revisionFloor = max($0.revisionFloor, facts?.revision ?? 0) }
+        // A full store refuses writes, and only clients can free its space.
         if let facts, facts.errors.contains(where: { $0.contains("NOSPACE") }) || facts.storeBytes >= operation.inventory.quotaBytes {
             return operation.console.log(name, "the data fills the quota, so writes will fail; afterwards, see: covey status")
         }

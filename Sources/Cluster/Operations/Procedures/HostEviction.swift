@@ -53,7 +53,7 @@ package struct HostEviction: EmergencyProcedure {
             return try record.inventory.withoutHost(name).withGeneration(max(current.generation, coordinator.inventory.generation) + 1)
         }
         var proposal = Proposal(impact: impact, target: target)
-        let (now, local) = (coordinator.environment.runtime.now, try coordinator.environment.certificates?.issuedToHosts() ?? [])
+        let (now, local) = (coordinator.environment.runtime.now, try coordinator.environment.certificates?.issued() ?? [])
         proposal.isEmergency = true
         proposal.change = { [name] record in
             if !record.evicted.contains(name) { record.evicted.append(name) }

@@ -194,7 +194,8 @@ package struct ClusterDecommission: Procedure {
         let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
         try view.record?.inventory.inventory.refuseToStop(members)
         var proposal = Proposal(impact: .endingTimelines(view, clearing: members))
-        proposal.requiresAllHosts = true
+        let revision = view.members.values.filter(\.isHealthy).compactMap(\.facts?.revision).min() ?? 0
+        (proposal.requiresAllHosts, proposal.change) = (true, { $0.revisionFloor = max($0.revisionFloor, revision) })
         return proposal
     }
 

@@ -25,31 +25,40 @@ package struct RecoveryPlanner: Sendable {
 
     /// Whether the cluster serves without the excluded hosts. One serving voter proves a quorum, even if the others cannot be reached.
     package func hasQuorum(_ view: ClusterView) -> Bool {
-        let trusted = (view.record?.activeMembership?.voters ?? []).filter { !coordinator.agents.excluded.contains($0.name) }
+        guard let record = view.record, let membership = record.activeMembership else { return false }
+        if view.substituteVoters != nil { return true }
+        let trusted = membership.members.filter { !coordinator.agents.excluded.contains($0.name) }
         return trusted.contains { voter in
-            guard let member = view.members[voter.name], member.isHealthy else { return false }
+            guard voter.wasStarted, let member = view.members[voter.name], member.isHealthy else { return false }
             let voters = member.members?.filter { !$0.isLearner }.map(\.id) ?? view.raftVoters
             let reached = trusted.map(\.memberID).filter { $0 == voter.memberID || member.peers?.contains($0) ?? true }
+            // If the hosts that decide the record are gone, no operation but a recovery can ever start.
             return voters.isMajority(reached.contains)
+                && record.acceptors.isMajority { view.agents[$0] != nil || reached.contains(membership.member(named: $0)?.memberID ?? 0) }
         }
     }
 
-    /// Whether a recovery has ended the old timeline and then lost its only member, so that the old data is all that is left.
-    private static func hasLostNewTimeline(_ view: ClusterView) -> Bool {
-        view.ledger?.isClosed == true && !view.agents.keys.contains { view.dataOwner(on: $0) == .currentMember }
+    /// The hosts with the data of former members, if that is all that is left. Abandoned hosts keep it when they return after a recovery.
+    private static func lastResorts(_ view: ClusterView) -> [String] {
+        guard !view.agents.keys.contains(where: { view.dataOwner(on: $0) == .currentMember }) else { return [] }
+        return view.agents.keys.sorted().filter { view.dataOwner(on: $0) == .formerMember }
     }
 
     package func assess(_ view: ClusterView) async -> RecoveryAssessment {
-        let hasLostNewTimeline = Self.hasLostNewTimeline(view)
+        let former = Self.lastResorts(view)
         let voters = view.ledger?.members.map(\.name) ?? coordinator.inventory.voters.map(\.name)
-        let names = hasLostNewTimeline ? view.agents.keys.sorted().filter { view.dataOwner(on: $0) == .formerMember } : voters
+        let names = voters + former.filter { !voters.contains($0) }
         let distrustsMember = voters.contains(where: coordinator.agents.excluded.contains)
         let reports = await names.concurrentMap { name in
-            guard let agent = view.agents[name] else { return VoterRecoveryState(name: name, hasAgent: false) }
+            var voter = VoterRecoveryState(name: name, hasAgent: view.agents[name] != nil)
+            voter.canVote = !former.contains(name) && view.ledger?.member(named: name)?.wasStarted != false
+            guard let agent = view.agents[name] else { return voter }
             // A server that runs without its files has no data either.
-            guard agent.data?.state != .absent else { return VoterRecoveryState(name: name, problem: "data directory is missing") }
-            var voter = VoterRecoveryState(name: name, isRunning: agent.isRunning)
-            voter.canVote = !hasLostNewTimeline
+            guard agent.data?.state != .absent else {
+                voter.problem = "data directory is missing"
+                return voter
+            }
+            voter.isRunning = agent.isRunning
             do throws(OperationError) { voter.offlineState = try await offlineState(name) } catch {
                 voter.problem = error.text.replacing("agent on \(name): ", with: "").reported
             }
@@ -63,9 +72,13 @@ package struct RecoveryPlanner: Sendable {
             }
             return voter
         }
-        guard !hasLostNewTimeline, let ledger = view.ledger else { return RecoveryAssessment(reports) }
+        guard former.isEmpty, let ledger = view.ledger else { return RecoveryAssessment(reports) }
         let ids = Dictionary(ledger.members.map { ($0.name, MemberID($0.memberID)) }) { first, _ in first }
-        return RecoveryAssessment(reports, cluster: ClusterID(ledger.timeline.clusterId)).usingRaftConfiguration(ids: ids)
+        var assessment = RecoveryAssessment(reports, cluster: ClusterID(ledger.timeline.clusterId)).usingRaftConfiguration(ids: ids)
+        let acceptors = view.record?.acceptors ?? []
+        assessment.absentAcceptors = acceptors.filter { view.agents[$0] == nil }
+        assessment.acceptorsLacking = acceptors.count / 2 + 1 - acceptors.count { view.agents[$0] != nil }
+        return assessment
     }
 
     /// The plan to continue with the most recent data. Throws, with advice, if no recovery is needed or none is possible.
@@ -89,22 +102,28 @@ package struct RecoveryPlanner: Sendable {
         }
         guard let best = assessment.best, let state = best.offlineState else {
             let away = assessment.unreachable.map(\.name)
-            let wait = away.isEmpty ? "" : "Wait for \(away.joined(separator: ", ")), or "
+            let wait = away.isEmpty ? "Check" : "Wait for \(away.joined(separator: ", ")), or check"
             let refusal = Refusal(
-                "DATA", "no reachable host has data of \(ledger.cluster)", "\(wait)check covey quarantine ls, or restore from a backup",
+                "DATA", "no reachable host has data of \(ledger.cluster)", "\(wait) covey quarantine ls, or restore from a backup",
                 .restore)
             throw OperationError(refusal, file: coordinator.file)
         }
         let lost = ledger.voters.map(\.name).filter { name in !assessment.ranked.contains { $0.name == name } }
         let states = assessment.ranked.compactMap(\.offlineState)
         let restored = state.revisionMax ?? view.members[best.name]?.facts?.revision ?? 1
+        var losses = DataLossEstimate(of: state, among: states).messages(
+            best.name, lost: lost, changed: UTCTime.stamp(state.changed.bounded) + " UTC")
+        if view.dataOwner(on: best.name) == .formerMember {
+            losses = [
+                "CERTAIN DATA LOSS: \(best.name) is no longer a member. Everything that was written after its last write, at "
+                    + "\(UTCTime.stamp(state.changed.bounded)) UTC, is lost. A backup may be more recent: covey backup ls"
+            ]
+        }
         return RecoveryPlan(
             cluster: ledger.cluster, token: ledger.token, made: coordinator.environment.runtime.now,
             survivors: assessment.ranked.compactMap { voter in voter.offlineState.map { .init(name: voter.name, end: $0.end) } },
             lost: lost,
-            bump: try Self.bump(restored: restored, seen: states.compactMap(\.revisionMax).max() ?? restored),
-            losses: DataLossEstimate(of: state, among: states).messages(
-                best.name, lost: lost, changed: UTCTime.stamp(state.changed.bounded) + " UTC"))
+            bump: try Self.bump(restored: restored, seen: states.compactMap(\.revisionMax).max() ?? restored, view), losses: losses)
     }
 
     /// The recovery that a saved plan describes, unless the hosts' data has changed since. Exit code 6 means that the plan is out of date.
@@ -128,8 +147,8 @@ package struct RecoveryPlanner: Sendable {
         return (view.members.values.compactMap(\.facts?.revision) + offline).max()
     }
 
-    package static func bump(restored: Int64, seen: Int64) throws(OperationError) -> Int64 {
-        guard let bump = RevisionBump.bump(restored: restored, seen: seen) else {
+    package static func bump(restored: Int64, seen: Int64, _ view: ClusterView) throws(OperationError) -> Int64 {
+        guard let bump = RevisionBump.bump(restored: restored, seen: max(seen, view.record?.revisionFloor ?? 0)) else {
             throw OperationError(
                 code: 3, text: "revision \(seen) is too close to the maximum to be bumped; exclude the host that reports it")
         }
@@ -157,7 +176,8 @@ package struct RecoveryPlanner: Sendable {
             throw OperationError(code: 2, text: "\(host) has no quarantined data named \(entry); see: covey quarantine ls")
         }
         let revision = try await offlineState(host, quarantined: entry).revisionMax ?? 1
-        var spec = try coordinator.newTimeline(on: host, view, bump: try Self.bump(restored: revision, seen: await lastRevision(view) ?? 0))
+        var spec = try coordinator.newTimeline(
+            on: host, view, bump: try Self.bump(restored: revision, seen: await lastRevision(view) ?? 0, view))
         spec.quarantined = entry
         return (DisasterRecovery(spec), revision)
     }

@@ -91,14 +91,15 @@ package struct HostSteps: Sendable {
     /// Marks an operation whose inventory a command has edited.
     package static let editedArgument = "--edited"
 
-    /// Gives the only member of a recovered timeline what its host lacks if it has not had a member before.
-    func prepareFirstMember(_ name: String) async throws(OperationError) {
-        guard operation.voters == [name] else { return }
-        try await CertificateProvisioner(operation).provision([name])
-        if try await operation.agents.observe(name, policy: .repeatable).activeRelease.isEmpty {
+    /// Gives a member with data what its host lacks to start it, as the first member of a recovered timeline may.
+    func prepareToStart(_ name: String) async throws(OperationError) {
+        let report = try await operation.agents.observe(name, policy: .repeatable)
+        let isRecovering = operation.record.membership?.isClosed == true
+        if isRecovering || report.certificates.isEmpty { try await CertificateProvisioner(operation).provision([name]) }
+        if report.activeRelease.isEmpty, isRecovering || operation.inventory.installedBinary == nil {
             try await ReleaseDistributor(operation).stageAndActivate([name])
         }
-        try await render([name])
+        if isRecovering || report.inventoryDigest.isEmpty { try await render([name]) }
     }
 
     func waitUntilHealthy(_ host: String, seconds: Int = 120) async throws(OperationError) {

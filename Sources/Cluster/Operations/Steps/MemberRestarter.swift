@@ -135,7 +135,7 @@ package struct MemberRestarter: Sendable {
         try await operation.wait(seconds: 15, "MARGIN: too few other members are healthy and connected, so \(name) was not stopped") {
             let view = await operation.probeMembers(isDetailed: true)
             if case .down? = view.members[name]?.health { return true }
-            return view.tolerance(of: voters.map(\.memberID), stopped: id) >= wanted
+            return view.tolerance(of: view.raftVoters, stopped: id) >= wanted
         }
     }
 

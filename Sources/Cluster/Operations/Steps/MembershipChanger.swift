@@ -22,6 +22,11 @@ package struct MembershipChanger: Sendable {
         }
     }
 
+    /// Throws if the lock was lost. One host may lie about that, so a commit decides.
+    private func confirmLock(_ step: String) async throws(OperationError) {
+        try await operation.pass("\(step) \(operation.runtime.monotonic)")
+    }
+
     private enum Attempt {
         case done
         /// Not now, for this reason.
@@ -54,8 +59,7 @@ package struct MembershipChanger: Sendable {
                     try await call(
                         action, step, on: candidates[failures % 2 == 0 ? 0 : (failures / 2 + 1) % candidates.count], id: id, url: url)
                 } catch {
-                    // One host may lie about the lock, so the record decides whether it was lost.
-                    if error.cause == .fenced { try await operation.pass("\(step) \(runtime.monotonic)") }
+                    if error.cause == .fenced { try await confirmLock(step) }
                     reason = error.text
                 }
                 failures += 1
@@ -92,6 +96,10 @@ package struct MembershipChanger: Sendable {
         try await hosts.start([name])
         try await promote(name, id, tolerance: tolerance)
         try await hosts.waitUntilHealthy(name, seconds: 60)
+        try await recordVoter(name)
+    }
+
+    private func recordVoter(_ name: String) async throws(OperationError) {
         try await operation.commit { record in
             record.membership?.update(name) { $0.wasStarted = true }
             record.membership?.generation += 1
@@ -142,6 +150,7 @@ package struct MembershipChanger: Sendable {
     package func remove(_ name: String, id: UInt64, tolerance: Int, keeping: Set<String> = [], reason: String = "removed")
         async throws(OperationError)
     {
+        try await recordPromotions(except: name)
         let isRecorded = operation.record.membership?.member(named: name)?.memberID == id
         func obstacle(_ view: ClusterView, _ list: [AgentPB.ListedMember]) -> String? {
             guard list.contains(where: { $0.id == id && !$0.isLearner }) else { return nil }
@@ -154,6 +163,7 @@ package struct MembershipChanger: Sendable {
         let staying = operation.voters.filter { $0 != name }
         do throws(OperationError) { if isRecorded { try await LeadershipTransfer(operation).moveAway(from: name, to: staying) } } catch {
             try operation.runtime.checkInterruption(before: "removing \(name)")
+            if error.cause == .fenced { try await confirmLock("move-leader") }
             operation.console.log(name, "\(error.text); it is removed nevertheless")
         }
         do throws(OperationError) {
@@ -168,7 +178,7 @@ package struct MembershipChanger: Sendable {
             guard list.contains(where: { $0.id == id }) else { return .done }
             return obstacle(view, list).map { .wait($0) } ?? .call(.remove, id: id)
         }
-        let (now, local) = (operation.runtime.now, isRecorded ? try operation.environment.certificates?.issuedToHosts() ?? [] : [])
+        let (now, local) = (operation.runtime.now, isRecorded ? try operation.environment.certificates?.issued() ?? [] : [])
         try await operation.commit { record in
             record.membership?.members.removeAll { $0.memberID == id }
             record.membership?.generation += 1
@@ -180,6 +190,16 @@ package struct MembershipChanger: Sendable {
             record.revoke(theirs, now: now)
         }
         if isRecorded { try await hosts.clearIfPossible(name, reason: reason) }
+    }
+
+    /// Records the voters that an interrupted operation has promoted, because the cluster may depend on them after a removal.
+    private func recordPromotions(except leaving: String) async throws(OperationError) {
+        let joining = operation.record.membership?.members.filter { !$0.wasStarted && $0.name != leaving } ?? []
+        guard !joining.isEmpty else { return }
+        let view = await operation.probeMembers(isDetailed: true)
+        for member in joining where view.raftVoters.contains(member.memberID) && view.members[member.name]?.isHealthy == true {
+            try await recordVoter(member.name)
+        }
     }
 
     /// The members that an unfinished operation leaves behind: learners, and those whose removal was decided.

@@ -55,6 +55,21 @@ package struct RenewalRules: Sendable, Equatable {
     /// Whether renewal may start. It is postponed during an operator's operation or a pause, except in the last tenth of the lifetime.
     package func mayBegin(_ age: CertificateAge, isBusy: Bool) -> Bool { !isBusy || age == .ending || age == .expired }
 
+    /// In seconds. Certificates are backdated by as much.
+    package static let clockOffsetMax: Int64 = 300
+
+    /// A wrong clock would issue certificates that the other members reject. Of two medians the smaller counts, so that one host with a
+    /// wrong clock cannot stop the renewals of two others.
+    /// `offsets` has the seconds by which this host's clock is ahead of each other host's; nil for a host that does not respond.
+    package static func clockProblem(_ offsets: [Int64?]) -> String? {
+        guard offsets.isMajority({ $0 != nil }) else { return nil }
+        let sorted = offsets.compactMap(\.self).sorted()
+        let (low, high) = (sorted[(sorted.count - 1) / 2], sorted[sorted.count / 2])
+        guard low > clockOffsetMax || high < -clockOffsetMax else { return nil }
+        let offset = low > 0 ? "\(CertificateExpiryWarning.span(low)) ahead of" : "\(CertificateExpiryWarning.span(-high)) behind"
+        return "this host's clock is \(offset) those of the other hosts; synchronize it"
+    }
+
     private func life(_ notBefore: Int64, _ notAfter: Int64) -> Int64 { min(lifetime, notAfter - notBefore) }
 }
 

@@ -26,7 +26,8 @@ extension ClusterReport {
                 evidence.releases[host] = .init(runs: agent.runningRelease, next: agent.activeRelease)
             }
             if agent.syncTime > 0 { evidence.syncTimes[host] = agent.syncTime }
-            evidence.add(host, agent)
+            evidence.add(host, agent, hasQuorum: view.members.values.contains { $0.isHealthy })
+            if agent.isProvenEmpty { evidence.emptyHosts.append(host) }
             if let unit = agent.unit, unit.active != "active" {
                 let error = unit.lastError.isEmpty || evidence.findings[host] != nil ? "" : ", last error: \(unit.lastError)"
                 evidence.units[host] = "\(unit.isMasked ? "masked" : unit.active) (exit \(unit.exitStatus))\(error)"
@@ -89,7 +90,7 @@ extension ClusterReport {
         let working = view.workingGroup(among: voters.map(\.memberID))
         let unused = inventory.hosts.filter { view.ledger?.member(named: $0.name) == nil && view.agents[$0.name] != nil }
         let spare = (unused.first { $0.role != .voter } ?? unused.first)?.name
-        for member in view.ledger?.members ?? [] where member.wasStarted {
+        for member in view.ledger?.members ?? [] where member.wasStarted || view.raftVoters.contains(member.memberID) {
             let (name, health) = (member.name, view.members[member.name])
             if view.record?.evicted.contains(name) == true {
                 worsen(.atRisk, "\(name) was evicted, but is still a member", .evict(host: name))
@@ -105,12 +106,15 @@ extension ClusterReport {
             }
             if agent.isProvenEmpty, !isBusy {
                 if !agent.problems.contains(where: { $0.name == HealthProblem.data.rawValue }) {
-                    worsen(.atRisk, "\(name): \(HealthProblem.data.text)", .rebuild(host: name))
+                    worsen(.atRisk, "\(name): \(HealthProblem.data.text)", votersHealthy > 0 ? .rebuild(host: name) : .recover)
                 }
             } else if health?.isHealthy == true {
                 guard health?.peers != nil, !working.contains(member.memberID) else { continue }
                 tolerance = max(0, working.count - quorum)
                 worsen(tolerance == 0 ? .atRisk : .degraded, "\(name) is not connected to all other voters", .verifyConnections)
+            } else if !isBusy, votersHealthy >= quorum, agent.problems.contains(where: { $0.name == HealthProblem.restarts.rawValue }) {
+                let replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? []
+                advise("if the cause of the crashes on \(name) cannot be repaired", [.rebuild(host: name)] + replacement)
             } else if !agent.isRunning, !isBusy, view.dataOwner(on: name) == .currentMember {
                 advise("the server on \(name) is stopped", [.apply])
             } else if !isBusy, votersHealthy >= quorum, !agent.problems.contains(where: { $0.verdict == .fail }),

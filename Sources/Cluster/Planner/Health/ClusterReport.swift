@@ -153,6 +153,8 @@ package struct ClusterReport: Sendable, Equatable {
         package var file = Remedy.defaultFile
         /// No repair is recommended for these hosts.
         var evicted: [String] = []
+        /// Hosts without member data. They get new certificates when their members are rebuilt.
+        var emptyHosts: [String] = []
         /// The remedies that the findings mention.
         var remedies: [String: [Remedy]] = [:]
 
@@ -230,7 +232,7 @@ package struct ClusterReport: Sendable, Equatable {
         revision = views.values.compactMap { $0.facts?.revision }.max() ?? 0
         level = .healthy
         file = evidence.file
-        assess(inventory)
+        assess(inventory, evicted: evidence.evicted)
         if voters < evidence.votersInEffect {
             worsen(
                 voters < 3 ? .atRisk : .degraded,
@@ -238,7 +240,8 @@ package struct ClusterReport: Sendable, Equatable {
                 .apply)
         }
         for remedy in evidence.remedies.sorted(by: { $0.key < $1.key }).flatMap(\.value) { remedies.append(remedy) }
-        for row in rows where row.isMember && !evidence.evicted.contains(row.host.name) && !CARole.inUse(inventory).isEmpty {
+        for row in rows
+        where row.isMember && !(evidence.evicted + evidence.emptyHosts).contains(row.host.name) && !CARole.inUse(inventory).isEmpty {
             let isKnown = evidence.certificates != nil && !evidence.unreachableAgents.contains(row.host.name)
             if isKnown || evidence.publishedCertificates[row.host.name] != nil { assessCertificate(row, inventory) }
         }
@@ -320,10 +323,10 @@ package struct ClusterReport: Sendable, Equatable {
         self.remedies += remedies.filter { !self.remedies.contains($0) }
     }
 
-    private mutating func assess(_ inventory: Inventory) {
+    private mutating func assess(_ inventory: Inventory, evicted: [String]) {
         let voting = rows.filter(\.isVoter)
         if votersHealthy < quorum {
-            assessMissingQuorum(voting)
+            assessMissingQuorum(voting, evicted: evicted)
         } else if votersHealthy < voters {
             let level: HealthLevel = tolerance == 0 && voters - quorum > 0 ? .atRisk : .degraded
             worsen(level, "\(voters - votersHealthy) of \(voters) voters are missing; \(tolerance) more may fail")
@@ -351,20 +354,22 @@ package struct ClusterReport: Sendable, Equatable {
 
     /// NO-QUORUM is reported only if the reports rule out a working majority. One voter that serves contradicts that, and so do enough
     /// voters in an unknown state.
-    private mutating func assessMissingQuorum(_ voting: [Row]) {
+    private mutating func assessMissingQuorum(_ voting: [Row], evicted: [String]) {
         if voting.isMajority({ $0.view?.isLoginRefused == true }) {
             return worsen(.unknown, "authentication is on, and Covey cannot log in to the members. \(MemberView.loginAdvice(name))")
         }
         let unknown = voting.filter { $0.view?.isUnknown ?? true && $0.unit == nil }
         let missing = voting.filter { $0.view?.isReachable != true }.map(\.host.name)
         let needed = quorum - (voters - missing.count)
-        let (advice, remedies): (String, [Remedy]) =
-            needed > 0
-            ? ("to restore quorum, bring back \(needed) of: \(missing.joined(separator: ", ")). If that is impossible", [.recover])
-            : (
-                "\(voters - missing.count) of \(voters) are reachable but do not serve. Check their errors below, and their connections",
-                [.verifyConnections, .recover]
-            )
+        let candidates = missing.filter { !evicted.contains($0) }
+        var (advice, remedies) = ("too few voters can come back", [Remedy.recover])
+        if needed <= 0 {
+            advice =
+                "\(voters - missing.count) of \(voters) are reachable but do not serve. Check their errors below, and their connections"
+            remedies = [.verifyConnections, .recover]
+        } else if needed <= candidates.count {
+            advice = "to restore quorum, bring back \(needed) of: \(candidates.joined(separator: ", ")). If that is impossible"
+        }
         if votersHealthy > 0 {
             return worsen(.unknown, "only \(votersHealthy) of \(voters) voters are known to serve, so the fault tolerance is unknown")
         } else if unknown.count == voters {

@@ -71,16 +71,30 @@ package struct ClusterView: Sendable {
 
     /// The member list that Raft has, if two healthy voters report the same one (or the only voter does). Needs a detailed probe.
     package var agreedMembers: [AgentPB.ListedMember]? {
-        guard let voters = ledger?.voters else { return nil }
-        let lists = voters.compactMap { members[$0.name] }.filter(\.isHealthy).compactMap(\.members)
+        guard let ledger, case let voters = ledger.voters else { return nil }
+        func reported(by hosts: [Ledger.Member]) -> [[AgentPB.ListedMember]] {
+            hosts.compactMap { members[$0.name] }.filter { $0.isHealthy && $0.facts?.isLearner != true }.compactMap(\.members)
+        }
+        // A member that an interrupted operation has promoted without recording it can confirm a list, but not propose one.
+        let (lists, all) = (reported(by: voters), reported(by: ledger.members))
         let needed = min(2, max(1, voters.count { !$0.isLeaving }))
-        func support(_ list: [AgentPB.ListedMember]) -> Int { lists.count { $0.elementsEqual(list, by: Self.isSame) } }
+        func support(_ list: [AgentPB.ListedMember]) -> Int { all.count { $0.elementsEqual(list, by: Self.isSame) } }
         guard let best = lists.max(by: { support($0) < support($1) }), support(best) >= needed else { return nil }
         return lists.contains { support($0) >= support(best) && !$0.elementsEqual(best, by: Self.isSame) } ? nil : best
     }
 
     /// The voters according to the members themselves, or to the record if they do not agree. Clients can add voters without Covey.
     package var raftVoters: [UInt64] { agreedMembers?.filter { !$0.isLearner }.map(\.id) ?? ledger?.voters.map(\.memberID) ?? [] }
+
+    /// Raft's voters, if the hosts of a majority of them are reachable and those of the recorded voters are not. The record can lag behind
+    /// Raft, after etcdctl or an interrupted operation, and could then never be updated by its own majority.
+    package var substituteVoters: [UInt64]? {
+        guard let membership = record?.activeMembership, record?.openOperation?.acceptors.isEmpty != false,
+            !membership.voters.isMajority({ agents[$0.name] != nil }), agreedMembers != nil,
+            case let voters = raftVoters, tolerance(of: voters) >= 0
+        else { return nil }
+        return voters
+    }
 
     /// Ignores the name, which a new member publishes a moment after it has joined.
     private static func isSame(_ a: AgentPB.ListedMember, _ b: AgentPB.ListedMember) -> Bool {
@@ -111,7 +125,7 @@ package struct ClusterView: Sendable {
     /// Refuses a file that lists none of the voters of a running cluster, because it is probably a copy that kept the UID. To end the
     /// cluster's timeline, it must list most of them.
     package func checkIsDescribed(by inventory: Inventory, isEnding: Bool = false) throws(Refusal) {
-        guard let record, let membership = record.activeMembership else { return }
+        guard let record, let membership = record.activeMembership, inventory.digest != record.inventory.inventory.digest else { return }
         let voters = record.hosts.filter { membership.member(named: $0.name)?.wasStarted == true }
         let listed = voters.filter { host in inventory.hosts.contains { $0.name == host.name && $0.address == host.address } }
         guard isEnding ? !voters.isMajority(listed.contains) : listed.isEmpty, voters.isMajority({ $0.address == agents[$0.name]?.address })

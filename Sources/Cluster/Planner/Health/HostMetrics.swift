@@ -66,9 +66,10 @@ extension ClusterReport.Observations {
     }
 
     /// Adds what the host's agent observed.
-    package mutating func add(_ host: String, _ seen: AgentPB.ObserveResponse) {
+    package mutating func add(_ host: String, _ seen: AgentPB.ObserveResponse, hasQuorum: Bool = true) {
         for one in seen.problems {
-            let remedy = one.verdict == .pass ? nil : HealthProblem(rawValue: one.name)?.remedy(on: host)
+            var remedy = one.verdict == .pass ? nil : HealthProblem(rawValue: one.name)?.remedy(on: host)
+            if remedy == .rebuild(host: host), !hasQuorum { remedy = nil }
             if let remedy { remedies[host, default: []].append(remedy) }
             add(host, one.verdict, one.evidence + (remedy.map { ": \($0.command(file: file))" } ?? ""))
         }

@@ -101,9 +101,18 @@ package struct ChangePlanner {
     private mutating func admit(_ host: Inventory.Host, isLeaving: Bool = false) throws(Refusal) {
         let name = host.name
         guard let agent = view.agents[name] else {
-            throw Refusal(
+            var refusal = Refusal(
                 "AGENTS", "the agent on \(name) is unreachable: \(view.unreachable[name] ?? "it was not contacted")",
                 "Start the agent, or enroll the host", .startAgent(host: name), .enroll(host: name))
+            // After a recovery, the inventory still has the hosts that were lost.
+            let lost = (view.record?.inventory.inventory.voters ?? []).map(\.name).filter { voter in
+                view.agents[voter] == nil && view.record?.activeMembership.map { $0.member(named: voter) == nil } == true
+            }
+            if lost.contains(name) {
+                refusal.advice = "Start the agent, or enroll the host. If it is lost for good, remove it, and then add another"
+                refusal.remedies.append(.remove(hosts: lost))
+            }
+            throw refusal
         }
         try view.checkAddress(of: host)
         guard agent.data?.state == .absent || agent.data?.state == .present, agent.unit != nil else {
@@ -159,6 +168,8 @@ package struct ChangePlanner {
     private mutating func planChange(_ membership: Ledger) throws(Refusal) {
         let listed = view.agreedMembers
         voters = view.raftVoters
+        // The safety checks judge the quorum that Raft has.
+        plan.ledger?.setVoters(voters)
         healthy = membership.members.filter { view.members[$0.name]?.isHealthy == true }.map(\.memberID).filter(voters.contains)
 
         var leaving = membership.members.filter { isLeaving($0, listed) }
@@ -168,27 +179,41 @@ package struct ChangePlanner {
             Ledger.Member(name: hex16($0.id), peerURL: $0.peerUrl, id: hex16($0.id))
         }
         let joining = inventory.voters.filter { host in !staying.contains { $0.name == host.name && $0.wasStarted } }
-        let moving = staying.filter { member in
-            let wanted = inventory.voters.first { $0.name == member.name }?.peerURL
-            return member.wasStarted
-                && (member.peerURL != wanted || listed?.contains { $0.id == member.memberID && $0.peerUrl != wanted } == true)
-        }
         let remaining = staying.filter(\.wasStarted)
+        // Without a quorum, the members that are to leave must serve once more.
+        let needed = tolerance < 0 ? membership.members : remaining
+        let readdressed = needed.filter { member in
+            guard view.agents[member.name] == nil ? remaining.contains(member) : view.dataOwner(on: member.name) == .currentMember else {
+                return false
+            }
+            guard let wanted = inventory.hosts.first(where: { $0.name == member.name })?.peerURL else { return false }
+            // An interrupted move may have changed any of these. The host's files follow the inventory in effect.
+            let known = [
+                member.peerURL, listed?.first { $0.id == member.memberID }?.peerUrl,
+                view.record?.inventory.inventory.hosts.first { $0.name == member.name }?.peerURL,
+            ]
+            return member.wasStarted && known.contains { $0 != nil && $0 != wanted }
+        }
+        // A member with a new client URL is moved too, because its agent could not reach it between the publication and its restart.
+        let moving = needed.filter { readdressed.contains($0) || view.agents[$0.name]?.needsMove == true }
         try checkHosts(remaining)
+        // A server cannot start at an address that its host no longer has.
+        for host in inventory.hosts where needed.contains(where: { $0.name == host.name }) && view.agents[host.name]?.isRunning == false {
+            try view.checkAddress(of: host)
+        }
         plan.differences = remaining.flatMap { member in
             (view.agents[member.name]?.differences ?? []).map { .init(host: member.name, found: $0) }
         }
 
         let changesMembers = !leaving.isEmpty || !joining.isEmpty
-        if healthy.isEmpty, moving.count > 1, remaining.allSatisfy({ moving.contains($0) || view.agents[$0.name] == nil }) {
+        if healthy.isEmpty, readdressed.count > 1, remaining.allSatisfy({ readdressed.contains($0) || view.agents[$0.name] == nil }) {
             for host in inventory.voters { try view.checkAddress(of: host) }
             throw Refusal(
                 "QUORUM", "all reachable members have new addresses, so they cannot find each other",
                 "Recreate the cluster from the most recent data, which loses nothing if every host is reachable", .recover)
         }
         if changesMembers || !moving.isEmpty {
-            let needed = (tolerance < 0 ? membership.members : remaining).filter { !moving.contains($0) }
-            planRepairs(needed)
+            planRepairs(needed.filter { !moving.contains($0) })
             // Without a quorum, the members that have moved are needed, too.
             if listed == nil, changesMembers || !plan.steps.isEmpty { for member in moving { try planMove(member) } }
             if !plan.steps.isEmpty { return plan.kind = .repair }
@@ -199,13 +224,16 @@ package struct ChangePlanner {
             // A host that cannot write its audit log performs no step.
             if view.agents[name]?.recordProblem.isEmpty == true { appendClear(name) }
         }
-        for member in moving { try planMove(member) }
+        // A member that the quorum depends on is restarted only after the dead ones have been replaced.
+        let deferred = moving.filter { changesMembers && tolerance == 0 && voters.count > 2 && healthy.contains($0.memberID) }
+        for member in moving where !deferred.contains(member) { try planMove(member) }
         if !plan.steps.isEmpty { plan.kind = .change }
         if changesMembers {
             try checkCount()
             try checkQuorum(membership, remaining, hasList: listed != nil)
             try planMembership(leaving, joining, remaining)
         }
+        for member in deferred { try planMove(member) }
         try planRefresh(remaining)
     }
 
@@ -224,6 +252,13 @@ package struct ChangePlanner {
     }
 
     private func checkHosts(_ members: [Ledger.Member]) throws(Refusal) {
+        if let current = view.record?.inventory.inventory, !members.isEmpty,
+            (current.dataDirectory, current.walDirectory) != (inventory.dataDirectory, inventory.walDirectory)
+        {
+            throw Refusal(
+                "DATA", "storage.dataDir or storage.walDir differs from the inventory in effect, but members cannot move their data",
+                "Revert the setting. To use another disk, mount it at the old path, and rebuild one member at a time.")
+        }
         for member in members {
             guard let agent = view.agents[member.name] else { continue }
             if ["covey", "etcd"].contains(agent.engine), agent.engine != inventory.engine.name {
@@ -255,14 +290,17 @@ package struct ChangePlanner {
     }
 
     private func checkQuorum(_ membership: Ledger, _ remaining: [Ledger.Member], hasList: Bool) throws(Refusal) {
-        let missing = membership.voters.filter { !healthy.contains($0.memberID) }.map(\.name)
+        let missing = membership.members.filter { ($0.wasStarted || voters.contains($0.memberID)) && !healthy.contains($0.memberID) }
+            .map(\.name)
         guard tolerance >= 0, hasList else {
-            guard let first = missing.first else {
+            // Without a quorum, even the members that run are not healthy.
+            let absent = missing.filter { view.members[$0]?.isReachable != true }
+            guard let first = absent.first ?? missing.first else {
                 throw Refusal("MEMBERS", "the members report different member lists", "Try again", .apply)
             }
             throw Refusal(
                 "QUORUM", "\(healthy.count) of \(voters.count) voters are healthy: membership cannot be changed",
-                "Bring back one of \(missing.joined(separator: ", ")). If that is impossible",
+                "Bring back one of \((absent.isEmpty ? missing : absent).joined(separator: ", ")). If that is impossible",
                 view.agents[first] == nil ? .startAgent(host: first) : .verifyConnections, .recover)
         }
         guard !desired.overrides.checks.contains(SafetyCheck.quorum.rawValue),
@@ -317,7 +355,7 @@ package struct ChangePlanner {
     }
 
     private mutating func planMove(_ member: Ledger.Member) throws(Refusal) {
-        guard let host = inventory.voters.first(where: { $0.name == member.name }) else { return }
+        guard let host = inventory.hosts.first(where: { $0.name == member.name }) else { return }
         guard view.agents[host.name] != nil else {
             throw Refusal(
                 "AGENTS", "\(host.name) moves to \(host.peerURL), but its agent is unreachable", "Enroll it at its new address",
@@ -330,7 +368,9 @@ package struct ChangePlanner {
         if view.runs(at: host) { return append(.move(host.name)) }
         let during = healthy.count { $0 != member.memberID } - (voters.count / 2 + 1)
         guard during >= 0 || voters.count <= 2 || !healthy.contains(member.memberID) else {
-            throw Refusal("MARGIN", "restarting \(host.name) at its new address would lose quorum", "Bring the other members back first.")
+            throw Refusal(
+                "MARGIN", "restarting \(host.name) at its new address would lose quorum",
+                "Bring the other members back first, or replace them. See: covey status")
         }
         append(.move(host.name), losses: voters.count <= 2 ? [.outage] : [], tolerance: during)
         if !healthy.contains(member.memberID) { healthy.append(member.memberID) }

@@ -25,9 +25,11 @@ package struct ClusterRecord: Sendable, Equatable {
     package var membership: Ledger?
     /// A host stops a server that belongs to one of these timelines.
     package var endedTimelines: [AgentPB.Timeline] = []
+    /// A revision that the cluster has reached, in any timeline. A recovery starts far above it, even if no data that recent is left.
+    package var revisionFloor: Int64 = 0
     /// The IDs of the members that were removed from the current timeline. A host stops a server that has one of them.
     package var removedMembers: [UInt64] = []
-    /// The certificates that were issued to hosts, so that any operator can revoke them.
+    /// The certificates that were issued to hosts and operators, so that any operator can revoke them.
     package var issued: [AgentPB.IssuedCertificate] = []
     package var revoked: [AgentPB.IssuedCertificate] = []
     /// The names of hosts that are no longer trusted.
@@ -59,12 +61,13 @@ package struct ClusterRecord: Sendable, Equatable {
     /// Every host that belongs to the cluster, including members that no inventory lists.
     package var hosts: [Inventory.Host] {
         var all = target.inventory.hosts
-        let clientPort = all.first?.clientPort ?? 2379
-        for host in inventory.inventory.hosts + (membership?.members.map { $0.host(clientPort: clientPort) } ?? [])
-        where !all.contains(where: { $0.name == host.name }) {
-            all.append(host)
-        }
+        for host in inventory.inventory.hosts + memberHosts where !all.contains(where: { $0.name == host.name }) { all.append(host) }
         return all.filter { !evicted.contains($0.name) }
+    }
+
+    /// The members' hosts, at the addresses of their peer URLs.
+    package var memberHosts: [Inventory.Host] {
+        membership?.members.map { $0.host(clientPort: target.inventory.hosts.first?.clientPort ?? 2379) } ?? []
     }
 
     package func allows(_ loss: Loss) -> Bool { openOperation?.losses.contains(loss.key) == true }
@@ -149,7 +152,7 @@ package struct ClusterRecord: Sendable, Equatable {
             uid: uid, sequence: sequence, parent: parent, ballot: ballot, inventory: inventory.text,
             isGenerationAutomatic: isGenerationAutomatic, membership: membership?.json.text() ?? "", endedTimelines: endedTimelines,
             removedMembers: removedMembers, issued: issued, revoked: revoked, evicted: evicted, pauseReason: pauseReason,
-            hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin
+            hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin, revisionFloor: revisionFloor
         ).encoded()
     }
 
@@ -159,7 +162,7 @@ package struct ClusterRecord: Sendable, Equatable {
             self.init(uid: wire.uid, inventory: try InventoryDocument(parsing: wire.inventory))
             (origin, sequence, parent, ballot) = (wire.origin, wire.sequence, wire.parent, wire.ballot ?? AgentPB.Ballot())
             (isGenerationAutomatic, endedTimelines, removedMembers) = (wire.isGenerationAutomatic, wire.endedTimelines, wire.removedMembers)
-            (issued, revoked, evicted) = (wire.issued, wire.revoked, wire.evicted)
+            (issued, revoked, evicted, revisionFloor) = (wire.issued, wire.revoked, wire.evicted, wire.revisionFloor)
             (pauseReason, hasRecoveryKit, operation) = (wire.pauseReason, wire.hasRecoveryKit, wire.operation)
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
@@ -174,4 +177,9 @@ package struct ClusterRecord: Sendable, Equatable {
     package static func message(_ payload: [UInt8]) -> [UInt8] { Array("covey record\0".utf8) + payload }
 
     package static func digest(_ payload: [UInt8]) -> [UInt8] { SHA256Digest.hash(payload) }
+}
+
+extension AgentPB.IssuedCertificate {
+    /// Other owners are named with their kind, such as "operator alice".
+    package var belongsToHost: Bool { !owner.contains(" ") }
 }

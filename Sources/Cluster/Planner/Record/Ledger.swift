@@ -84,6 +84,11 @@ package struct Ledger: Sendable, Equatable {
 
     package var timeline: AgentPB.Timeline { AgentPB.Timeline(token: token, clusterId: UInt64(clusterID, radix: 16) ?? 0) }
 
+    /// Counts exactly the members with these IDs as voters.
+    package mutating func setVoters(_ ids: [UInt64]) {
+        for index in members.indices { members[index].wasStarted = ids.contains(members[index].memberID) }
+    }
+
     package mutating func update(_ name: String, _ change: (inout Member) -> Void) {
         if let index = members.firstIndex(where: { $0.name == name }) { change(&members[index]) }
     }

@@ -14,6 +14,8 @@ package enum Loss: Sendable, Hashable {
     case emptyCluster
     /// A resumed operation tolerates fewer failures than the plan that was confirmed.
     case lowerTolerance(Int)
+    /// The record's majority is unreachable, and that of Raft's voters decides instead.
+    case bypassHosts([String])
 
     /// The form in which a record lists the loss.
     package var key: String {
@@ -24,6 +26,7 @@ package enum Loss: Sendable, Hashable {
         case .endTimeline(let token): "end \(token)"
         case .emptyCluster: "empty"
         case .lowerTolerance(let count): "tolerance \(count)"
+        case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
         }
     }
 
@@ -35,6 +38,8 @@ package enum Loss: Sendable, Hashable {
         case .endTimeline(let token): "ENDS timeline \(token): its members are stopped and can never rejoin"
         case .emptyCluster: "creates a NEW, EMPTY cluster in place of one that had data"
         case .lowerTolerance(let count): "LOWERS the fault tolerance to \(count), below the plan that was confirmed"
+        case .bypassHosts(let hosts):
+            "CONTINUES without \(hosts.joined(separator: ", ")), and discards any operation or revocation that only they know of"
         }
     }
 }

@@ -1,5 +1,4 @@
-// `covey operator request`, `add` and `accept`: let several people manage a cluster, each from their own machine. No agent is
-// involved.
+// `covey operator request`, `add` and `accept`: let several people manage a cluster, each from their own machine.
 
 import CLI
 import Certificates
@@ -80,6 +79,7 @@ extension ClusterCommand {
         _ = try uid
         let caSet = try ClusterCAs(directory, inventory)
         let grant = try OperatorCertificateGrant(request, by: caSet, seconds: seconds)
+        recordGrant(of: request.name)
         TerminalOutput.document(grant.json)
         TerminalOutput.error(
             """
@@ -88,6 +88,24 @@ extension ClusterCommand {
             Send this output back to them. To revoke access: covey operator revoke \(request.name)
 
             """)
+    }
+
+    /// Every operation adds new certificates to the cluster record, so that they can be revoked after this machine is lost. A failure does
+    /// not withhold the grant, because a second operator may be needed just when the cluster is down.
+    private func recordGrant(of name: String) {
+        let code = run { _, session throws(OperationError) in
+            let view = await session.reader.observe(.hosts, policy: .probe)
+            guard view.record != nil else { return 1 }
+            do throws(OperationError) {
+                try await session.coordinator.run(RecordUpdate(["operator", "add", name]) { _ in }, view: view)
+                return 0
+            } catch {
+                session.console.log(error.text)
+                return error.code
+            }
+        }
+        guard code != 0 else { return }
+        TerminalOutput.error("! The grant is not in the cluster record yet. The next operation from this machine adds it.\n")
     }
 
     fileprivate func accept(_ path: String) throws {

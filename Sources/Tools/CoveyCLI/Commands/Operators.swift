@@ -25,14 +25,21 @@ extension Subcommand {
 }
 
 extension ClusterCommand {
-    private func issued(by caSet: ClusterCAs) throws(OperationError) -> [AgentPB.IssuedCertificate] {
-        do throws(PKIError) { return try caSet.issuedIndex.all(now: caSet.now) } catch { throw OperationError(text: "\(error)") }
+    /// The unexpired certificates that the cluster record or this machine knows of. A machine set up from a recovery kit knows few.
+    private func issued(by caSet: ClusterCAs, _ record: VerifiedRecord?) throws(OperationError) -> [AgentPB.IssuedCertificate] {
+        let local: [AgentPB.IssuedCertificate]
+        do throws(PKIError) { local = try caSet.issuedIndex.all(now: caSet.now) } catch { throw OperationError(text: "\(error)") }
+        let recorded = (record?.issued ?? []) + (record?.revoked ?? [])
+        return local + recorded.filter { entry in entry.notAfter > caSet.now && !local.contains { $0.serial == entry.serial } }
     }
+
     fileprivate func listOperators(_ session: OperatorSession) async throws(OperationError) -> Int32 {
         guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
-        let record = await session.reader.observe(.hosts).record
+        let view = await session.reader.observe(.hosts)
+        if view.agents.isEmpty { session.console.log("! no agent is reachable, so this list may be incomplete or out of date") }
+        let record = view.record
         let revoked = Dictionary((record?.revoked ?? []).map { ($0.serial, $0.revoked) }, uniquingKeysWith: { first, _ in first })
-        let all = try issued(by: caSet).filter {
+        let all = try issued(by: caSet, record).filter {
             $0.owner.hasPrefix(OperatorCertificateGrant.ownerPrefix) && $0.ca == CAKind.agent.rawValue
         }
         var list = TableOutput(["OPERATOR", "UNTIL", "SERIAL", "STATE"])
@@ -61,12 +68,15 @@ extension ClusterCommand {
         guard name != OperatorCertificateGrant.root else {
             throw OperationError(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
         }
-        let theirs = try issued(by: caSet).filter { $0.owner == OperatorCertificateGrant.owner(name) }
-        guard !theirs.isEmpty else { throw OperationError(code: 2, text: "there is no operator called \(name): covey operator ls") }
+        let view = await session.reader.observe(.hosts)
+        let theirs = try issued(by: caSet, view.record).filter { $0.owner == OperatorCertificateGrant.owner(name) }
+        guard !theirs.isEmpty else {
+            try session.coordinator.checking { try view.checkRecordIsKnown() }
+            throw OperationError(code: 2, text: "there is no operator called \(name): covey operator ls")
+        }
         // If the update below fails, the next operation from this machine commits the revocation.
         let now = caSet.now
         do { try caSet.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch { throw OperationError(error) }
-        let view = await session.reader.observe(.hosts)
         // The operator must not be able to prevent the revocation by keeping an operation open.
         let update = RecordUpdate(["operator", "revoke", name], isEmergency: true) { $0.revoke(theirs, now: now) }
         try await session.coordinator.run(update, view: view)

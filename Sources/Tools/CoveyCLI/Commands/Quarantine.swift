@@ -72,6 +72,8 @@ extension Subcommand {
         session.console.show(
             "\(command.inventory.name) will be restored from \(entry) on \(host), which holds at most revision \(revision).\n"
                 + "  - LOST: everything that is not in that data. \(current ?? "No reachable host has current data.")\n"
+                + (command.inventory.voters.contains { $0.name == host }
+                    ? "" : "  - \(host) is a spare, and becomes an additional voter. Afterwards, covey apply removes it again.\n")
                 + UnreachableHostsNotice.confirmationText(view))
         try await session.coordinator.run(recovery, view: view)
         return 0

@@ -143,8 +143,15 @@ struct EnrollCommand {
         let own = CallerIdentity.toAgents(directory)
         let probe = HandshakeProbe(trustedCA: own.trustedCA, certificate: own.certificate, key: own.key, usesHTTP2: true)
         func serial(_ host: Inventory.Host) -> [UInt8]? {
-            // A failure means that no agent of this cluster runs there.
-            (try? probe.handshake(host.address, HostRecord.defaultPort, name: host.name, confirmed: false))?.serial
+            do throws(HandshakeProbe.Failure) {
+                return try probe.handshake(host.address, HostRecord.defaultPort, name: host.name, confirmed: false).serial
+            } catch {
+                // The old address of a host that has moved does not respond either, so this cannot be a refusal.
+                if error.isTimeout {
+                    TerminalOutput.error("! \(host.address) does not respond; make sure that no agent of \(host.name) runs there\n")
+                }
+                return nil
+            }
         }
         func isSameMachine(_ host: Inventory.Host) -> Bool {
             // A machine that is not enrolled refuses the request.
