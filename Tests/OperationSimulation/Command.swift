@@ -84,7 +84,7 @@ enum Command {
                     code: 3, text: "no voter's agent is reachable", remedies: coordinator.inventory.voters.map { .enroll(host: $0.name) })
             }
             var spec = try coordinator.newTimeline(
-                on: host.name, view, bump: RecoveryPlanner.bump(restored: 1, seen: await planner.lastRevision(view) ?? 0))
+                on: host.name, view, bump: RecoveryPlanner.bump(restored: 1, seen: await planner.lastRevision(view) ?? 0, view))
             spec.backup = .init(path: "backup", sha256: String(repeating: "0", count: 64), bytes: 1)
             if view.record == nil { spec.ended = world.backup?.cluster.token ?? "" }
             try await coordinator.run(DisasterRecovery(spec), view: view)
@@ -93,6 +93,7 @@ enum Command {
             world.host(name).restartAgent()
         case .enroll(let name):
             let host = world.host(name)
+            if world.defect == .fixedAddresses, !host.isDestroyed { throw OperationError(text: "it is enrolled at another address") }
             // Enrollment refuses a host of another cluster, and the operator then finds the right address.
             if let wrong = coordinator.inventory.hosts.first(where: { $0.name == name && $0.address != host.address }) {
                 let text = process.machine.file.text.replacing(wrong.address + ",", with: host.address + ",")
@@ -157,7 +158,10 @@ extension Scenario {
             }
             reasons = [report.level.name] + report.reasons
             let general: [Remedy] = view.record?.activeMembership == nil && view.record?.openOperation == nil ? [.apply] : []
-            guard let remedy = (advised + general + report.remedies).min(by: { attempts[$0.kind] ?? 0 < attempts[$1.kind] ?? 0 }) else {
+            var offered = advised + general + report.remedies
+            // A fixed order could repeat forever, with one remedy undoing another.
+            if round >= Self.commandsMax / 3, let first = world.dice.pick(offered) { offered.insert(first, at: 0) }
+            guard let remedy = offered.min(by: { attempts[$0.kind] ?? 0 < attempts[$1.kind] ?? 0 }) else {
                 // What a liar reports changes from one moment to the next.
                 if liar != nil { continue }
                 return world.violation("no remedy is offered: \(reasons)")
@@ -182,6 +186,15 @@ extension Scenario {
         for host in world.hosts where record.evicted.contains(host.name) && !world.mayHaveForked {
             for ca in host.intermediates where members.contains(where: { !$0.revokedSerials.contains(ca.serial) }) {
                 world.violation("the intermediate CA of the evicted \(host.name) is still accepted")
+            }
+        }
+        guard world.dice.oneIn(8) else { return }
+        // Three months pass without an operator.
+        for _ in 0..<45 {
+            world.skippedDays += 2
+            for host in members { host.maintain() }
+            if let host = members.first(where: { $0.certificateExpiry ?? 0 < world.wall / 1_000_000_000 }) {
+                return world.violation("the certificates of \(host.name) have expired")
             }
         }
     }

@@ -113,6 +113,31 @@ final class Liar {
         }
     }
 
+    /// Lies about its etcd process while an inventory is generated for it. Nothing executable may result.
+    func attackAdoption() {
+        let hook = "hooks: {beforeStep: [\(Self.poison)]}"
+        let lie = world.dice.pick(["x}\n  \(hook)\n  #", "x\"}\n  \(hook)\n  #", "x'}\r  \(hook) #", "-oProxyCommand=\(Self.poison)"])!
+        let field = world.dice.pick(["name", "data-dir", "wal-dir", "auto-compaction-retention", "snapshot-count", "binary", "unit"])!
+        func member(lyingIn field: String) -> AdoptionDraft.Member {
+            func value(_ name: String, _ honest: String) -> String { name == field ? honest + lie : honest }
+            let flags = ["data-dir": "/data", "wal-dir": "/wal", "auto-compaction-retention": "1", "snapshot-count": "10000"]
+            let process = EtcdProcess(
+                binary: value("binary", "/usr/bin/etcd"), arguments: flags.map { "--\($0.key)=\(value($0.key, $0.value))" },
+                controlGroups: ["0::/system.slice/\(value("unit", "etcd")).service"])
+            return .init(
+                name: field == "name" ? lie : host.name, peerURLs: ["http://\(host.address):2380"],
+                clientURLs: ["http://\(host.address):2379"], process: process)
+        }
+        // As the only member, it is the majority.
+        var draft = AdoptionDraft(World.name, [member(lyingIn: field)])
+        if world.defect == .unquotedAdoption { draft = AdoptionDraft(World.name, [member(lyingIn: "")]) }
+        let text = world.defect == .unquotedAdoption ? draft.text.replacing("/wal", with: "/wal" + lie) : draft.text
+        if member(lyingIn: field).destination?.name.description.isPoisoned == true { world.violation("a member's name is passed to ssh") }
+        // A text that is not an inventory has no hooks.
+        guard draft.refusals.isEmpty, let document = try? InventoryDocument(parsing: text) else { return }
+        if "\(document.inventory.hooks)".isPoisoned { world.violation("a host's hook was written into the adopted inventory") }
+    }
+
     /// Sends hostile requests to another host.
     func attack(_ victim: SimulatedHost) async {
         let forged = forgedRecord()

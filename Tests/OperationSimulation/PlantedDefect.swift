@@ -27,4 +27,14 @@ enum PlantedDefect: String, CaseIterable {
     case noConfirmation = "no-confirmation"
     /// The advice on quorum loss does not mention a recovery.
     case noRecoveryAdvice = "no-recovery-advice"
+    /// A host that has moved cannot be enrolled at its new address.
+    case fixedAddresses = "fixed-addresses"
+    /// The health report ignores that the cluster has fewer voters than its inventory.
+    case ignoreMissingVoters = "ignore-missing-voters"
+    /// Only the operator's machine renews certificates.
+    case noRenewal = "no-renewal"
+    /// A host renews its certificates without comparing its clock with the others'.
+    case renewalTrustsClock = "renewal-trusts-clock"
+    /// Adoption copies what a host reports into the inventory, without quoting it.
+    case unquotedAdoption = "unquoted-adoption"
 }

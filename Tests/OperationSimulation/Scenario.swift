@@ -32,6 +32,7 @@ final class Scenario: @unchecked Sendable {
         let file = document(voters: voters)
         operators = [Workstation(.operator(""), file), Workstation(.operator("alice"), file)]
         world.scheduler.spawn { await self.background() }
+        if world.dice.oneIn(10) { Liar(world.hosts[0]).attackAdoption() }
         if !world.dice.oneIn(5) {
             await execute(.remedy(.apply), SimulatedProcess(world, operators[0]))
             if world.timelines.first?.tolerance(world.hosts) != (voters - 1) / 2 {
@@ -254,6 +255,9 @@ final class Scenario: @unchecked Sendable {
         let view = await coordinator.reader.observe(.full)
         var report = ClusterReport(machine.file.inventory, view, file: Remedy.defaultFile, now: process.wall)
         if world.defect == .ignoreStoppedOperation, report.reasons.count == 1, view.record?.openOperation != nil { report.level = .healthy }
+        if world.defect == .ignoreMissingVoters, report.reasons.allSatisfy({ $0.contains("voters that its inventory") }) {
+            report.level = .healthy
+        }
         if world.defect == .noRecoveryAdvice { report.remedies.removeAll { $0 == .recover || $0 == .restore } }
         world.trace("$ status\n\(report.text)")
         if report.text.isPoisoned { world.violation("a host's advice was printed") }

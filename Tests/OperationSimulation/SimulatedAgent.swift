@@ -97,9 +97,9 @@ extension SimulatedHost {
                 ]
             return changed
         case let request as AgentPB.ObtainCertificatesRequest:
-            _ = try begin(request.header, allowsAgents: true)
+            let step = try begin(request.header, allowsAgents: true)
             guard intermediates.count == 2 else { throw AgentError(.refused, "\(name) has no intermediate CA") }
-            hasCertificates = true
+            certificateExpiry = (world.wall + step.inventory.leafLifetime) / 1_000_000_000
             return changed
         case let request as AgentPB.InstallReleaseRequest:
             _ = try begin(request.header, allowsAgents: true)
@@ -148,8 +148,8 @@ extension SimulatedHost {
         (report.engine, report.inventoryDigest) = (disk == nil ? "" : "covey", rendered?.inventory.digest.hex ?? "")
         report.file = ownInventory.map { .init(digest: $0.inventory.digest.hex, generation: $0.inventory.generation, isSettled: true) }
         if hasRelease { (report.activeRelease, report.runningRelease) = ("covey-1", service.mainProcess > 0 ? "covey-1" : "") }
-        if hasCertificates {
-            report.certificates = ["server", "peer"].map { .init(name: $0, serial: name, notAfter: World.epoch + 400 * 86_400) }
+        if let certificateExpiry {
+            report.certificates = ["server", "peer"].map { .init(name: $0, serial: name, notAfter: certificateExpiry) }
         }
         // An unreadable record is already in the report.
         guard let record = try? acceptor().record(), record.activeMembership?.member(named: name)?.wasStarted == true else { return report }

@@ -28,7 +28,8 @@ final class SimulatedHost: HostSystem {
     var ownInventory: InventoryDocument?
     var revokedSerials: Set<String> = []
     var intermediates: [AgentPB.CertificateState] = []
-    var hasCertificates = false
+    /// In seconds since 1970; nil without certificates.
+    var certificateExpiry: Int64?
     var hasRelease = false
     var rendered: (inventory: Inventory, membership: Ledger)?
     var admitsClients = false
@@ -78,7 +79,24 @@ final class SimulatedHost: HostSystem {
         guard isResponsive, liar == nil else { return }
         acceptor().retryStoring()
         // Like the agent, this tries again later.
-        if let record = try? acceptor().record() { _ = try? memberGuard.stopRetiredServer(record.content) }
+        guard let record = try? acceptor().record() else { return }
+        _ = try? memberGuard.stopRetiredServer(record.content)
+        if world.defect != .noRenewal { renewCertificates(record.content) }
+    }
+
+    private func renewCertificates(_ record: ClusterRecord) {
+        let (rules, now) = (RenewalRules(record.inventory.inventory, name), (world.wall + clockOffset) / 1_000_000_000)
+        guard let expiry = certificateExpiry, now >= rules.begins(expiry - rules.lifetime, expiry, serial: []),
+            rules.mayBegin(
+                rules.age(expiry - rules.lifetime, expiry, now: now), isBusy: record.openOperation != nil || !record.pauseReason.isEmpty)
+        else { return }
+        let others = world.hosts.filter { $0 !== self }
+        let offsets = others.map { $0.isResponsive ? (clockOffset - $0.clockOffset) / 1_000_000_000 : nil }
+        guard RenewalRules.clockProblem(offsets) == nil || world.defect == .renewalTrustsClock else { return }
+        if clockOffset > 0, others.allSatisfy({ $0.isResponsive && $0.clockOffset == 0 }) {
+            world.violation("\(name) renewed its certificates only because its clock is wrong")
+        }
+        certificateExpiry = now + rules.lifetime
     }
 
     func powerOff() {
@@ -95,7 +113,7 @@ final class SimulatedHost: HostSystem {
 
     func reinstall() {
         stopServer()
-        (files, intermediates, hasCertificates, hasRelease, rendered, revokedSerials) = ([:], [], false, false, nil, [])
+        (files, intermediates, certificateExpiry, hasRelease, rendered, revokedSerials) = ([:], [], nil, false, nil, [])
         (disk, staged, quarantined, label, service) = (nil, nil, [], "", AgentPB.UnitState(active: "inactive"))
         (isDestroyed, isPoweredOn, enrolledAddress) = (false, true, address)
         restartAgent()
@@ -108,7 +126,7 @@ final class SimulatedHost: HostSystem {
     func startServer() {
         guard service.mainProcess == 0 else { return }
         service.active = "failed"
-        guard let rendered, hasCertificates, hasRelease, let me = rendered.inventory.hosts.first(where: { $0.name == name }),
+        guard let rendered, certificateExpiry != nil, hasRelease, let me = rendered.inventory.hosts.first(where: { $0.name == name }),
             me.address == address
         else { return }
         if disk == nil { disk = world.createData(for: self, rendered.membership) }
@@ -157,7 +175,10 @@ final class SimulatedHost: HostSystem {
 
     func control(_ action: AgentPB.ControlRequest.Action) throws(AgentError) {
         if [.start, .restart].contains(action), service.isMasked { throw AgentError(.refused, "the unit is masked") }
-        if [.stop, .restart].contains(action) { world.checkingTolerance(of: disk?.cluster, step, "stopped \(name)") { stopServer() } }
+        if [.stop, .restart].contains(action) {
+            // A liar can claim that its member is down, just as it can stop it.
+            world.checkingTolerance(of: liar == nil ? disk?.cluster : nil, step, "stopped \(name)") { stopServer() }
+        }
         if [.start, .restart].contains(action) { startServer() }
         if [.enable, .disable].contains(action) { service.isEnabled = action == .enable }
         if [.mask, .unmask].contains(action) { service.isMasked = action == .mask }

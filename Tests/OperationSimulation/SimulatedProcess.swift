@@ -180,7 +180,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, LocalFil
     func isCurrent(_ intermediate: AgentPB.CertificateState, _ role: CARole) -> Bool { true }
     func bundle(_ role: CARole) -> [UInt8] { [] }
     func fingerprint(_ role: CARole) -> String? { nil }
-    func issuedToHosts() -> [AgentPB.IssuedCertificate] { [] }
+    func issued() -> [AgentPB.IssuedCertificate] { [] }
     func revoked() -> [AgentPB.IssuedCertificate] { [] }
     func checkRejection(of revoked: [AgentPB.IssuedCertificate], by hosts: [Inventory.Host]) -> [String] { [] }
 }

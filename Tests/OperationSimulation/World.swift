@@ -21,6 +21,9 @@ final class World: @unchecked Sendable {
     var timelines: [RaftModel] = []
     var backup: MemberDisk?
 
+    /// Days that have passed without the scheduler.
+    var skippedDays: Int64 = 0
+
     var injectsFaults = false
     /// One in this many messages is lost; 0 for none.
     var messageLossRate = 0
@@ -42,7 +45,7 @@ final class World: @unchecked Sendable {
         (dice, self.defect, self.isTracing) = (Dice(state: seed), defect, isTracing)
     }
 
-    var wall: Int64 { Self.epoch * 1_000_000_000 + Int64(scheduler.now) }
+    var wall: Int64 { (Self.epoch + skippedDays * 86_400) * 1_000_000_000 + Int64(scheduler.now) }
     var honestHosts: [SimulatedHost] { hosts.filter { $0.liar == nil } }
     func host(_ name: String) -> SimulatedHost { hosts.first { $0.name == name }! }
 
