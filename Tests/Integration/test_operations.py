@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import signal
+import socket
 import urllib.request
 
 import pytest
@@ -170,6 +171,25 @@ def test_inventory_stays_in_step_with_a_replacement_and_a_member_can_move(env, d
     operator.wait_until_healthy(["n1", "n3", "n4"])
     assert "Nothing to do" in operator.covey("apply")
     operator.expect_keys()
+
+
+@pytest.mark.thorough
+def test_port_change_that_fails_midway_is_reported_and_can_be_reverted(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, text = cluster.operator, cluster.operator.file.read_text()
+    leader = operator.status()["leader"]
+    first, second = (host for host in cluster.voters if host.name != leader)
+    with socket.create_server((second.address, 0)) as obstacle:
+        for host, port in ((first, free_ports(1)[0]), (second, obstacle.getsockname()[1])):
+            operator.edit("client: %d," % host.ports["client"], "client: %d," % port)
+        operator.covey("apply", "--soak", "0s", code=4)
+        operator.covey("op", "abort", "--yes")
+        operator.file.write_text(text)
+        assert first.name + " does not listen for clients" in operator.covey("status", code=12)
+        operator.covey("apply", "--soak", "0s")
+    until(lambda: operator.status()["votersHealthy"] == 3, "not all members serve")
+    for host in cluster.voters:
+        operator.ctl("get", "greeting", host=host)
 
 
 @pytest.mark.thorough
@@ -346,7 +366,7 @@ def test_canary_that_corrupts_data_is_rolled_back(env, directory):
 @pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["etcd35", *LATER_ETCD])
 def test_etcd_migrates_to_covey_and_back_although_an_agent_crashes(env, directory, kind):
-    """Runs without TLS, like most small clusters. The drills cover migration with TLS."""
+    """Runs without TLS, like most small clusters."""
     cluster = Deployment(env, directory, tls=NO_TLS, server=server_setting(env, kind) + " # ours until spring")
     operator = cluster.bootstrap(n2="change-engine/acted").operator
     version = etcd_version(env, operator, kind)

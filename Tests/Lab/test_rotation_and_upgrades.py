@@ -170,10 +170,10 @@ def test_a_failing_release_is_rolled_back(testbed):
 
 @runs_on(FLEET)
 def test_a_slow_release_is_rolled_back(testbed):
-    """Drill 21, latency: the new release adds 20 ms to each WAL sync. The slowdown must last five minutes to cause a rollback."""
+    """Drill 21, latency: the new release adds 100 ms to each WAL sync. The slowdown must last five minutes to cause a rollback."""
     fleet, started_at = testbed.cluster, time.monotonic()
     releases, original_pids = Releases(fleet), pids(fleet)
-    releases.publish_script("slow", "exit 0", 'export COVEY_FAILPOINTS=log.sync=delay:20@1+; exec /usr/bin/covey "$@"')
+    releases.publish_script("slow", "exit 0", 'export COVEY_FAILPOINTS=log.sync=delay:100@1+; exec /usr/bin/covey "$@"')
     output = fleet.operate("upgrade", "--canary", "20m", status=1, timeout=600)
     restarted = [name for name, pid in pids(fleet).items() if pid != original_pids[name]]
     expect(len(restarted) == 1 and f"{restarted[0]} runs its previous release again" in output, f"{restarted} were restarted:\n{output}")

@@ -154,7 +154,7 @@ extension Scenario {
             guard let (report, view) = await status(machine) else { return world.violation("covey status fails") }
             if report.level == .healthy {
                 if liar == nil { return checkOutcome(view) }
-                continue
+                if advised.isEmpty { continue }
             }
             reasons = [report.level.name] + report.reasons
             let general: [Remedy] = view.record?.activeMembership == nil && view.record?.openOperation == nil ? [.apply] : []

@@ -195,8 +195,8 @@ final class SimulatedHost: HostSystem {
 
     func quarantine(reason: String, operation: String) throws(AgentError) -> String {
         guard let data = disk else { return "" }
-        // A learner's data is only a partial copy.
-        if data.cluster.formerVoters.contains(data.member) { world.requireConfirmation(of: .quarantine(host: name), step) }
+        // A learner's data is only a partial copy, and a liar can hide its data from the plan.
+        if liar == nil, data.cluster.formerVoters.contains(data.member) { world.requireConfirmation(of: .quarantine(host: name), step) }
         quarantined.append(data)
         (disk, label) = (nil, "")
         world.version += 1

@@ -51,7 +51,8 @@ import Testing
     @Test func `a member that the quorum needs moves after the dead one is replaced`() throws {
         var view = try Fixture.view()
         view.disconnect("kv2")
-        (view.agents["kv3"]?.needsRestart, view.agents["kv3"]?.needsMove) = (true, true)
+        view.agents["kv3"]?.needsRestart = true
+        view.agents["kv3"]?.needsMove = true
         let replacement: [ChangePlan.Action] = [.prepare("kv4"), .remove("kv2", id: 102, isDead: true), .add("kv4")]
         #expect(try plan([1, 3, 4], from: view).steps.map(\.action) == replacement + [.move("kv3"), .publish])
         #expect(try refusal { try plan([1, 2, 3], from: view) } == "MARGIN")

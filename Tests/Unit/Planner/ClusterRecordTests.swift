@@ -5,6 +5,10 @@ import Planner
 import Testing
 
 @Suite struct ClusterRecordTests {
+    @Test func `no host can raise the revision floor to where it blocks a recovery`() throws {
+        #expect(try Fixture.record { $0.raiseRevisionFloor(to: 1 << 62) }.revisionFloor == 1 << 48)
+    }
+
     @Test func `every field survives encoding`() throws {
         var record = try Fixture.record { $0.open(.outage) }
         record.target = try Fixture.document([1, 2, 4], generation: 2)

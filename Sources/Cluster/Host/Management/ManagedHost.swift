@@ -120,6 +120,10 @@ package final class ManagedHost {
         memberRelease.describe(&seen)
         measurements.describe(&seen)
         drift.compare(with: wanted ?? rendered, &seen)
+        // An aborted operation may have left files that are not those of the inventory in effect.
+        if wanted == nil, let current = machine.knownRecord?.inventory.inventory, current.digest != rendered?.digest, let unit = seen.unit {
+            seen.needsMove = drift.needsMove(to: current, unit)
+        }
         if let finding = HealthFinding(fileErrors: errors.recent) { seen.problems.append(finding.check) }
         seen.wallClock = Int64(Clock.wall())
         return seen

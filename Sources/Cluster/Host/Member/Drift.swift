@@ -67,6 +67,15 @@ package struct Drift {
         seen.differences += unitDifferences(unit).map { .init(kind: .unit, what: $0) }
     }
 
+    /// Whether the member's client URL differs from the one in this inventory, although the host's files may agree with it.
+    func needsMove(to inventory: Inventory, _ unit: AgentPB.UnitState) -> Bool {
+        guard let ledger = machine.knownRecord?.membership, let me = inventory.hosts.first(where: { $0.name == machine.name }) else {
+            return false
+        }
+        // Files that cannot be rendered appear among the differences.
+        return server.needsMove(unit, (try? files.rendered(inventory, me, ledger)) ?? [])
+    }
+
     private func difference(_ file: RenderedFile) -> AgentPB.HostDifference? {
         let path = String(file.path.dropFirst(machine.paths.root.utf8.count))
         let bytes: [UInt8]?

@@ -86,11 +86,12 @@ package final class ServerLifecycle {
         return began.settings != files.flatMap { Self.settings($0.text) }
     }
 
-    /// Whether the server was started with another client URL than these files have, or will have.
+    /// Whether the server has another client URL than these files will have: the one it was started with, or else the one on disk.
     package func needsMove(_ unit: AgentPB.UnitState, _ files: [RenderedFile]) -> Bool {
-        guard !files.isEmpty, let began = recordRunningSettings(unit, files) else { return false }
+        let current = recordRunningSettings(unit, files)?.settings ?? machine.fileErrors.reporting(else: nil) { try settings(files) }
         let isClientURL = { (line: String) in line.hasPrefix("listen-client-urls") }
-        return began.settings.filter(isClientURL) != files.flatMap { Self.settings($0.text) }.filter(isClientURL)
+        guard !files.isEmpty, let url = current?.first(where: isClientURL) else { return false }
+        return url != files.flatMap { Self.settings($0.text) }.first(where: isClientURL)
     }
 
     /// Called periodically, because an agent may have been killed between writing a unit's file and reloading systemd. A reload without

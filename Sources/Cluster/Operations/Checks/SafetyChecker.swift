@@ -57,8 +57,11 @@ package struct SafetyChecker: Sendable {
         let healthy = voters.filter { view.members[$0.name]?.isHealthy == true }
         let known = (view.record?.hosts ?? []).filter { old in !inventory.hosts.contains { $0.name == old.name } } + inventory.hosts
         let checksCertificates = context.checks.contains(.certificates)
+        // A member that has yet to move is not at the inventory's client URL. Its move verifies it.
+        let moving = view.agents.filter(\.value.needsMove).map(\.key).filter { !context.joining.contains($0) }
         let all = await voters.concurrentMap { member in
-            await voter(member.name, view, checksCertificates ? known.first { $0.name == member.name } : nil, inventory)
+            let host = known.first { $0.name == member.name && !moving.contains($0.name) }
+            return await voter(member.name, view, checksCertificates ? host : nil, inventory)
         }
         for (member, voter) in zip(voters, all) {
             facts.voters[member.name] = voter
@@ -87,7 +90,7 @@ package struct SafetyChecker: Sendable {
         facts.sinceElection = ElectionMonitor.secondsSince(term: facts.term, reports, operation: view.record?.operation, now: runtime.now)
         facts.laggingVoters = LagMonitor.laggingVoters(of: reports, among: Set(healthy.map(\.name)))
         if checksCertificates {
-            let hosts = inventory.hosts.filter { names.contains($0.name) }
+            let hosts = inventory.hosts.filter { names.contains($0.name) && !moving.contains($0.name) }
             facts.connectivity = await ConnectivityProber(agents, inventory).connectivity(
                 members: hosts.filter { staying.contains($0.name) && facts.voters[$0.name]?.isHealthy == true },
                 joining: hosts.filter { !staying.contains($0.name) })

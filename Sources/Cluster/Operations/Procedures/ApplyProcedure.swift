@@ -240,7 +240,8 @@ package final class ApplyProcedure: Procedure {
                 if plan.joining.contains(name), operation.record.allows(.quarantine(host: name)) { try await hosts.clearForNewMember(name) }
             }
         case .move(let name):
-            return phase { try await members.move(name) }
+            let soak = Phase.unlisted { try await operation.runtime.pause(operation.environment.soak, before: "the next move") }
+            return phase { try await members.move(name) } + (name == plan.moving.last ? [] : [soak])
         case .publish:
             return phase { try await hosts.publish() }
         case .repair(let name, let repair):

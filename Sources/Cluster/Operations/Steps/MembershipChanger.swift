@@ -232,6 +232,7 @@ package struct MembershipChanger: Sendable {
             try await CertificateProvisioner(operation).provision([name], isForced: true)
             try await MemberRestarter(operation).prepareToStop(name)
             try await operation.commit { record in record.membership?.update(name) { $0.peerURL = url } }
+            try await hosts.prepareToStart(name)
             try await hosts.render([name])
             try await hosts.control([name], [.unmask, .enable, .restart])
         }

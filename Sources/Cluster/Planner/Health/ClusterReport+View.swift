@@ -17,7 +17,8 @@ extension ClusterReport {
         evidence.unreachableAgents = Set(view.unreachable.keys)
         // Certificates are judged by the hosts' median clock, so that one wrong clock, even this machine's, raises no false alarm.
         let clocks = (view.agents.values.map(\.wallClock) + [Int64(clamping: now)]).map { $0 / 1_000_000_000 }.sorted()
-        let time = clocks[clocks.count / 2]
+        let own = Int64(now / 1_000_000_000)
+        let time = max(clocks[(clocks.count - 1) / 2], min(own, clocks[clocks.count / 2]))
         var certificates: [String: Int64] = [:]
         for (host, agent) in view.agents {
             certificates[host] = agent.certificates.map { $0.notAfter - time }.min()
@@ -99,6 +100,10 @@ extension ClusterReport {
             guard let agent = view.agents[name] else {
                 let replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? [.enroll(host: name)]
                 guard health?.isHealthy != true else { continue }
+                let listed = view.members.values.filter(\.isHealthy).flatMap { $0.members ?? [] }
+                if listed.contains(where: { $0.id == member.memberID && $0.peerUrl != member.peerURL }) {
+                    advise("other members know \(name) at another address. If it has moved, correct the inventory", [.enroll(host: name)])
+                }
                 // A replacement needs a quorum.
                 let remedies = [.startAgent(host: name)] + (level == .noQuorum ? [] : replacement)
                 advise("\(name) may be down, or cut off from this machine", remedies)
@@ -141,6 +146,9 @@ extension ClusterReport {
             if let listed = inventory.hosts.first(where: { $0.name == name })?.address, listed != agent.address {
                 drift.append("\(name) responds at \(agent.address), not at \(listed)")
             }
+            if isMember, agent.needsMove, !isBusy {
+                worsen(.atRisk, "\(name) does not listen for clients where the inventory in effect says", .apply)
+            }
             if isMember, agent.needsRestart, agent.isRunning, !isBusy {
                 let remedy = voters.count > 1 ? Remedy.apply : .restart(host: name)
                 drift.append("\(name) still runs with its previous settings: \(remedy.command(file: file))")
@@ -160,7 +168,7 @@ extension ClusterReport {
 
     private mutating func assessClocks(_ view: ClusterView, time: Int64) {
         let clocks = view.agents.mapValues { $0.wallClock / 1_000_000_000 }.sorted { $0.key < $1.key }
-        guard clocks.count > 1, clocks.contains(where: { abs($0.value - time) > Self.clockSkewMax }) else { return }
+        guard clocks.contains(where: { abs($0.value - time) > Self.clockSkewMax }) else { return }
         let own = Int64((observed ?? 0) / 1_000_000_000)
         for (name, clock) in clocks {
             // The majority may be the ones that are wrong.

@@ -57,6 +57,16 @@ package struct ClusterView: Sendable {
             "If the host has moved, enroll it there. If this file is outdated, fetch the one in effect", .enroll(host: host.name), .pull)
     }
 
+    /// Refuses other data directories for hosts that have been configured, because their agents would no longer find the data.
+    package func checkDirectories(of inventory: Inventory, on hosts: [String]) throws(Refusal) {
+        guard let current = record?.inventory.inventory, hosts.contains(where: { agents[$0]?.inventoryDigest.isEmpty != true }),
+            (current.dataDirectory, current.walDirectory) != (inventory.dataDirectory, inventory.walDirectory)
+        else { return }
+        throw Refusal(
+            "DATA", "storage.dataDir or storage.walDir differs from the inventory in effect, but hosts cannot move their data",
+            "Revert the setting. To use another disk, mount it at the old path, and rebuild one member at a time.")
+    }
+
     /// Refuses if most voters run, but do not let their agents log in. They may well be serving.
     package func checkMembersAcceptAgents() throws(Refusal) {
         guard let ledger, ledger.voters.isMajority({ members[$0.name]?.isLoginRefused == true }) else { return }

@@ -122,6 +122,8 @@ package struct ChangePlanner {
                 .checkDisk(host: name))
         }
         if agent.isProvenEmpty || isLeaving { return }
+        // An interrupted bootstrap has started the server, which has not written anything yet.
+        if agent.data?.state == .absent, view.ledger?.state == .pending, view.ledger?.member(named: name) != nil { return }
         switch view.dataOwner(on: name) {
         case .currentMember: return
         case .formerMember: break
@@ -195,7 +197,16 @@ package struct ChangePlanner {
             return member.wasStarted && known.contains { $0 != nil && $0 != wanted }
         }
         // A member with a new client URL is moved too, because its agent could not reach it between the publication and its restart.
-        let moving = needed.filter { readdressed.contains($0) || view.agents[$0.name]?.needsMove == true }
+        let unordered = needed.filter { member in
+            readdressed.contains(member)
+                || member.wasStarted && view.agents[member.name]?.needsMove == true && view.dataOwner(on: member.name) == .currentMember
+        }
+        // Those that are stopped or do not serve come first, because they add to the quorum, and the leader last.
+        func rank(_ member: Ledger.Member) -> Int {
+            guard view.members[member.name]?.isReachable == true else { return 0 }
+            return !healthy.contains(member.memberID) ? 1 : member.name == view.leader ? 3 : 2
+        }
+        let moving = unordered.sorted { (rank($0), $0.name) < (rank($1), $1.name) }
         try checkHosts(remaining)
         // A server cannot start at an address that its host no longer has.
         for host in inventory.hosts where needed.contains(where: { $0.name == host.name }) && view.agents[host.name]?.isRunning == false {
@@ -252,13 +263,7 @@ package struct ChangePlanner {
     }
 
     private func checkHosts(_ members: [Ledger.Member]) throws(Refusal) {
-        if let current = view.record?.inventory.inventory, !members.isEmpty,
-            (current.dataDirectory, current.walDirectory) != (inventory.dataDirectory, inventory.walDirectory)
-        {
-            throw Refusal(
-                "DATA", "storage.dataDir or storage.walDir differs from the inventory in effect, but members cannot move their data",
-                "Revert the setting. To use another disk, mount it at the old path, and rebuild one member at a time.")
-        }
+        try view.checkDirectories(of: inventory, on: members.map(\.name))
         for member in members {
             guard let agent = view.agents[member.name] else { continue }
             if ["covey", "etcd"].contains(agent.engine), agent.engine != inventory.engine.name {

@@ -70,6 +70,9 @@ package struct ClusterRecord: Sendable, Equatable {
         membership?.members.map { $0.host(clientPort: target.inventory.hosts.first?.clientPort ?? 2379) } ?? []
     }
 
+    /// Hosts report the revision, so it is limited to a value that cannot keep a later recovery from bumping it.
+    package mutating func raiseRevisionFloor(to revision: Int64) { revisionFloor = max(revisionFloor, revision.bounded) }
+
     package func allows(_ loss: Loss) -> Bool { openOperation?.losses.contains(loss.key) == true }
 
     package func hasEnded(_ token: String) -> Bool { endedTimelines.contains { $0.token == token } }
