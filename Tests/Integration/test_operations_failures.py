@@ -197,6 +197,9 @@ def test_abandoned_hosts_are_the_last_resort_if_the_survivor_is_lost(env, direct
         host.start()
         until(lambda: host.record() == cluster.n1.record() and not host.server_pid(), host.name + " has not stopped its old member")
     assert "CERTAIN DATA LOSS" in operator.covey("recover", "plan")
+    operator.configure(server="{engine: etcd}")
+    assert "set up for engine covey" in operator.covey("recover", "apply", "recovery-main.json", "--yes", code=3)
+    operator.configure(server=None)
     recover(operator, operator.wait_for_status("NO-QUORUM"))
     operator.wait_until_healthy()
     operator.expect_keys()
@@ -266,7 +269,7 @@ def test_decommissioned_data_comes_back_from_quarantine(env, directory):
     operator.expect_keys()
     assert all(entry in cluster.host(name).quarantine() for name, (entry,) in entries.items())
 
-    # No revision is used twice, although the data that had the higher ones is out of sight.
+    # No revision is used twice, although the data that had the higher ones is not visible.
     revision = operator.status()["revision"]
     operator.covey("decommission", "--yes")
     operator.covey("quarantine", "restore", "n2", entries["n2"][0], "--yes")
@@ -351,3 +354,17 @@ def test_members_are_replaced_with_a_login_in_place_of_client_certificates(env, 
     operator.wait_for_status("AT-RISK")
     operator.covey("member", "replace", "n1", "n4", "--yes", "--catch-up-timeout", "1m")
     operator.wait_until_healthy(["n2", "n3", "n4"])
+
+
+@pytest.mark.thorough
+def test_quorum_is_lost_during_a_migration_with_tls_and_the_survivor_is_already_migrated(env, directory):
+    cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
+    operator = cluster.operator
+    migration = operator.start("migrate", "--to", "covey", "--yes", "--soak", "10m")
+    migration.wait_for("[ok ] 1/")
+    migration.kill()
+    for host in cluster.voters:
+        if not (host.data / "member/covey.json").exists():
+            host.kill()
+    recover(operator, operator.wait_for_status("NO-QUORUM"))
+    operator.expect_keys()

@@ -186,6 +186,12 @@ private func bare(_ name: String) -> VoterRecoveryState { VoterRecoveryState(nam
         #expect(OfflineMemberState(.object([])) == nil)
     }
 
+    @Test func `no believed report bumps the data beyond what can be recovered again`() throws {
+        let reports = (1...62).flatMap { [Int64(1) << $0 - 1, Int64(1) << $0] }.filter(RevisionBump.isPlausible)
+        let bump = try #require(RevisionBump.bump(restored: 12, seen: reports.max() ?? 0))
+        #expect(bump > 1 << 48 && 12 + bump < RevisionBump.revisionMax / 2)
+    }
+
     @Test(arguments: [(977, 977, 1_000_000_000), (977, 1_200, 1_000_000_223), (5, 1, 1_000_000_000)] as [(Int64, Int64, Int64)])
     func `the revision is bumped far beyond any that was seen`(restored: Int64, seen: Int64, bump: Int64) {
         #expect(RevisionBump.bump(restored: restored, seen: seen) == bump)

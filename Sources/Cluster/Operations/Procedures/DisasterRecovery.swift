@@ -53,6 +53,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         try coordinator.checking {
             for host in coordinator.inventory.hosts where hosts.contains(host.name) { try view.checkAddress(of: host) }
         }
+        try await checkServerCanStart(coordinator, view, hosts)
         try checkLostHostsAreOff(view)
         try coordinator.inventory.refuseToStop(hosts)
         try CertificateProvisioner.checkCanProvision([spec.host], coordinator.inventory, view, coordinator.environment)
@@ -66,6 +67,9 @@ package struct DisasterRecovery: EmergencyProcedure {
             coordinator.console.show(
                 "  - \(coordinator.file) differs from the inventory in effect, and REPLACES it. To keep that one: \(pull)\n")
         }
+        if view.members.values.contains(where: { !RevisionBump.isPlausible($0.facts?.revision ?? 0) }) {
+            coordinator.console.show("  - A member reports a forged revision. The new ones are LOWER, so restart all clients afterwards.\n")
+        }
         if view.record == nil {
             coordinator.console.show(
                 "  - No host has the cluster record. Certificates that were issued after the recovery kit or backup was written are\n"
@@ -74,6 +78,21 @@ package struct DisasterRecovery: EmergencyProcedure {
         proposal.acceptors = hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true || $0 == spec.host }
         (proposal.isEmergency, proposal.requiresAllHosts) = (true, true)
         return proposal
+    }
+
+    /// The server starts only after the old timeline has ended, so whatever could prevent that must be found now.
+    private func checkServerCanStart(_ coordinator: Coordinator, _ view: ClusterView, _ hosts: [String]) async throws(OperationError) {
+        let inventory = coordinator.inventory
+        try coordinator.checking {
+            try view.checkDirectories(of: inventory, on: hosts)
+            guard let engine = view.record?.inventory.inventory.engine.name, engine != inventory.engine.name,
+                hosts.contains(where: { view.agents[$0]?.inventoryDigest.isEmpty == false })
+            else { return }
+            throw Refusal(
+                "ENGINE", "the hosts are set up for engine \(engine), but the inventory specifies \(inventory.engine.name)",
+                "Set engine: \(engine), or fetch the inventory that is in effect. Migrate afterwards", .pull)
+        }
+        try await SafetyChecker(coordinator).compareHosts([spec.host], inventory)
     }
 
     /// Members that cannot be stopped would keep serving the old timeline beside the new one, if they are a majority.
@@ -99,6 +118,10 @@ package struct DisasterRecovery: EmergencyProcedure {
         let kubernetes = apiServers.joined(separator: ", ")
         var phases: [Phase] = []
         if !isSwitched {
+            // A host that rejects the release must do so while the old members still run.
+            if view.agents[spec.host]?.activeRelease.isEmpty == true || operation.inventory.artifact.file != nil {
+                phases.append(.unlisted { try await ReleaseDistributor(operation).stage([spec.host]) })
+            }
             if !apiServers.isEmpty {
                 phases.append(Phase("api servers", "stopped on \(kubernetes)") { try await stopAPIServers(apiServers, operation) })
             }
@@ -231,7 +254,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         try await hosts.start(operation.voters)
         try await hosts.waitUntilHealthy(name, seconds: 3_600)
         let facts = await operation.probeMembers().members[name]?.facts
-        try await operation.commit { $0.revisionFloor = max($0.revisionFloor, facts?.revision ?? 0) }
+        try await operation.commit { $0.raiseRevisionFloor(to: facts?.revision ?? 0) }
         // A full store refuses writes, and only clients can free its space.
         if let facts, facts.errors.contains(where: { $0.contains("NOSPACE") }) || facts.storeBytes >= operation.inventory.quotaBytes {
             return operation.console.log(name, "the data fills the quota, so writes will fail; afterwards, see: covey status")

@@ -38,14 +38,15 @@ package struct RecoveryPlanner: Sendable {
         }
     }
 
-    /// The hosts with the data of former members, if that is all that is left. Abandoned hosts keep it when they return after a recovery.
-    private static func lastResorts(_ view: ClusterView) -> [String] {
-        guard !view.agents.keys.contains(where: { view.dataOwner(on: $0) == .currentMember }) else { return [] }
-        return view.agents.keys.sorted().filter { view.dataOwner(on: $0) == .formerMember }
+    /// Falls back on the data of former members if no member has any that can be read. Abandoned hosts keep theirs after a recovery.
+    package func assess(_ view: ClusterView) async -> RecoveryAssessment {
+        let current = await assess(view, former: [])
+        let former = view.agents.keys.sorted().filter { view.dataOwner(on: $0) == .formerMember }
+        if case .hasQuorum = current.verdict { return current }
+        return current.best != nil || former.isEmpty ? current : await assess(view, former: former)
     }
 
-    package func assess(_ view: ClusterView) async -> RecoveryAssessment {
-        let former = Self.lastResorts(view)
+    private func assess(_ view: ClusterView, former: [String]) async -> RecoveryAssessment {
         let voters = view.ledger?.members.map(\.name) ?? coordinator.inventory.voters.map(\.name)
         let names = voters + former.filter { !voters.contains($0) }
         let distrustsMember = voters.contains(where: coordinator.agents.excluded.contains)
@@ -62,6 +63,8 @@ package struct RecoveryPlanner: Sendable {
             do throws(OperationError) { voter.offlineState = try await offlineState(name) } catch {
                 voter.problem = error.text.replacing("agent on \(name): ", with: "").reported
             }
+            // A former member writes its files when its host returns, so their time says nothing about the data.
+            if former.contains(name) { voter.offlineState?.changed = 0 }
             if let state = voter.offlineState, let host = coordinator.inventory.hosts.first(where: { $0.name == name }) {
                 voter.isCutOff =
                     agent.address == host.address && state.members.contains { $0.id == state.member && !$0.peerURLs.contains(host.peerURL) }
@@ -72,7 +75,13 @@ package struct RecoveryPlanner: Sendable {
             }
             return voter
         }
-        guard former.isEmpty, let ledger = view.ledger else { return RecoveryAssessment(reports) }
+        guard former.isEmpty, let ledger = view.ledger else {
+            // The latest timeline has the most recent data, however few hosts are left of it.
+            let timelines = ((view.record?.endedTimelines ?? []) + (view.ledger.map { [$0.timeline] } ?? [])).map {
+                ClusterID($0.clusterId)
+            }
+            return RecoveryAssessment(reports, cluster: timelines.last { id in reports.contains { $0.offlineState?.cluster == id } })
+        }
         let ids = Dictionary(ledger.members.map { ($0.name, MemberID($0.memberID)) }) { first, _ in first }
         var assessment = RecoveryAssessment(reports, cluster: ClusterID(ledger.timeline.clusterId)).usingRaftConfiguration(ids: ids)
         let acceptors = view.record?.acceptors ?? []
@@ -115,8 +124,8 @@ package struct RecoveryPlanner: Sendable {
             best.name, lost: lost, changed: UTCTime.stamp(state.changed.bounded) + " UTC")
         if view.dataOwner(on: best.name) == .formerMember {
             losses = [
-                "CERTAIN DATA LOSS: \(best.name) is no longer a member. Everything that was written after its last write, at "
-                    + "\(UTCTime.stamp(state.changed.bounded)) UTC, is lost. A backup may be more recent: covey backup ls"
+                "CERTAIN DATA LOSS: \(best.name) is no longer a member, and its data ends at revision \(restored), at an unknown time. "
+                    + "Everything that was written since then is lost. A backup may be more recent: covey backup ls"
             ]
         }
         return RecoveryPlan(
@@ -148,9 +157,11 @@ package struct RecoveryPlanner: Sendable {
     }
 
     package static func bump(restored: Int64, seen: Int64, _ view: ClusterView) throws(OperationError) -> Int64 {
-        guard let bump = RevisionBump.bump(restored: restored, seen: max(seen, view.record?.revisionFloor ?? 0)) else {
+        let highest = max(RevisionBump.isPlausible(seen) ? seen : 0, view.record?.revisionFloor ?? 0)
+        guard restored < RevisionBump.revisionMax, let bump = RevisionBump.bump(restored: restored, seen: highest) else {
             throw OperationError(
-                code: 3, text: "revision \(seen) is too close to the maximum to be bumped; exclude the host that reports it")
+                code: 3, text: "the data has revision \(restored), which only tampering can explain; use other data, such as a backup",
+                remedies: [.restore])
         }
         return bump
     }

@@ -96,7 +96,9 @@ package struct HostSteps: Sendable {
         let report = try await operation.agents.observe(name, policy: .repeatable)
         let isRecovering = operation.record.membership?.isClosed == true
         if isRecovering || report.certificates.isEmpty { try await CertificateProvisioner(operation).provision([name]) }
-        if report.activeRelease.isEmpty, isRecovering || operation.inventory.installedBinary == nil {
+        // An interrupted migration may have left a release of Covey active on a host that recovers with etcd.
+        let mayHaveWrongRelease = report.activeRelease.isEmpty || operation.inventory.engine.binary != nil
+        if isRecovering ? mayHaveWrongRelease : report.activeRelease.isEmpty && operation.inventory.installedBinary == nil {
             try await ReleaseDistributor(operation).stageAndActivate([name])
         }
         if isRecovering || report.inventoryDigest.isEmpty { try await render([name]) }

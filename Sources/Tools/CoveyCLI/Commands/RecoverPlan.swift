@@ -118,7 +118,7 @@ private struct RecoverPlanCommand {
             list.add(
                 [
                     voter.name, server, "\(offlineState.end)", "\(offlineState.commit)", offlineState.revision.map { "\($0)" } ?? "-",
-                    UTCTime.stamp(offlineState.changed.bounded), note,
+                    offlineState.changed > 0 ? UTCTime.stamp(offlineState.changed.bounded) : "unknown", note,
                 ], nil)
         }
         return list.text
