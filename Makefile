@@ -18,11 +18,17 @@ HARDENED := --disable-local-rpath -Xswiftc -no-toolchain-stdlib-rpath -Xlinker -
 	-Xcc -fstack-protector-strong
 # Debug information costs a seventh of the build, and packages are stripped. To debug or profile by line: make release DEBUG_INFO=dwarf
 DEBUG_INFO ?= none
-RELEASE := swift build -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) -Xswiftc -enforce-exclusivity=unchecked $(HARDENED)
+# The release binary must run on hosts where nothing was installed for it, so it contains every library but the C and C++ runtimes and
+# libsystemd. Copies of their pkg-config files lead the linker to a directory that has only their archives.
+STATIC_LIBRARIES := ssl crypto crypt nghttp2 lmdb yaml zstd z
+COMMIT := $(shell git describe --always --abbrev=12 --dirty --exclude='*' 2>/dev/null)
+LINK_OBJECT := .build/link/commit-$(COMMIT).o
+RELEASE := swift build -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) -Xswiftc -enforce-exclusivity=unchecked \
+	$(HARDENED) --pkg-config-path .build/link -Xlinker $(LINK_OBJECT)
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps build release tools up check test bench simulate simulate-operations attack fuzz soak sanitize drill transcripts units lint format proto package image kubernetes docs reference clean
+.PHONY: help deps build release tools up check test bench simulate simulate-operations attack fuzz soak sanitize drill transcripts units lint format proto package image dist kubernetes docs reference clean
 
 help:
 	@grep -E '^[-a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
@@ -55,17 +61,24 @@ endef
 build: .deps/libraries ## debug build of everything
 	swift build
 
-release: .deps/libraries ## build the release binary: .build/release/covey
+$(LINK_OBJECT): Units/package/link.c .deps/libraries
+	@rm -rf $(@D) && mkdir -p $(@D)
+	@for name in $(STATIC_LIBRARIES); do ln -s "$$(clang -print-file-name=lib$$name.a)" $(@D); done
+	@for name in openssl libssl libcrypto libcrypt libnghttp2 lmdb yaml-0.1 libzstd zlib libsystemd; do \
+		sed 's|-L$${[a-z]*}|-L$(@D)|g' "$$(pkg-config --variable=pcfiledir $$name)/$$name.pc" > $(@D)/$$name.pc; done
+	@clang -c -O2 -fPIC -fno-math-errno -DCOMMIT='"$(COMMIT)"' -o $@ $<
+
+release: $(LINK_OBJECT) ## build the release binary: .build/release/covey
 	$(RELEASE) --product covey
 	@Units/package/hardened .build/release/covey
 
-tools: .deps/libraries ## build the simulators and the generator of random requests
+tools: $(LINK_OBJECT) ## build the simulators and the generator of random requests
 	$(RELEASE) --product covey-sim
 	$(RELEASE) --product covey-opsim
 	$(RELEASE) --product covey-fuzz
 
 up: release ## build, and run a cluster on this machine
-	@Tests/up.sh
+	@.build/release/covey up
 
 check: deps ## lint, build, and run the tests that need no external tool (about a minute)
 	@Tests/check.sh
@@ -73,7 +86,7 @@ check: deps ## lint, build, and run the tests that need no external tool (about 
 test: deps ## run all tests: unit, integration, simulation and drills
 	@Tests/run.sh
 
-bench: deps ## benchmark Covey and etcd in the same run: make bench CASE='put range'
+bench: deps $(LINK_OBJECT) ## benchmark Covey and etcd in the same run: make bench CASE='put range'
 	$(RELEASE) --product covey
 	$(RELEASE) --product covey-bench
 	.build/release/covey-bench --write docs/PERFORMANCE.md $(CASE)
@@ -98,6 +111,11 @@ sanitize: deps ## run the tests under the address and thread sanitizers
 
 package: deps release ## build the Debian package, in .build/package
 	Units/package/build .build/release/covey .build/package
+
+dist: .deps/libraries release ## build the tarball, packages, image, SBOM and checksums, in .build/dist: make dist SIGNING_KEY=FILE
+	$(call install_missing,dpkg-dev rpm python3 openssh-client)
+	rm -rf .build/dist
+	Units/package/dist .build/release/covey .build/dist $(SIGNING_KEY)
 
 image: deps release ## build the container image, in .build/image
 	Units/image/build .build/release/covey .build/image

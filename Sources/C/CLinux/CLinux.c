@@ -111,6 +111,11 @@ int covey_spawn_confined(int program, char *const *words, int input, int output,
     _exit(127);
 }
 
+int covey_pipe(int *ends) { return pipe2(ends, O_CLOEXEC); }
+
+// Units/package/link.c overrides this.
+__attribute__((weak)) const char *covey_commit(void) { return ""; }
+
 int covey_has_ended(int process) {
     siginfo_t state = {0};
     return waitid(P_PID, (id_t)process, &state, WEXITED | WNOWAIT | WNOHANG) != 0 || state.si_pid != 0;

@@ -2,6 +2,7 @@
 
 import COpenSSL
 import Crypto
+import Glibc
 import Linux
 import Primitives
 
@@ -65,6 +66,10 @@ import Primitives
         guard configuration.verification == .required else { return [] }
         if configuration.trustedCAFiles.isEmpty {
             unsafe SSL_CTX_set_default_verify_paths(context)
+            // The default paths are those of Debian, where the binary was built. These are the bundles of RHEL and SUSE.
+            for bundle in ["/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"] where unsafe getenv("SSL_CERT_FILE") == nil {
+                unsafe SSL_CTX_load_verify_file(context, bundle)
+            }
             ERR_clear_error()
             return []
         }

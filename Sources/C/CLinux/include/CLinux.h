@@ -53,6 +53,12 @@ int covey_clock_is_synchronised(void);
 // and sets errno.
 int covey_spawn_confined(int program, char *const *words, int input, int output, unsigned user, unsigned group);
 
+// Creates a pipe that no child inherits, even one that another thread starts at the same moment.
+int covey_pipe(int *ends);
+
+// The commit that this binary was built from; empty unless the Makefile linked it.
+const char *covey_commit(void);
+
 // True if a child has ended. The child can still be waited for.
 int covey_has_ended(int process);
 
