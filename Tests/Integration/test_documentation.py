@@ -1,21 +1,18 @@
 """Runs the commands of the README and of the local tutorial, and checks every `covey` command line in the guides against `--help`."""
 
-import contextlib
 import functools
 import os
 import re
-import signal
-import socket
 import subprocess
 from pathlib import Path
 
 import pytest
 
+from harness.local import Laptop
+
 ROOT = Path(__file__).resolve().parents[2]
 GUIDES = ["README.md", "docs/README.md"] + sorted(
     str(path.relative_to(ROOT)) for part in ("tutorials", "how-to", "concepts") for path in (ROOT / "docs" / part).glob("*.md"))
-INVENTORY = "Inventory/local.yaml"
-PORT = re.compile(r"\b[123]23(?:79|80|81)\b")
 FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)
 # Only limits how long a broken run takes.
 TIMEOUT_SECONDS = 300
@@ -29,64 +26,12 @@ def binary(pytestconfig):
 # Running the commands
 
 
-@contextlib.contextmanager
-def process_group(command, **options):
-    """Starts a process, and at the end kills it together with everything it has left running."""
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT, start_new_session=True, **options) as process:
-        try:
-            yield process
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-
-
 @pytest.fixture
-def with_free_ports():
-    """A function that replaces the documented ports in a text by ports that are reserved for this test."""
-    with contextlib.ExitStack() as stack:
-        @functools.cache
-        def reserve(_documented):
-            # A bound socket that does not listen keeps the kernel from assigning its port, but lets the member bind it.
-            reservation = stack.enter_context(socket.socket())
-            reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            reservation.bind(("127.0.0.1", 0))
-            return str(reservation.getsockname()[1])
-
-        yield lambda text: PORT.sub(lambda match: reserve(match[0]), text)
-
-
-@pytest.fixture
-def run_script(binary, with_free_ports, directory):
-    """Does what `make up` does after the build, in a stand-in for a checkout. Yields a function that runs a script there."""
-    checkout = Path(directory)
-    (checkout / ".build/release").mkdir(parents=True)
-    (checkout / ".build/release/covey").symlink_to(binary)
-    (checkout / INVENTORY).parent.mkdir()
-    # Other tests share the disk, and `covey status` fails when it is slow.
-    (checkout / INVENTORY).write_text(with_free_ports((ROOT / INVENTORY).read_text()) + "  storage: {maxFsyncP99: 1s}\n")
-    environment = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "COVEY"))}
-    # They also share the CPUs, and a system's OpenSSL configuration can select a much slower key exchange.
-    environment.update(ETCDCTL_DIAL_TIMEOUT="60s", ETCDCTL_COMMAND_TIMEOUT="60s", OPENSSL_CONF="/dev/null")
-
-    def run(script):
-        # A file instead of a pipe: a background job of the script would keep a pipe open.
-        log = checkout / "script.log"
-        command = ["bash", "-euxo", "pipefail", "-c", with_free_ports(script)]
-        with log.open("w") as file, process_group(command, cwd=checkout, env=environment, stdout=file) as shell:
-            status = shell.wait(TIMEOUT_SECONDS)
-        assert status == 0, log.read_text()
-        return log.read_text()
-
-    command = [binary, "up", INVENTORY, "--timeout", f"{TIMEOUT_SECONDS}s"]
-    with process_group(command, cwd=checkout, env=environment, stdout=subprocess.PIPE, text=True) as up:
-        lines = []
-        for line in up.stdout:
-            lines.append(line)
-            if "In another shell" in line:
-                break
-        else:
-            pytest.fail("covey up exited before the cluster was ready:\n" + "".join(lines))
-        yield run
+def run_script(binary, directory):
+    """Does what `make up` does after the build, in a stand-in for a checkout. Returns a function that runs a script there."""
+    laptop = Laptop(binary, directory)
+    laptop.up()
+    return lambda script: laptop.run("bash", "-euxo", "pipefail", "-c", script).stdout
 
 
 def local_session(text):
@@ -104,9 +49,8 @@ def test_readme_session(run_script):
 
 def test_local_tutorial(run_script):
     output = run_script(local_session((ROOT / "docs/tutorials/local-cluster.md").read_text()))
-    assert "\ngreeting\nhello\n" in output
-    assert "local  HEALTHY" in output
-    assert "TOTAL KEYS" in output
+    assert output.count("\ngreeting\nhello\n") == 2 and output.count("local  HEALTHY") == 2
+    assert "all keys" in output and "FAIL 0" in output and re.search(r"^m4 +(voter|leader) +ok", output, re.M)
 
 
 # Checking command lines
@@ -150,6 +94,21 @@ def problems(binary, arguments):
 def test_commands_and_flags_exist(binary, document):
     lines = command_lines((ROOT / document).read_text())
     assert [problem for arguments in lines for problem in problems(binary, arguments)] == []
+
+
+def test_help_lists_every_command_with_examples_that_exist(binary):
+    pages = subprocess.run([binary, "man"], stdout=subprocess.PIPE, text=True, check=True).stdout.split()
+    commands = {page[len("covey-"):-2] for page in pages if page.startswith("covey-")}
+    overview = help_text(binary)
+    assert commands <= set(re.findall(r"^  ([a-z]+)  ", overview, re.M))
+    assert max(map(len, overview.splitlines())) <= 80
+    # These have etcd's help texts.
+    for command in sorted(commands - {"ctl", "util", "server"}):
+        listed = help_text(binary, command).partition("\nCOMMANDS:\n")[2].partition("\n\n")[0]
+        for path in [[command, name] for name in re.findall(r"^\s+(\S+)", listed, re.M)] or [[command]]:
+            examples = re.findall(r"^\s+covey (%s.*)" % " ".join(path), help_text(binary, *path).partition("Examples:")[2], re.M)
+            assert examples, "covey %s has no example" % " ".join(path)
+            assert [problem for example in examples for problem in problems(binary, example.partition(" > ")[0].split())] == []
 
 
 @pytest.mark.parametrize("line", [

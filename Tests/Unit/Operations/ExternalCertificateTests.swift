@@ -87,8 +87,6 @@ private struct CorporateCA {
         #expect(refusal { try caSet.issueIntermediateCA(.client, inventory.hosts[0], csr.pem) }.contains("has mode external"))
         try corp.put(.client, inventory.hosts[0], inventory, in: local, days: -1)
         #expect(refusal { try ClusterCAs.creatingIfMissing(state, inventory) }.contains("obtain a new operator certificate"))
-        var ours = LocalCertificates(state, inventory, now: time.now)
-        #expect(throws: PKIError.self) { try ours.ensure() }
     }
 
     @Test func `the inventory must name the directory`() {

@@ -1,6 +1,6 @@
 // Starts a member as a child process. The child arranges to exit with its parent, and then executes the server.
 //
-//     covey up  --spawn-->  covey run-member PID --name=m1 ...  --exec-->  covey server --name=m1 ...
+//     agent     --spawn-->  covey run-member PID --name=m1 ...  --exec-->  covey server --name=m1 ...
 //               --spawn-->  covey run-member PID --binary PATH --name=m1 ...  --exec-->  PATH --name=m1 ...
 
 import Glibc
@@ -17,7 +17,7 @@ package enum MemberProcess {
     /// Called in the child process. Returns only on failure.
     package static func execServer(_ words: [String]) -> Int32 {
         guard let parent = words.first.flatMap({ pid_t($0) }) else {
-            TerminalOutput.error("covey \(subcommandName) is used internally by `covey up`\n")
+            TerminalOutput.error("covey \(subcommandName) is used internally by the agent\n")
             return 2
         }
         guard SupervisedProcess.endWithParent(parent, SIGTERM) else { return 1 }

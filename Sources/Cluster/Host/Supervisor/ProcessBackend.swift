@@ -194,6 +194,7 @@ package final class ProcessBackend: ServiceBackend {
         let isOurs = inventory?.engine.binary == nil
         let words = MemberProcess.commandLine(
             (release.isEmpty || !isOurs ? [] : ["server"]) + flags, binary: release.isEmpty ? inventory?.engine.binary : release)
+        LogTail.rotate(log(cluster), atBytes: 16 << 20)
         services[cluster]?.logStart = LogTail.size(log(cluster))
         do throws(SystemError) {
             let process = try SupervisedProcess.start(binary, words, log: log(cluster))

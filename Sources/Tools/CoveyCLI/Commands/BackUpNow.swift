@@ -86,7 +86,19 @@ extension ClusterCommand {
 extension OperatorSession {
     /// The elected backup host, and the state of its backups.
     fileprivate func backupHost() async throws(OperationError) -> (host: String, report: BackupReport) {
+        // After a bootstrap or a change of members, the hosts need a moment to elect one.
+        let end = runtime.monotonic + (reader.record?.inventory.inventory.backup == nil ? 0 : 20_000_000_000)
+        var reporter = WaitReporter(since: runtime.monotonic)
+        while true {
+            do throws(OperationError) { return try await findBackupHost() } catch {
+                guard runtime.monotonic < end, !runtime.isInterrupted else { throw error }
+                if let line = reporter.line("no host is taking backups yet", at: runtime.monotonic) { console.log(line) }
+                await runtime.sleep(.milliseconds(250))
+            }
+        }
+    }
 
+    private func findBackupHost() async throws(OperationError) -> (host: String, report: BackupReport) {
         var last = "no agent is reachable"
         for host in agents.hosts {
             do throws(OperationError) {
