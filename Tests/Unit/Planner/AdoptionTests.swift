@@ -56,7 +56,8 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(inventory.dataDirectory == "/var/lib/etcd/default" && inventory.quotaBytes == 268_435_456)
         #expect(inventory.engine == .etcd("/usr/bin/etcd") && inventory.voters[0].metricsPort == 9381)
         // Local clients connect over loopback, which must still work with Covey.
-        #expect(inventory.listenAddress == "0.0.0.0")
+        #expect(inventory.listenAddress == nil && inventory.hosts[0].peerListen == [])
+        #expect(inventory.hosts[0].clientListen == ["127.0.0.1", "10.0.0.1"])
         #expect(inventory.compaction == .periodic(8 * 3600 * 1_000_000_000))
         #expect(draft.certificates["kv1"]?["peer-ca.crt"] == "/etc/etcd/peers.crt")
         #expect(draft.certificates["kv1"]?["client.crt"] == "/etc/etcd/server.crt")

@@ -141,7 +141,8 @@ package struct MemberReleaseSelector {
 
     /// Lets the new binary check the existing configuration, so that removed settings are found before anything is restarted.
     package func checkConfiguration(_ release: InstalledRelease) throws(AgentError) {
-        guard release.manifest.engine == "covey",
+        // A file that was rendered for etcd is replaced when the member migrates.
+        guard release.manifest.engine == "covey", machine.renderedInventory?.engine.binary == nil,
             let bytes = try machine.perform({ try FileSystem.readIfExists(machine.paths.configuration + "/server.yaml") })
         else { return }
         let reason = try machine.perform { () throws(PKIError) in

@@ -246,7 +246,6 @@ package struct AdoptionDraft: Sendable, Equatable {
         let binary: ValidatedPath? = majority(binaries).flatMap { validated($0, "the etcd binary") }
         out += "  server: {engine: etcd\(binary.map { ", binary: \($0.yaml)" } ?? "")}\n"
         out += storage() + tuning()
-        if listensOnOtherAddresses { out += "  network: {listen: 0.0.0.0}\n" }
         let leaves = "{mode: external, directory: \(QuotedScalar.text(Self.directory(name.description)))}"
         // Make unencrypted traffic obvious to anyone who reads the file.
         let open = "{mode: none}  # not encrypted in the adopted cluster"
@@ -295,12 +294,24 @@ package struct AdoptionDraft: Sendable, Equatable {
         return "{mode: \(mode ?? "periodic"), retention: \(QuotedScalar.text(retention))}"
     }
 
-    /// Whether any member also listens for clients on an address other than its own.
-    private var listensOnOtherAddresses: Bool {
-        members.contains { member in
-            (member.settings["listen-client-urls"] ?? "").split(separator: ",").compactMap { url(String($0)) }
-                .contains { $0.host != member.address }
+    /// The host's entry for the addresses that it listens on, unless that is just its own. `advertised` is the URL that others use.
+    private mutating func listenAddresses(_ member: Member, _ kind: String, _ advertised: MemberURL?) -> [String] {
+        let flag = "listen-\(kind)-urls"
+        var addresses: [String] = []
+        for text in (member.settings[flag] ?? "").split(separator: ",").map(String.init) {
+            guard let listener = url(text), let advertised, listener.usesTLS == advertised.usesTLS,
+                portNumber(listener) == portNumber(advertised),
+                case let address = listener.host == "localhost" ? "127.0.0.1" : listener.host, AddressText.isIP(address)
+            else {
+                remarks.append(
+                    "\(member.name) also listens on \(text), which ends when it is migrated to Covey. A member has one \(kind) port, on IP "
+                        + "addresses, either with or without TLS")
+                continue
+            }
+            if !addresses.contains(address) { addresses.append(address) }
         }
+        guard !addresses.isEmpty, addresses != [member.address] else { return [] }
+        return ["\(kind)Listen: [\(addresses.map(QuotedScalar.text).joined(separator: ", "))]"]
     }
 
     /// The host's line of the inventory; empty if its name or address is refused.
@@ -321,6 +332,7 @@ package struct AdoptionDraft: Sendable, Equatable {
             }
             if port != usual { entries.append("\(key): \(port)") }
         }
+        entries += listenAddresses(member, "client", member.client) + listenAddresses(member, "peer", member.peerURLs.first.flatMap(url))
         if let text = member.unit, let unit: ValidatedUnit = validated(text, "the unit of \(name)") { entries.append("unit: \(unit.yaml)") }
         return "    \(name.yaml): {\(entries.joined(separator: ", "))}\n"
     }

@@ -27,8 +27,8 @@ extension Subcommand {
                 Inspects the members and their hosts, writes an inventory that describes the cluster, and shows what it would do.
                 With --yes, it enrolls an agent on each host. The members keep running under their own units, and Covey manages
                 health checks, certificates, backups and member replacement. You can run `covey migrate --to covey` at any later time.
-                The hosts need the Covey package, and you need root ssh access or --remote-shell. A cluster without TLS needs no
-                --cacert, --cert or --key; its status will warn that it is unencrypted.
+                Covey must be installed on the hosts, and you need SSH access with sudo, or --remote-shell. A cluster without TLS
+                needs no --cacert, --cert or --key; its status will warn that it is unencrypted.
                 Exit codes: 0 done or possible, 1 failed, 2 usage error, 3 cannot be adopted in its current state, 4 stopped midway.
                 """,
             options: CommonOptions.standard + [
@@ -195,7 +195,7 @@ private struct AdoptCommand {
         let command = try ClusterCommand(name: "adopt", words: [], values: values, file: file).withUID(nil)
         try command.directory.create()
         if !inventory.clientCA.isNone { try saveCredentials(command.directory) }
-        let ssh = SSHTransport(remoteShell: values.text("remote-shell"))
+        let ssh = SSHTransport(command.file, command.directory, remoteShell: values.text("remote-shell"))
         let data = [inventory.dataDirectory] + (inventory.walDirectory.map { [$0] } ?? [])
         for host in inventory.voters {
             let files = (draft.certificates[host.name] ?? [:]).sorted { $0.key < $1.key }

@@ -33,7 +33,7 @@ extension Subcommand {
         TerminalOutput.data(plan.text)
         guard !plan.isDone, !command.values.bool("dry-run") else { return 0 }
         try await session.coordinator.run(EngineMigration(to: engine, try command.overrides()))
-        session.console.log("to revert: covey migrate --to \(engine == "covey" ? "etcd" : "covey")")
+        session.console.log(await MigrationPlan.wayBack(from: engine, session))
         return 0
     }
 }
@@ -73,6 +73,17 @@ private struct MigrationPlan {
             text += "The cluster needs both of its members for quorum, so writes are unavailable while each one is converted.\n"
         }
         for note in fit.notes { text += "After the migration, \(note)\n" }
+    }
+
+    /// Runs the checks of the opposite migration, so that it is offered only if it would work.
+    static func wayBack(from engine: String, _ session: OperatorSession) async -> String {
+        let other = engine == "covey" ? "etcd" : "covey"
+        do throws(OperationError) {
+            let wanted = try session.coordinator.checking { try session.coordinator.document.withEngine(other).inventory }
+            let ledger = try session.membership(await session.reader.observe(.hosts))
+            if let obstacle = try await fit(wanted, session, ledger).obstacle { return "this cannot be reverted as it is: \(obstacle)" }
+        } catch { return "whether this can be reverted is unknown: \(error.text)" }
+        return "to revert: \(Remedy.migrate(engine: other).command(file: session.coordinator.file))"
     }
 
     /// Refuses if the inventory changes more than the engine, so that `covey apply` can show those changes first.
