@@ -209,3 +209,10 @@ def pytest_terminal_summary(terminalreporter, config):
         if hasattr(report, "tally"):
             total.add(report.tally)
     terminalreporter.write_line("seed %d%s" % (config.option.seed, ": %s" % total if total.operations or total.violations else ""))
+
+
+@pytest.fixture(autouse=True)
+def own_contexts(tmp_path, monkeypatch):
+    """Commands neither see nor change the contexts of the user, or of another test."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.delenv("COVEY_CONTEXT", raising=False)

@@ -22,6 +22,9 @@ readonly CANNOT_RUN=77
 names=() results=()
 logs=$(mktemp -d)
 memory=
+# The tests must not see or change the user's contexts.
+export XDG_CONFIG_HOME=$logs/config
+unset COVEY_CONTEXT
 clean_up() {
     local job
     # Jobs of `in_background` are process groups.

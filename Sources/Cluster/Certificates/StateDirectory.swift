@@ -4,14 +4,9 @@
 //       uid                       the UID of the cluster that the directory belongs to
 //       record                    the newest cluster record that this machine has verified
 //       pki/                      the CAs, keys 0600
-//       client/                   the operator's certificate and key, and `env` to source in a shell
-//
-// A local cluster (`covey up`) has no UID and no record, but:
-//
-//       ledger.json               token, cluster ID and members
+//       client/                   the operator's certificate and key
+//       hosts/m1/                 for a cluster of `covey up`: the root directory of each host
 //       lock                      held while `covey up` runs
-//       members/m1/               data/, tls/, log, identity.json
-//       quarantine/               quarantined data, which is never deleted
 
 import CLinux
 import Crypto
@@ -30,7 +25,7 @@ package struct StateDirectory: Sendable, Equatable {
 
     /// Without a `uid`, the directory is `base/cluster`, whichever cluster it belongs to.
     package init(_ base: String, cluster: String, uid: String?) throws(PKIError) {
-        let plain = Self.normalized(base.hasPrefix("/") ? base : Self.workingDirectory() + "/" + base) + "/" + cluster
+        let plain = Self.absolute(base) + "/" + cluster
         let pinned = try Self.pinnedUID(plain)
         requestedUID = uid
         guard let uid, pinned != uid else {
@@ -39,8 +34,7 @@ package struct StateDirectory: Sendable, Equatable {
         }
         let qualified = "\(plain)-\(uid.prefix(8))"
         let other = try Self.pinnedUID(qualified)
-        // A local cluster pins no UID, but its CAs must not be shared either.
-        if pinned == nil, other != uid, try !PKIFileSystem.exists(plain + "/ledger.json") {
+        if pinned == nil, other != uid {
             (root, self.uid) = (plain, nil)
             return
         }
@@ -78,30 +72,13 @@ package struct StateDirectory: Sendable, Equatable {
     }
 
     package var record: String { root + "/record" }
-    package var ledger: String { root + "/ledger.json" }
     package var lock: String { root + "/lock" }
     package var pki: String { root + "/pki" }
     package var client: String { root + "/client" }
-    package var environment: String { client + "/env" }
-    package func member(_ name: String) -> String { "\(root)/members/\(name)" }
-    package func data(_ name: String) -> String { member(name) + "/data" }
-    package func tls(_ name: String) -> String { member(name) + "/tls" }
-    package func accessLog(_ name: String) -> String { member(name) + "/access.log" }
-    package func log(_ name: String) -> String { member(name) + "/log" }
-    package func identity(_ name: String) -> String { member(name) + "/identity.json" }
+    package func localHost(_ name: String) -> String { "\(root)/hosts/\(name)" }
 
-    /// Whether the member has data on disk. A directory that cannot be read may hold some.
-    package func hasData(_ name: String) -> Bool { FileSystem.mayExist(data(name) + "/member") }
-
-    /// Moves a member's data and identity into quarantine, and returns their new path.
-    package func quarantine(_ name: String, stamp: String) throws(PKIError) -> String {
-        let place = "\(root)/quarantine/\(stamp)-\(name)"
-        try PKIFileSystem.makeDirectories(place)
-        for (from, to) in [(data(name), "data"), (identity(name), "identity.json")] where try PKIFileSystem.exists(from) {
-            try PKIFileSystem.rename(from, to: "\(place)/\(to)")
-        }
-        return place
-    }
+    /// The path as seen from any directory.
+    package static func absolute(_ path: String) -> String { normalized(path.hasPrefix("/") ? path : workingDirectory() + "/" + path) }
 
     private static func workingDirectory() -> String {
         guard let path = unsafe getcwd(nil, 0) else { return "" }

@@ -7,7 +7,10 @@ import Daemon
 import Operations
 
 enum ClusterCommands {
-    static let tree = SubcommandTree(OperatorCommands.all + AgentSubcommands.all(refusal: { ServerCommand.refusal(ofFile: $0) }))
+    static let tree = SubcommandTree(
+        (OperatorCommands.all + AgentSubcommands.all(refusal: { ServerCommand.refusal(ofFile: $0) })).map {
+            $0.with(examples: Help.examples)
+        })
 
     /// Nil when the arguments name none of these commands.
     static func run(_ words: [String]) -> Int32? {

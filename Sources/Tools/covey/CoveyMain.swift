@@ -3,12 +3,14 @@
 
 import CLI
 import Compatibility
+import CoveyCLI
 import Crypto
 import Daemon
 import Etcdctl
 import Etcdutl
 import Glibc
 import Linux
+import Operations
 import Primitives
 import Proxies
 
@@ -27,7 +29,7 @@ import Proxies
         if name == "etcdctl" { return EtcdctlMain.run(arguments: words, calledAs: "etcdctl") }
         if name == "etcdutl" { return EtcdutlMain.run(arguments: words, calledAs: "etcdutl") }
         guard let first = words.first else {
-            print(help)
+            print(Help.overview)
             return 0
         }
         if let code = ClusterCommands.run(words) { return code }
@@ -40,9 +42,9 @@ import Proxies
                 return refuse(word, below: "covey server", among: proxies)
             }
             return server(rest, calledAs: "covey server")
-        case "ctl": return EtcdctlMain.run(arguments: rest, calledAs: "covey ctl")
+        case "ctl": return ctl(rest)
         // Aliases for `covey ctl du` and `covey ctl quota`, because users expect them among the cluster commands.
-        case "du", "quota": return EtcdctlMain.run(arguments: words, calledAs: "covey ctl")
+        case "du", "quota": return ctl(words)
         case "util": return EtcdutlMain.run(arguments: rest, calledAs: "covey util")
         case "man", "completion":
             if rest.contains(where: { ["--help", "-h"].contains($0) }) { return ManualAndCompletion.help(first) }
@@ -54,11 +56,18 @@ import Proxies
                 return ["etcd", "etcdctl", "etcdutl"].contains(topic)
                     ? run(topic, rest.dropFirst() + ["--help"]) : run(name, rest + ["--help"])
             }
-            print(help)
+            print(Help.overview)
             return 0
         default:
             let own = ["server", "ctl", "du", "quota", "util", "man", "completion", "version", "help"]
             return refuse(first, below: "covey", among: ClusterCommands.tree.command.visibleCommands.map(\.name) + own)
+        }
+    }
+
+    private static func ctl(_ words: [String]) -> Int32 {
+        do { return EtcdctlMain.run(arguments: try ClientEnvironment.configureCtl(words), calledAs: "covey ctl") } catch {
+            ServerCommand.printError("covey ctl: \(OperationError(error).text)\nTo use another server, pass --endpoints.")
+            return 2
         }
     }
 
@@ -77,12 +86,13 @@ import Proxies
     private static func version(_ words: [String]) -> Int32 {
         switch words {
         case [], ["-o", "table"], ["--output", "table"], ["--output=table"]:
-            print("covey \(ReleaseVersion.covey) (etcd API \(ReleaseVersion.etcd), linux/\(ReleaseVersion.architecture))")
+            let commit = BuildCommit.hash.isEmpty ? "" : "commit \(BuildCommit.hash), "
+            print("covey \(ReleaseVersion.covey) (\(commit)etcd API \(ReleaseVersion.etcd), linux/\(ReleaseVersion.architecture))")
         case ["-o", "json"], ["--output", "json"], ["--output=json"], ["-o=json"], ["-ojson"]:
             let levels = CompatibilityVersion.all.map { "\"\($0)\"" }.joined(separator: ",")
             print(
                 "{\"schemaVersion\":1,\"version\":\"\(ReleaseVersion.covey)\",\"etcdAPI\":\"\(ReleaseVersion.etcd)\","
-                    + "\"levels\":[\(levels)],\"platform\":\"linux/\(ReleaseVersion.architecture)\"}")
+                    + "\"commit\":\"\(BuildCommit.hash)\",\"levels\":[\(levels)],\"platform\":\"linux/\(ReleaseVersion.architecture)\"}")
         case ["--help"], ["-h"]: print("covey version [-o table|json]: print the version")
         default:
             ServerCommand.printError("covey version: only -o table and -o json are supported, not: \(words.joined(separator: " "))")
@@ -90,29 +100,4 @@ import Proxies
         }
         return 0
     }
-
-    private static let help = """
-        covey: an etcd-compatible server, its tools, and the agent that runs clusters of it
-
-          covey server    run a member, with etcd's flags (covey server --help)
-          covey ctl       command line client: keys, watches, leases, members, users (covey ctl --help)
-          covey du        show space used per key prefix; also: quota (limit a prefix), who (last change of a key)
-          covey util      work on snapshot files and data directories, without a server (covey util --help)
-          covey up        run a local cluster from an inventory (covey up --help)
-          covey enroll    issue agent certificates to hosts; then: preflight, apply, pull
-          covey status    show member health; also: doctor (diagnose problems), op and audit (operation history)
-          covey ui        live status page in a browser, with recent history; also: top (load per member)
-          covey member    add, remove, replace, rebuild; also: restart, upgrade, rollback, finalize, pause, decommission
-          covey certs     manage certificates; also: ca (CAs), operator (operator access), artifact (signed releases)
-          covey kit       export and import the recovery kit; also: host evict (cut off a compromised host)
-          covey backup    create, list, verify and read backups; also: restore, recover (from quorum loss), quarantine
-          covey kubeadm   configure a Kubernetes control plane to use the cluster; also: env
-          covey agent     run the host agent, which carries out these operations
-          covey validate  check an inventory; also: init, plan, render, schema
-          covey man       print manual pages; also: completion (for bash, zsh and fish)
-          covey version   print the version (-o json)
-          covey help X    the same as covey X --help
-
-        Invoked as etcd, etcdctl or etcdutl, the binary behaves like that tool.
-        """
 }

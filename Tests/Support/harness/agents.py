@@ -142,6 +142,7 @@ class Machine:
             binaries.mkdir(parents=True)
             (binaries / "covey").symlink_to(binary)
         self.variables = {name: value for name, value in os.environ.items() if not name.startswith(("COVEY_", "ETCD"))}
+        self.variables["XDG_CONFIG_HOME"] = str(self.directory / ".config")
         self.variables["PATH"] = "%s:%s" % (binaries, os.environ["PATH"])
 
     def run(self, *words, code=0, variables=None):

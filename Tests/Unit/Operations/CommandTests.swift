@@ -90,9 +90,11 @@ import Testing
             guard Self.withoutJSONOutput[name] == nil else { continue }
             let options = command.options.filter { $0.name == "output" || $0.shorthand == "o" }
             #expect(options.map(\.choices) == [["table", "json"]], "covey \(name): -o is for what it prints")
-            // Most commands fail without an inventory, and must report that as JSON.
-            let done = Subprocess.run(
-                "/bin/sh", ["-c", "cd $0; exec \"$@\" -o json 2>/dev/null </dev/null", directory, ExternalTools.covey] + path)
+            // Most commands fail without an inventory, and must report that as JSON. `up` would run a default cluster.
+            let words = name == "up" ? path + ["missing.yaml"] : path
+            // Without the user's contexts, which would make these commands act on a real cluster.
+            let script = "cd $0; exec env -u COVEY_CONTEXT XDG_CONFIG_HOME=$0 \"$@\" -o json 2>/dev/null </dev/null"
+            let done = Subprocess.run("/bin/sh", ["-c", script, directory, ExternalTools.covey] + words)
             guard let response = try? JSONValue(parsing: done.output) else {
                 Issue.record("covey \(name) -o json printed, with exit code \(done.status): \(done.output)")
                 continue

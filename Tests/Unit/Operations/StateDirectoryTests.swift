@@ -28,12 +28,6 @@ import Testing
         #expect(try directory(second).root == base + "/main-bbbbbbbb")
     }
 
-    @Test func `a local cluster's directory is not shared`() throws {
-        try directory(nil).create()
-        try FileSystem.write([], to: directory(nil).ledger, mode: 0o600)
-        #expect(try directory(first).root == base + "/main-aaaaaaaa")
-    }
-
     @Test func `a pinned UID is never overwritten, and a damaged one is an error`() throws {
         let late = try directory(second)
         try directory(first).create()

@@ -7,9 +7,9 @@ package struct Subcommand: Sendable {
     /// Returns the exit code.
     package typealias Run = @Sendable (ParsedCommand) -> Int32
 
-    private let definition: Command
+    private var definition: Command
     private let unusedOptions: [UnusedOptionCheck]
-    let subcommands: [Subcommand]
+    private(set) var subcommands: [Subcommand]
     let run: Run?
 
     /// `definition` excludes the subcommands, which are `actions`. Without `run`, the command only groups others. Runnable commands take
@@ -34,6 +34,36 @@ package struct Subcommand: Sendable {
     /// A command that does something itself and also has sub-commands.
     package func with(_ actions: [Subcommand]) -> Subcommand {
         Subcommand(definition, unusedOptions: unusedOptions, actions: actions, run: run)
+    }
+
+    /// A command that finds its cluster as `ClusterLocation` describes.
+    package var locatingCluster: Subcommand {
+        var located = self
+        located.definition.options.append(ClusterLocation.option)
+        return located
+    }
+
+    /// For a command that creates an inventory or a cluster, and must not be directed at an existing one by a context.
+    package var ignoringContexts: Subcommand {
+        var plain = self
+        plain.definition.options.removeAll { $0.name == ClusterLocation.option.name }
+        return plain
+    }
+
+    /// Adds to each description the command lines that run that command. They have no leading `covey`.
+    package func with(examples: [String]) -> Subcommand {
+        var shown = self
+        shown.add(examples.map { $0.split(separator: " ").map(String.init) }, depth: 0)
+        return shown
+    }
+
+    private mutating func add(_ examples: [[String]], depth: Int) {
+        let below = examples.filter { $0.dropFirst(depth).first == name }
+        for index in subcommands.indices { subcommands[index].add(below, depth: depth + 1) }
+        let own = below.filter { words in !subcommands.contains { $0.name == words.dropFirst(depth + 1).first } }
+        guard !own.isEmpty else { return }
+        definition.description +=
+            (definition.description.isEmpty ? "" : "\n\n") + "Examples:" + own.map { "\n  covey " + $0.joined(separator: " ") }.joined()
     }
 
     /// The definition including all sub-commands.

@@ -2,7 +2,7 @@
 
 import CLI
 import Compatibility
-import Glibc
+import Operations
 
 package struct SubcommandTree: Sendable {
     /// The definition, for help, manual pages and completion.
@@ -20,9 +20,10 @@ package struct SubcommandTree: Sendable {
         do throws(CommandLineFailure) {
             switch try CommandLineParser(command, prefixMatching: false, isStrict: true).parse(words) {
             case .run(var typed):
-                Self.findStateDirectory(&typed.values)
                 TerminalOutput.isJSONMode.set(typed.values.asJSON)
                 if let complaint = usageError(typed) { return reportUsageError(complaint, typed.path) }
+                do { try ClusterLocation.apply(to: &typed) } catch { return reportUsageError(OperationError(error).text, typed.path) }
+                TerminalOutput.adaptToTerminal()
                 let code = subcommand(typed.path)?.run?(typed)
                 if let code { TerminalOutput.end(typed.name, code) }
                 return code
@@ -43,13 +44,6 @@ package struct SubcommandTree: Sendable {
     private static func wantJSON(_ words: [String]) -> Bool {
         ["-ojson", "-o=json", "--output=json"].contains(where: words.contains)
             || zip(words, words.dropFirst()).contains { ["-o", "--output"].contains($0) && $1 == "json" }
-    }
-
-    /// Applies COVEY_STATE_DIR unless --state-dir was given.
-    private static func findStateDirectory(_ values: inout OptionValues) {
-        guard values.option("state-dir") != nil, !values.isSet("state-dir"), let place = unsafe getenv("COVEY_STATE_DIR") else { return }
-        let text = unsafe String(cString: place)
-        if !text.isEmpty { values.set("state-dir", .text(text), from: .environment) }
     }
 
     /// The message for arguments that would have no effect; nil if there are none.

@@ -8,7 +8,7 @@ import Telemetry
 package enum TerminalOutput {
     /// Prints a command's result. With `-o json`, standard output is reserved for the document, so the text goes to standard error.
     package static func data(_ text: String) {
-        write(ControlCharacterEscaping.of(text), to: isJSONMode.isSet ? STDERR_FILENO : STDOUT_FILENO)
+        write(styled(text), to: isJSONMode.isSet ? STDERR_FILENO : STDOUT_FILENO)
     }
     package static func error(_ text: String) { write(ControlCharacterEscaping.of(text), to: STDERR_FILENO) }
     /// Prints a text that is also recorded in the journal. If standard error goes there too, it would appear twice.

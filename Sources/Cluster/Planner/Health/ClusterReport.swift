@@ -136,7 +136,7 @@ package struct ClusterReport: Sendable, Equatable {
         /// The file system with each member's data, by host.
         package var disks: [String: DiskCapacity] = [:]
         /// The command that makes the cluster match the inventory.
-        package var applyCommand = "covey up"
+        package var applyCommand = "covey apply"
         /// Informational notes from agents, such as the reconciler's status.
         package var notes: [String] = []
         /// By host: problems that endanger its member. `differences` lists its drift, and `ownSettings` its local overrides.
@@ -162,7 +162,7 @@ package struct ClusterReport: Sendable, Equatable {
             ledger: Ledger? = nil, source: String = "ledger", certificates: [String: Int64]? = nil, identities: [String: Int64] = [:],
             unreachableAgents: Set<String> = [], units: [String: String] = [:], releases: [String: Releases] = [:],
             syncTimes: [String: UInt64] = [:],
-            ages: [String: Int64] = [:], applyCommand: String = "covey up", notes: [String] = [],
+            ages: [String: Int64] = [:], applyCommand: String = "covey apply", notes: [String] = [],
             problems: [String: [String]] = [:], warnings: [String: [String]] = [:], differences: [String: [String]] = [:],
             ownSettings: [String: [String]] = [:],
             observed: UInt64? = nil

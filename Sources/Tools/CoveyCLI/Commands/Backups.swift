@@ -69,7 +69,7 @@ extension Subcommand {
                 TerminalOutput.problem("\(error)", of: typed.name)
                 return 1
             }
-        }
+        }.locatingCluster
     }
 }
 
@@ -142,7 +142,7 @@ private struct BackupCommand {
                 throw BackupUsageError(description: "\(chain.base.name.short) contains no inventory")
             }
             let stored = try InventoryDocument(parsing: String(decoding: file.bytes, as: UTF8.self), name: "the backup's inventory")
-            var text = try stored.withoutHooks.text
+            var text = try stored.withoutLocalSettings.text
             // A host could have added its own key, to which the new CAs would then be encrypted.
             if let own = identities.first?.recipient {
                 for other in stored.inventory.backup?.recipients ?? []

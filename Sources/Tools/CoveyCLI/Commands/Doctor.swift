@@ -14,8 +14,8 @@ extension Subcommand {
         Command("doctor", CommonOptions.inventory, "diagnose problems and show how to repair them", options: CommonOptions.standard)
     ) { command in
         let observer = ClusterObserver(command.file, command.directory)
-        guard observer.isLocalCluster else { return command.run { command, session in await command.diagnose(session) } }
-        return command.reportingFailureSync { () throws(OperationError) in try command.diagnoseLocalCluster(observer) }
+        guard observer.isOnHost else { return command.run { command, session in await command.diagnose(session) } }
+        return command.reportingFailureSync { () throws(OperationError) in try command.diagnoseFromHost(observer) }
     }
 }
 
@@ -29,18 +29,34 @@ extension AgentPB.Check {
 extension ClusterCommand {
     private func text(_ remedies: Remedy...) -> String { remedies.text(file: file.path) }
 
-    fileprivate func diagnoseLocalCluster(_ observer: ClusterObserver) throws(OperationError) -> Int32 {
-        try observer.prepare()
+    /// A host has no operator certificate, so it sees the members, its own agent's findings, and the other agents' public metrics.
+    fileprivate func diagnoseFromHost(_ observer: ClusterObserver) throws(OperationError) -> Int32 {
         let results = BlockingQueue<Result<ClusterReport, OperationError>>()
-        Task { results.push(await [observer].concurrentResults { try await $0.observeLocalCluster() }[0]) }
+        do {
+            try observer.prepare()
+            let loop = try EventLoop()
+            let (memberHTTP, mailbox, bound) = (try observer.httpClient(on: loop), loop.mailbox, EventLoopBound(loop))
+            Task {
+                results.push(
+                    await [observer].concurrentResults {
+                        var memory = LastKnownStatus()
+                        return try await $0.observe(memberHTTP, nil, &memory)
+                    }[0])
+                mailbox.post { bound.value.stop() }
+            }
+            loop.run()
+            memberHTTP.stop()
+        } catch { throw OperationError(error) }
         guard let report = try results.takeAll()?.first?.get() else { throw OperationError(text: "the members were not probed") }
-        TerminalOutput.error("\(inventory.name) is a local cluster of `covey up`. It has no agents, so only its members are checked.\n")
+        TerminalOutput.error("This is what a host can see. On an operator's machine, covey doctor also checks disks, clocks and records.\n")
         let members = report.rows.filter(\.isMember).map { row in
             let (name, evidence) = (row.host.name, row.view?.health.text ?? "not probed")
-            let remedy = "read \(directory.log(name))"
+            let remedy = "journalctl -u covey-server@\(inventory.name) (on \(name))"
             return (name, AgentPB.Check("member.health", passes: row.view?.isHealthy == true, evidence, remedy: remedy))
         }
-        return printOutcome([("*", healthCheck(report, remedy: "covey status \(file.path)"))] + members)
+        let remedy = "covey doctor, on an operator's machine"
+        let drift = report.drift.map { ("*", AgentPB.Check("host.differs", passes: false, $0, remedy: remedy, otherwise: .warn)) }
+        return printOutcome([("*", healthCheck(report, remedy: remedy))] + members + drift)
     }
 
     private func healthCheck(_ report: ClusterReport, remedy: String) -> AgentPB.Check {

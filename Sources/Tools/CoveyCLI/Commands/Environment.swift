@@ -1,11 +1,7 @@
 // `covey env`: prints environment variables for etcdctl.
 
-import AgentAPI
 import CLI
-import Certificates
 import ClusterIO
-import Crypto
-import Linux
 import Operations
 
 extension Subcommand {
@@ -13,15 +9,7 @@ extension Subcommand {
         Command("env", CommonOptions.inventory, "print environment variables for etcdctl", options: CommonOptions.standard)
     ) { command in
         command.reportingFailureSync { () throws(OperationError) in
-            let hosts = try command.memberHosts()
-            ClusterCAs.renewOperator(command.directory, command.inventory)
-            guard command.inventory.clientCA.isNone || FileSystem.isAccessible(command.directory.client + "/client.crt") else {
-                throw OperationError(
-                    code: 3,
-                    text: "this machine has no certificate for cluster \(command.inventory.name) (\(command.directory.client)).\n"
-                        + ClusterCAs.noAccessAdvice)
-            }
-            let environment = ClientEnvironment(command.inventory, command.directory, members: hosts)
+            let environment = try ClientEnvironment(command.file, command.directory)
             if command.values.asJSON { TerminalOutput.json(["variables": environment.json]) } else { TerminalOutput.data(environment.file) }
             return 0
         }

@@ -34,10 +34,20 @@ extension Subcommand {
     static let starterInventory = Subcommand(
         Command(
             "init", "[ADDRESS...]", "print a starter inventory",
-            description: "Without addresses, it describes three members on this machine. With -o json, it is printed as JSON.",
-            options: [Option("name", .text, default: "main", "The cluster's name.")])
+            description: "Without addresses, it describes a cluster for `covey up`. With -o json, it is printed as JSON.",
+            options: [
+                Option("name", .text, default: "main", "The cluster's name."),
+                Option("user", .text, "The SSH user: root, or one who may use sudo without a password."),
+                Option("port", .text, "The SSH port."), Option("key", .text, "The SSH private key."),
+                Option("jump", .text, "The SSH jump host, as USER@HOST:PORT."),
+            ])
     ) { typed in
-        let first = StarterInventory(name: typed.values.text("name"), addresses: typed.arguments, uid: ClusterCommand.newUID())
+        let ssh = ["user", "port", "key", "jump"].filter(typed.values.isSet).map { ($0, typed.values.text($0)) }
+        guard ssh.isEmpty || !typed.arguments.isEmpty else {
+            TerminalOutput.problem("--\(ssh[0].0) has no effect without addresses", of: "init")
+            return 2
+        }
+        let first = StarterInventory(name: typed.values.text("name"), addresses: typed.arguments, uid: ClusterCommand.newUID(), ssh: ssh)
         do throws(InventoryFile.Failure) { _ = try InventoryFile.parse(Array(first.text.utf8), "inventory") } catch {
             TerminalOutput.problem(error.description)
             return 2

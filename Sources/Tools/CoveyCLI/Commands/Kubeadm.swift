@@ -31,7 +31,7 @@ extension Subcommand {
     /// Writes the files that kubeadm expects for an external etcd. They belong in /etc/kubernetes/pki on every control plane node.
     private static func kubeadm(_ command: ClusterCommand, endpoints: [String]) -> Int32 {
         let (inventory, directory, output) = (command.inventory, command.directory, command.values.text("output-dir"))
-        guard ClusterCAs.areOnThisMachine(directory) || isLocal(inventory, directory) else {
+        guard ClusterCAs.areOnThisMachine(directory) else {
             TerminalOutput.problem(
                 "the CA keys of \(inventory.name) are not in \(directory.root). Run this on the machine that created the cluster, "
                     + "with the same --state-dir",
@@ -40,9 +40,7 @@ extension Subcommand {
         }
         do throws(PKIError) {
             let key = try PrivateKey.generate()
-            let (trusted, leaf) =
-                try ClusterCAs.areOnThisMachine(directory)
-                ? issueFromClusterCA(inventory, directory, key) : issueFromLocalCA(inventory, directory, key)
+            let (trusted, leaf) = try issueFromClusterCA(inventory, directory, key)
             try PKIFileSystem.makeDirectories(output)
             try PKIFileSystem.write(trusted, to: output + "/ca.crt", mode: 0o644)
             try PKIFileSystem.write(key.pem, to: output + "/apiserver-etcd-client.key", mode: 0o600)
@@ -118,20 +116,5 @@ extension Subcommand {
         let leaf = try clients.issue(profile(now: caSet.now), for: key)
         try caSet.recordIssued(leaf, .client, LocalCertificateIssuer.kubeadmOwner)
         return (caSet.bundle(.client), leaf)
-    }
-
-    /// Whether the cluster was created by `covey up`.
-    private static func isLocal(_ inventory: Inventory, _ directory: StateDirectory) -> Bool {
-        inventory.supervisor == .processes && FileSystem.mayExist(directory.ledger)
-    }
-
-    /// A local cluster has no agents, so the certificate cannot be revoked, and is not indexed.
-    private static func issueFromLocalCA(_ inventory: Inventory, _ directory: StateDirectory, _ key: PrivateKey) throws(PKIError) -> Issued
-    {
-        let certificates = LocalCertificates(directory, inventory, now: Int64(Clock.wall() / 1_000_000_000))
-        guard let clients = try certificates.existing(.client) else {
-            throw .library(what: directory.pki, reason: "has no client CA; covey up creates a new one at its next start")
-        }
-        return (clients.certificate.pem, try clients.issue(profile(now: certificates.now), for: key))
     }
 }

@@ -91,19 +91,18 @@ private struct WhoChangedCommand: Sendable {
         } catch { return AccessLogResult(problem: "query failed: \(error.text)") }
     }
 
-    /// Without agents: the member of a local cluster, or this host's own.
+    /// Without agents: only this host's own log can be read.
     private func readLocalLog(_ payload: LastChangeQuery, _ host: String) -> AccessLogResult {
         let inventory = observer.file.inventory
         guard let log = inventory.accessLog else { return AccessLogResult() }
-        let isLocal = inventory.supervisor == .processes
-        guard isLocal || isThisHost(host) else {
+        guard isThisHost(host) else {
             return AccessLogResult(
                 problem: "the access log is on that host, and this machine has no operator certificate to query its agent")
         }
         if log.isJournal {
             return AccessLogResult(problem: "the access log is in the journal; see: journalctl -t \(AccessLogWriter.journalIdentifier)")
         }
-        let place = isLocal ? observer.directory.accessLog(host) : HostFileRenderer.accessLog(inventory.name)
+        let place = HostFileRenderer.accessLog(inventory.name)
         do throws(SystemError) {
             let found = try AccessLogSearch(revision: payload.revision, key: payload.key).run(in: place)
             return AccessLogResult(place: place, line: found.line, since: found.since)

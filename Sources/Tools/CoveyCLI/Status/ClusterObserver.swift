@@ -1,5 +1,5 @@
 // Observes a cluster from wherever a command runs, for `covey status`, `covey top` and the status page. The membership comes from the
-// verified cluster record on an operator's machine, from its copy on a host, and from the ledger of a local cluster.
+// verified cluster record on an operator's machine, and from its copy on a host.
 
 import AgentAPI
 import AgentProtocol
@@ -17,8 +17,6 @@ import Transport
 struct ClusterObserver: Sendable {
     /// Where this command runs, which decides where it finds the membership and the certificates.
     private enum ObservationSource: Sendable {
-        /// On a machine with a cluster of `covey up`.
-        case local
         /// On the operator's machine.
         case `operator`
         /// On a host. Its agent leaves a copy of the membership beside the inventory.
@@ -37,14 +35,13 @@ struct ClusterObserver: Sendable {
     private var inventory: Inventory { file.inventory }
 
     private let probes = MemberProbes()
-    var isLocalCluster: Bool { if case .local = vantagePoint { true } else { false } }
+    var isOnHost: Bool { if case .host = vantagePoint { true } else { false } }
 
     /// An empty path in `given` stands for the default location.
     init(_ file: InventoryFile, _ directory: StateDirectory, credentials given: TLSCredentials = .none) {
         self.file = file
         self.directory = directory
         let beside = file.path.lastIndex(of: "/").map { String(file.path[..<$0]) } ?? "."
-        let isProcesses = file.inventory.supervisor == .processes
         var usual = directory.client
         if FileSystem.isAccessible(ClusterCAs.operatorDirectory(directory) + "/agent.crt") {
             vantagePoint = .operator
@@ -55,8 +52,6 @@ struct ClusterObserver: Sendable {
             usual = own + "/client"
         } else if let note = InventoryFileStatus.readLocal(in: "\(beside)/\(file.inventory.name)") {
             vantagePoint = .waiting(note: note)
-        } else if isProcesses, file.inventory.uid == nil {
-            vantagePoint = .local
         } else {
             vantagePoint = .outside
             if !FileSystem.isAccessible(directory.client + "/client.crt") {
@@ -77,7 +72,8 @@ struct ClusterObserver: Sendable {
     func prepare() throws(OperationError) {
         try directory.checkOwner(file)
         switch vantagePoint {
-        case .local: _ = try localLedger()
+        case .outside where inventory.supervisor == .processes && inventory.uid == nil:
+            throw OperationError(code: 3, text: "there is no cluster \(inventory.name) yet; create it: covey up \(file.path)")
         case .operator: ClusterCAs.renewOperator(directory, inventory)
         case .waiting(let note): throw OperationError(code: 3, text: "there is no cluster \(inventory.name) yet. \(note)")
         case .outside where !credentials.isPlaintext && !FileSystem.isAccessible(credentials.certificate):
@@ -118,13 +114,15 @@ struct ClusterObserver: Sendable {
             if view.agents.isEmpty {
                 report.level = .unknown
                 let isRejected = view.unreachable.values.contains { $0.contains("certificate") }
-                let advice = isRejected ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"
+                var advice = isRejected ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"
+                if FileSystem.isAccessible(directory.lock), bestEffort({ try StateDirectoryLock.holder(of: directory.lock) }) == "" {
+                    (report.reasons, report.remedies) = ([], [])
+                    advice = "`covey up` is not running. Start it: covey up \(file.path)"
+                }
                 report.reasons.insert("no agent is reachable, so the cluster's state is unknown: \(advice)", at: 0)
             }
         } else if case .host(let directory) = vantagePoint {
             report = try await observeFromHost(directory, memberHTTP)
-        } else if isLocalCluster {
-            report = try await observeLocalCluster()
         } else {
             report = await probeMembers(ClusterReport.Observations())
         }
@@ -167,18 +165,6 @@ struct ClusterObserver: Sendable {
             code: 3,
             text: "no agent has a record of cluster \(inventory.name); create it: \(Remedy.apply.command(file: file.path))\(notes.joined())"
         )
-    }
-
-    func observeLocalCluster() async throws(OperationError) -> ClusterReport {
-        var evidence = ClusterReport.Observations(ledger: try localLedger(), certificates: localCertificates())
-        evidence.disks = localDisks()
-        var report = await probeMembers(evidence)
-        do throws(SystemError) {
-            if try StateDirectoryLock.holder(of: directory.lock).isEmpty {
-                report.reasons.append("`covey up` is not running; start it: covey up \(file.path)")
-            }
-        } catch { report.reasons.append("cannot determine whether `covey up` is running: \(error)") }
-        return report
     }
 
     /// Agents do not accept a caller without an operator certificate, so their public pages are read instead.
@@ -224,38 +210,6 @@ struct ClusterObserver: Sendable {
             }
         } catch { throw OperationError(code: 3, text: "\(error)") }
     }
-
-    private func localLedger() throws(OperationError) -> Ledger {
-        guard FileSystem.mayExist(directory.ledger) else {
-            throw OperationError(
-                code: 3, text: "there is no cluster \(inventory.name) in \(directory.root); create it: covey up \(file.path)"
-            )
-        }
-        guard let ledger = try Ledger.load(directory.ledger) else {
-            throw OperationError(code: 1, text: "\(directory.ledger) is not a valid membership ledger")
-        }
-        return ledger
-    }
-
-    private func localCertificates() -> [String: Int64] {
-        let now = Int64(Clock.wall() / 1_000_000_000)
-        var certificates: [String: Int64] = [:]
-        for host in inventory.voters {
-            // The report says when a certificate cannot be read.
-            let leaf = try? Certificate.load("\(directory.tls(host.name))/\(CertificateFiles.server)").first
-            certificates[host.name] = leaf?.secondsLeft(now: now)
-        }
-        return certificates
-    }
-
-    private func localDisks() -> [String: DiskCapacity] {
-        var disks: [String: DiskCapacity] = [:]
-        for host in inventory.voters {
-            disks[host.name] = DiskSpace.usage(directory.data(host.name)).map { DiskCapacity(freeBytes: $0.free, sizeBytes: $0.size) }
-        }
-        return disks
-    }
-
 }
 
 /// Probes members directly, and keeps the connections for the next observation.

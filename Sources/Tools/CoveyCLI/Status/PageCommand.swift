@@ -20,7 +20,7 @@ extension Subcommand {
                 operation.
                 """,
             options: [
-                CommonOptions.localFile, CommonOptions.localState,
+                CommonOptions.localFile, CommonOptions.state,
                 Option("listen", .text, "Loopback ADDRESS:PORT to listen on. Default: a free port."),
             ]), printsWarnings: false
     ) { file, values in

@@ -19,7 +19,7 @@ extension Subcommand {
                 with --detailed-exitcode, 10 for a healthy cluster that differs from its inventory.
                 """,
             options: [
-                CommonOptions.localFile, CommonOptions.localState,
+                CommonOptions.localFile, CommonOptions.state,
                 Option("detailed-exitcode", .bool, "Exit code 10 when a healthy cluster differs from its inventory."),
                 Option(
                     "watch", .bool, shorthand: "w",

@@ -63,6 +63,6 @@ final class StatusScreen: @unchecked Sendable {
 
     /// `over`: control characters for the terminal. Those in `text` are escaped, because hosts supply parts of it.
     private func put(_ text: String, over prefix: String = "") -> Bool {
-        StandardStreams.write(STDOUT_FILENO, Array((prefix + ControlCharacterEscaping.of(text)).utf8))
+        StandardStreams.write(STDOUT_FILENO, Array((prefix + TerminalOutput.styled(text)).utf8))
     }
 }

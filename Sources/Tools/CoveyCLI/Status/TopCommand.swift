@@ -20,11 +20,11 @@ extension Subcommand {
             "top", CommonOptions.inventory, "show the members' load, live",
             description: """
                 Shows writes and reads per second, p99 write and WAL fsync latency, slow requests, each member's resource usage, the
-                prefixes that were written and grew most in the last hour, and the busiest clients. Refreshes until Ctrl-C on a
-                terminal, and prints once when piped.
+                prefixes that were written and grew most in the last hour, and the busiest clients. Refreshes on a terminal until
+                you press q, and prints once when piped.
                 """,
             options: [
-                CommonOptions.localFile, CommonOptions.localState,
+                CommonOptions.localFile, CommonOptions.state,
                 Option("interval", .duration, default: "2s", "Time between two samples."),
                 Option(
                     "keys", .bool,
@@ -64,6 +64,9 @@ private struct TopCommand {
             let isLive = StandardStreams.isTerminal(STDOUT_FILENO) && !asJSON
             // Must come before any thread is created, because threads inherit the blocked signals.
             let signals = isLive ? try SignalHandler(loop) { _ in loop.stop() } : nil
+            let (stop, bound) = (loop.mailbox, EventLoopBound(loop))
+            let keys = isLive ? QuitKey { stop.post { bound.value.stop() } } : nil
+            defer { keys?.restoreTerminal() }
             let memberHTTP = try observer.httpClient(on: loop)
             let reader = try observer.reader()
             let changes = countsKeys ? try KeyChangeCounter(observer) : nil
@@ -113,7 +116,7 @@ private struct TopCommand {
                 TerminalOutput.document(table.json)
             } else {
                 // Control characters from hosts and keys must not reach the terminal.
-                let text = (isLive ? "\u{1b}[H\u{1b}[2J" : "") + ControlCharacterEscaping.of(table.text)
+                let text = (isLive ? "\u{1b}[H\u{1b}[2J" : "") + TerminalOutput.styled(table.text)
                 guard StandardStreams.write(STDOUT_FILENO, Array(text.utf8)) else { return }
             }
         } while isLive

@@ -67,14 +67,7 @@ struct ClusterCommand: Sendable {
 
     // MARK: Members
 
-    /// The hosts of the voters in the newest record that this machine knows; without one, the inventory's voters.
-    func memberHosts() throws(OperationError) -> [Inventory.Host] {
-        try directory.checkOwner(file)
-        guard inventory.uid != nil, let record = try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord(),
-            let membership = record.activeMembership
-        else { return inventory.voters }
-        return record.hosts.filter { host in membership.voters.contains { $0.name == host.name } }
-    }
+    func memberHosts() throws(OperationError) -> [Inventory.Host] { try directory.memberHosts(file) }
 
     /// The client URLs of `memberHosts()`.
     func memberEndpoints() throws(OperationError) -> [String] { try memberHosts().map(\.clientURL) }
@@ -121,17 +114,30 @@ extension Subcommand {
                 return 2
             }
             let file: InventoryFile
-            do { file = try InventoryFile.read(given ?? typed.values.text("file")) } catch {
-                TerminalOutput.problem("\(error)")
-                return 2
+            do throws(InventoryFile.Failure) { file = try InventoryFile.read(given ?? typed.values.text("file")) } catch {
+                return reportUnreadableInventory(error, isNamed: given != nil || typed.values.isSet("file"))
             }
             do throws(OperationError) {
                 let words = takesInventory ? [] : typed.arguments
-                return act(try ClusterCommand(name: typed.name, words: words, values: typed.values, file: file))
+                let command = try ClusterCommand(name: typed.name, words: words, values: typed.values, file: file)
+                let code = act(command)
+                if code == 0, !command.flag("dry-run"), commandsWithContext.contains(typed.name) { command.registerContext() }
+                return code
             } catch {
                 TerminalOutput.problem(error.text, of: typed.name)
                 return error.code
             }
-        }
+        }.locatingCluster
+    }
+
+    /// After one of these has succeeded, this machine manages the cluster.
+    private static let commandsWithContext = ["apply", "enroll", "pull", "restore", "operator accept"]
+
+    /// Returns the exit code.
+    static func reportUnreadableInventory(_ error: InventoryFile.Failure, isNamed: Bool) -> Int32 {
+        let isMissing = !isNamed && !FileSystem.mayExist(Remedy.defaultFile)
+        TerminalOutput.problem(
+            isMissing ? "there is no \(Remedy.defaultFile) here, and no context is selected.\n\(ClusterLocation.advice)" : "\(error)")
+        return 2
     }
 }

@@ -30,10 +30,7 @@ enum CommonOptions {
     /// The options of commands that change members.
     static let membership = memberRemoval + [catchUpTimeout]
 
-    // MARK: Local clusters
-
     static let localFile = Option("file", .text, shorthand: "f", "The inventory, if it is not given as an argument.")
-    static let localState = Option("state-dir", .text, default: stateDirectory, "Directory that holds local clusters.")
 
     /// Holds the clusters of `covey up`, and the operator's CAs and certificates.
     static let stateDirectory = ".covey"

@@ -1,4 +1,4 @@
-// Finds the inventory for commands that work on the file alone or on a local cluster: an argument, the option -f, or cluster.yaml.
+// Finds the inventory for commands that open no operator session.
 
 import CLI
 import ClusterIO
@@ -25,9 +25,8 @@ extension Subcommand {
                 if printsWarnings { for warning in file.warnings { TerminalOutput.error(warning.line(file: path) + "\n") } }
                 return act(file, typed.values)
             } catch {
-                TerminalOutput.problem(error.description)
-                return 2
+                return reportUnreadableInventory(error, isNamed: !typed.arguments.isEmpty || !given.isEmpty)
             }
-        }
+        }.locatingCluster
     }
 }

@@ -130,7 +130,7 @@ struct RecoveryKit {
     /// The inventory without its hooks; nil if the kit has none.
     func inventory() throws(InventoryDocument.Failure) -> InventoryDocument? {
         guard let file = files.first(where: { $0.name == OperatorBundleFile.inventory }) else { return nil }
-        return try InventoryDocument(parsing: String(decoding: file.bytes, as: UTF8.self), name: "the kit's inventory").withoutHooks
+        return try InventoryDocument(parsing: String(decoding: file.bytes, as: UTF8.self), name: "the kit's inventory").withoutLocalSettings
             .withUID(uid)
     }
 

@@ -22,6 +22,15 @@ extension StateDirectory {
         if uid != nil, file.inventory.uid == nil { throw missingUID(in: file) }
     }
 
+    /// The hosts of the voters in the newest record that this machine knows; without one, the inventory's voters.
+    func memberHosts(_ file: InventoryFile) throws(OperationError) -> [Inventory.Host] {
+        try checkOwner(file)
+        guard file.inventory.uid != nil, let record = try OperatorFiles(inventoryPath: file.path, directory: self).knownRecord(),
+            let membership = record.activeMembership
+        else { return file.inventory.voters }
+        return record.hosts.filter { host in membership.voters.contains { $0.name == host.name } }
+    }
+
     func missingUID(in file: InventoryFile) -> OperationError {
         let name = file.inventory.name
         guard let pinned = uid else {

@@ -1,0 +1,89 @@
+// Finds the cluster that a command is about. Every command uses the first of these:
+//
+//  1. the inventory on its command line
+//  2. the context that --context names, or else COVEY_CONTEXT
+//  3. cluster.yaml in the working directory
+//  4. the context that `covey context use` has selected
+//  5. on a host, the cluster that it belongs to
+
+import CLI
+import Certificates
+import Glibc
+import Linux
+import Operations
+import Planner
+
+package struct ClusterLocation: Sendable {
+    package var inventory: String
+    /// Nil for the default.
+    package var stateDirectory: String?
+    /// The context, if `covey context use` has selected it.
+    var selected: String?
+
+    static let option = Option("context", .text, "The cluster, by its name in `covey context ls`. Can also be set with COVEY_CONTEXT.")
+
+    /// Nil if nothing points to a cluster.
+    package static func find(inventory: String? = nil, context: String? = nil) throws -> ClusterLocation? {
+        let contexts = Contexts()
+        func location(of inventory: String) -> ClusterLocation {
+            // Printed advice names only the inventory, and must work from any directory. Broken contexts must not block a named file.
+            let known = bestEffort { try contexts?.all() }??.first { $0.inventory == StateDirectory.absolute(inventory) }?.stateDirectory
+            return ClusterLocation(inventory: inventory, stateDirectory: known.flatMap { FileSystem.mayExist($0) ? $0 : nil })
+        }
+        func location(named name: String) throws -> ClusterLocation {
+            guard let found = try contexts?.named(name) else { throw OperationError(code: 2, text: "contexts need HOME to be set") }
+            guard try FileSystem.exists(found.inventory) else {
+                throw OperationError(
+                    code: 2,
+                    text: "\(found.inventory), the inventory of context \(name), is gone. Remove the context: covey context rm \(name)")
+            }
+            return ClusterLocation(inventory: found.inventory, stateDirectory: found.stateDirectory)
+        }
+        if let inventory {
+            guard context == nil else { throw OperationError(code: 2, text: "specify either --context or an inventory, not both") }
+            return location(of: inventory)
+        }
+        if let name = context ?? ProcessEnvironment["COVEY_CONTEXT"] { return try location(named: name) }
+        if FileSystem.isAccessible(Remedy.defaultFile) { return location(of: Remedy.defaultFile) }
+        if let name = try contexts?.currentName() {
+            var found = try location(named: name)
+            found.selected = name
+            return found
+        }
+        return hostInventory().map { ClusterLocation(inventory: $0) }
+    }
+
+    /// Only root and the server's user can read the directory, so other users are treated like those of any other machine.
+    private static func hostInventory() -> String? {
+        let base = "/etc/covey"
+        let clusters = (bestEffort { try FileSystem.names(in: base) } ?? []).filter { FileSystem.isAccessible("\(base)/\($0)/ledger.json") }
+        return clusters.count == 1 ? "\(base)/\(clusters[0])/\(Remedy.defaultFile)" : nil
+    }
+
+    /// Why no cluster was found, and what to do.
+    package static var advice: String {
+        FileSystem.isAccessible("/etc/covey") && geteuid() != 0
+            ? "To use this host's cluster, run the command with sudo. Otherwise: covey context ls"
+            : "Name a cluster with -f FILE or --context NAME (covey context ls), or describe a new one: "
+                + "covey init ADDRESS... > cluster.yaml"
+    }
+
+    /// Sets the command's inventory and state directory, unless its command line has them.
+    static func apply(to command: inout ParsedCommand) throws {
+        if command.values.option("state-dir") != nil, !command.values.isSet("state-dir"), let path = ProcessEnvironment["COVEY_STATE_DIR"] {
+            command.values.set("state-dir", .text(path), from: .environment)
+        }
+        let values = command.values
+        guard values.option(option.name) != nil else { return }
+        // `covey restore --to` also names an inventory.
+        let target = command.command.name == "restore" && values.option("to") != nil && values.isSet("to") ? values.text("to") : nil
+        let argument = command.command.arguments == "[INVENTORY]" ? command.arguments.first : nil
+        let given = target ?? argument ?? (values.isSet("file") ? values.text("file") : nil)
+        guard let found = try find(inventory: given, context: values.isSet(option.name) ? values.text(option.name) : nil) else { return }
+        if let name = found.selected, StandardStreams.isTerminal(STDERR_FILENO) { TerminalOutput.error("context: \(name)\n") }
+        if given == nil { command.values.set("file", .text(found.inventory), from: .environment) }
+        if let path = found.stateDirectory, values.option("state-dir") != nil, !values.isSet("state-dir") {
+            command.values.set("state-dir", .text(path), from: .environment)
+        }
+    }
+}

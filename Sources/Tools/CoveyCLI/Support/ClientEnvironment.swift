@@ -1,0 +1,95 @@
+// How to connect to a cluster with etcdctl or `covey ctl`, as environment variables.
+
+import AgentAPI
+import Certificates
+import ClusterIO
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Operations
+import Recovery
+
+package struct ClientEnvironment {
+    private let cluster: String
+    private let credentials: TLSCredentials
+    let endpoints: String
+
+    init(_ inventory: Inventory, _ credentials: TLSCredentials, _ members: [Inventory.Host]) {
+        (cluster, self.credentials, endpoints) = (inventory.name, credentials, members.map(\.clientURL).joined(separator: ","))
+    }
+
+    /// With the certificate that this machine has: an operator's, or on a host the host's.
+    init(_ file: InventoryFile, _ directory: StateDirectory) throws(OperationError) {
+        let members = try directory.memberHosts(file)
+        ClusterCAs.renewOperator(directory, file.inventory)
+        let credentials = ClusterObserver(file, directory).credentials
+        guard credentials.isPlaintext || FileSystem.isAccessible(credentials.certificate) else {
+            throw OperationError(
+                code: 3,
+                text:
+                    "this machine has no certificate for cluster \(file.inventory.name) (\(directory.client)).\n"
+                    + ClusterCAs.noAccessAdvice
+            )
+        }
+        self.init(file.inventory, credentials, members)
+    }
+
+    private var variables: [(key: String, value: String)] { [("ETCDCTL_API", "3"), ("ETCDCTL_ENDPOINTS", endpoints)] + certificates }
+
+    private var certificates: [(key: String, value: String)] {
+        guard !credentials.isPlaintext else { return [] }
+        return [("ETCDCTL_CACERT", credentials.trustedCA), ("ETCDCTL_CERT", credentials.certificate), ("ETCDCTL_KEY", credentials.key)]
+    }
+
+    var file: String {
+        "# etcdctl for cluster \(cluster)\n" + variables.map { "export \($0.key)=\(ShellQuoting.quoted($0.value))\n" }.joined()
+            // A cluster without TLS must not inherit another cluster's variables.
+            + (certificates.isEmpty ? "unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY\n" : "")
+    }
+
+    var json: JSONValue { .object(variables.map { .init($0.key, .string($0.value)) }) }
+
+    // MARK: covey ctl
+
+    /// Points `covey ctl` at the cluster that every other command would use, and returns its arguments without `--context`. Endpoints that
+    /// the user gives are kept, and get the cluster's certificates only if they are its members'. `--context` overrides the variables.
+    package static func configureCtl(_ arguments: [String]) throws -> [String] {
+        var words = arguments
+        func value(of flag: String, removing: Bool = false) -> String? {
+            guard let index = words.prefix(while: { $0 != "--" }).firstIndex(where: { $0 == flag || $0.hasPrefix(flag + "=") }) else {
+                return nil
+            }
+            let isSeparate = words[index] == flag
+            defer { if removing { words.removeSubrange(index..<min(words.count, index + (isSeparate ? 2 : 1))) } }
+            return isSeparate ? words.dropFirst(index + 1).first ?? "" : String(words[index].dropFirst(flag.count + 1))
+        }
+        let context = value(of: "--context", removing: true)
+        let isOffline = ["help", "version", "completion", nil].contains(words.first) || ["--help", "-h"].contains { value(of: $0) != nil }
+        let usesDiscovery = value(of: "--discovery-srv") ?? value(of: "-d") ?? ProcessEnvironment["ETCDCTL_DISCOVERY_SRV"] != nil
+        guard !isOffline, !usesDiscovery else { return words }
+        if context != nil { for name in ["ENDPOINTS", "CACERT", "CERT", "KEY"] { unsafe unsetenv("ETCDCTL_" + name) } }
+        let given = value(of: "--endpoints") ?? ProcessEnvironment["ETCDCTL_ENDPOINTS"]
+        func find() throws -> ClientEnvironment? {
+            guard let location = try ClusterLocation.find(context: context) else { return nil }
+            let file = try InventoryFile.read(location.inventory)
+            let base = ProcessEnvironment["COVEY_STATE_DIR"] ?? location.stateDirectory ?? CommonOptions.stateDirectory
+            return try ClientEnvironment(file, try StateDirectory(base, of: file.inventory))
+        }
+        let hasTLS = ["cacert", "cert", "key"].contains { value(of: "--" + $0) ?? ProcessEnvironment["ETCDCTL_" + $0.uppercased()] != nil }
+        guard let given else {
+            guard let found = try find() else { return words }
+            // An identity of the user's own still needs the cluster's CA.
+            for (key, text) in found.variables.dropFirst() where !hasTLS || ["ETCDCTL_ENDPOINTS", "ETCDCTL_CACERT"].contains(key) {
+                if value(of: "--" + key.dropFirst("ETCDCTL_".count).lowercased()) == nil { unsafe setenv(key, text, 0) }
+            }
+            return words
+        }
+        // These endpoints may have nothing to do with the cluster, so its problems matter only if it was named.
+        guard !hasTLS, let found = context == nil ? bestEffort(find) ?? nil : try find(),
+            Set(given.split(separator: ",")).isSubset(of: found.endpoints.split(separator: ","))
+        else { return words }
+        for (key, text) in found.certificates { unsafe setenv(key, text, 0) }
+        return words
+    }
+}

@@ -1,0 +1,179 @@
+// The overview that `covey --help` prints, and the examples in each command's help. Tests check that both cover every command.
+
+enum Help {
+    static let overview = """
+        covey: an etcd-compatible server, its tools, and the agent that runs it
+
+        Create a cluster:
+          up            run a cluster on this machine
+          init          print a starter inventory
+          apply         install the hosts, and create or change the cluster
+          adopt         take over a running etcd cluster, without restarting it
+          migrate       migrate the members from etcd to Covey, or back
+          context       list and select your clusters
+
+        Check health:
+          status        show the members and their health
+          doctor        diagnose problems and show how to repair them
+          top           show the members' load, live
+          ui            show the status page in a browser
+          audit         show who changed the cluster, and when
+
+        Use the data:
+          ctl           read and write keys, with the commands of etcdctl
+          du            show the space used by each key prefix
+          quota         limit the space of a key prefix
+          who           show who last changed a key
+          env           print environment variables for etcdctl
+          kubeadm       configure a Kubernetes control plane to use the cluster
+
+        Change the cluster:
+          member        add, remove, replace and rebuild members
+          restart       restart the members one by one
+          upgrade       upgrade the members one by one
+          rollback      return to the previous release
+          finalize      end an upgrade, and with it the way back
+          op            show, resume and abort operations
+          pause         block all operations
+          resume        allow operations again
+          decommission  shut down the cluster for good
+
+        Back up and recover:
+          backup        take, list, read and verify backups
+          restore       restore the cluster, or some keys, from a backup
+          recover       recover from quorum loss
+          quarantine    list and restore data that was set aside
+          kit           export and import the recovery kit
+          util          work on snapshots and data directories, like etcdutl
+
+        Manage access:
+          certs         issue, renew, verify and rotate certificates
+          ca            list and distribute CAs
+          operator      let other people manage the cluster
+          host          evict a compromised host
+          artifact      sign and verify releases
+
+        Work with the inventory:
+          plan          show what apply would change, or explain a setting
+          pull          fetch the inventory that is in effect
+          validate      check an inventory
+          schema        print the JSON Schema of inventories
+          render        write the hosts' configuration files
+
+        Run single parts:
+          enroll        install Covey on hosts and start their agents
+          preflight     check whether the hosts can run members
+          agent         run or install the agent on this host
+          server        run a member, with the flags of etcd
+
+        About Covey:
+          help          show a command's help and examples
+          man           print manual pages
+          completion    print completion for bash, zsh or fish
+          version       print the version
+
+        Examples:
+          covey up
+          covey init --user admin 10.0.0.11 10.0.0.12 10.0.0.13 > cluster.yaml
+          covey apply
+          covey help member replace
+
+        Commands find their cluster through -f, --context or ./cluster.yaml; see
+        covey help context. Invoked as etcd, etcdctl or etcdutl, the binary behaves
+        like that tool.
+        """
+
+    static let examples = """
+        up
+        up cluster.yaml --status-page off
+        init --user admin 10.0.0.11 10.0.0.12 10.0.0.13 > cluster.yaml
+        init --name staging --jump me@bastion.example 10.1.0.11 > staging.yaml
+        apply
+        apply --dry-run
+        apply --context staging --yes
+        adopt https://10.0.0.11:2379 --cacert ca.crt --cert root.crt --key root.key
+        migrate --to covey --dry-run
+        context ls
+        context use staging
+        context add staging.yaml
+        context rm staging
+        status
+        status --watch
+        status --context staging -o json
+        doctor
+        top --keys
+        ui
+        audit --last 20
+        audit --verify
+        who /registry/secrets/default/token
+        env > etcdctl.env
+        kubeadm --output-dir pki > etcd.yaml
+        kubeadm restore latest -i key.txt --dry-run
+        member ls
+        member add kv4 kv5
+        member remove kv4 kv5
+        member replace kv2 kv4
+        member rebuild kv2
+        member move-leader --to kv3
+        restart
+        restart kv2
+        upgrade --canary 10m
+        rollback
+        finalize
+        op ls
+        op show
+        op resume
+        op abort
+        pause --reason "storage maintenance"
+        resume
+        decommission
+        decommission --uninstall
+        backup now
+        backup ls
+        backup get latest --key /app/config -i key.txt
+        backup verify latest -i key.txt
+        backup prune --dry-run
+        restore --at 2026-12-18T14:03:20Z -i key.txt --dry-run
+        restore snapshot.db --prefix /app/
+        recover plan
+        recover apply recovery-main.json
+        quarantine ls
+        quarantine restore kv2 ENTRY
+        kit export --to age1... --output-file main.age
+        kit import main.age -i key.txt
+        certs ls
+        certs issue patroni
+        certs revoke patroni
+        certs renew kv2
+        certs repair kv2
+        certs verify
+        certs rotate-ca peer
+        certs clients
+        ca ls
+        ca distribute
+        operator request alice > alice.request
+        operator add alice.request > alice.grant
+        operator accept alice.grant
+        operator ls
+        operator revoke alice
+        host evict kv3
+        artifact key releases
+        artifact sign ./covey --key releases.key
+        artifact verify ./covey --key releases.pub
+        artifact ls
+        plan
+        plan --explain spec.storage.quota
+        pull
+        validate cluster.yaml
+        schema > inventory.schema.json
+        render --output-dir rendered
+        enroll kv2
+        enroll --token
+        preflight
+        agent --inventory off
+        agent install
+        agent uninstall
+        agent join --server 10.0.0.1:2376 --host kv1 --token - --ca-pin sha256:...
+        agent release
+        """.split(separator: "\n").map(String.init)
+}
