@@ -20,7 +20,8 @@ extension Subcommand {
     }
 
     static let revokeOperator = Subcommand.onCluster(
-        Command("revoke", "NAME", "revoke an operator's access to agents and members", options: CommonOptions.standard)
+        Command(
+            "revoke", "NAME", "revoke an operator's access to agents and members", options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in try await command.revokeOperator(session) }
 }
 
@@ -64,21 +65,29 @@ extension ClusterCommand {
         guard let name = words.first, words.count == 1 else {
             throw OperationError(code: 2, text: "specify an operator; see: covey operator ls")
         }
-        guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
         guard name != OperatorCertificateGrant.root else {
             throw OperationError(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
         }
-        let view = await session.reader.observe(.hosts)
-        let theirs = try issued(by: caSet, view.record).filter { $0.owner == OperatorCertificateGrant.owner(name) }
+        let unknown = "there is no operator called \(name): covey operator ls"
+        return try await revoke(name, owner: OperatorCertificateGrant.owner(name), unknown: unknown, session)
+    }
+
+    /// Revokes all certificates of `owner`. `unknown` is the error if there are none.
+    func revoke(_ name: String, owner: String, unknown: String, _ session: OperatorSession) async throws(OperationError) -> Int32 {
+        guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        let view = await session.reader.observe(.full)
+        let theirs = try issued(by: caSet, view.record).filter { $0.owner == owner }
         guard !theirs.isEmpty else {
             try session.coordinator.checking { try view.checkRecordIsKnown() }
-            throw OperationError(code: 2, text: "there is no operator called \(name): covey operator ls")
+            throw OperationError(code: 2, text: unknown)
         }
         // If the update below fails, the next operation from this machine commits the revocation.
         let now = caSet.now
         do { try caSet.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch { throw OperationError(error) }
         // The operator must not be able to prevent the revocation by keeping an operation open.
-        let update = RecordUpdate(["operator", "revoke", name], isEmergency: true) { $0.revoke(theirs, now: now) }
+        let update = RecordUpdate(self.name.split(separator: " ").map(String.init) + [name], isEmergency: true) {
+            $0.revoke(theirs, now: now)
+        }
         try await session.coordinator.run(update, view: view)
         if let open = view.record?.openOperation {
             session.console.log("! this ended the open operation \(open.id) of \(open.owner); check the cluster: covey status")

@@ -1,0 +1,97 @@
+// `covey certs issue` and `revoke`: client certificates for applications.
+
+import AgentAPI
+import CLI
+import Certificates
+import ClusterIO
+import Crypto
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+
+extension Subcommand {
+    static let issueCertificate = Subcommand.onCluster(
+        Command(
+            "issue", "NAME", "give an application a client certificate and its connection settings",
+            description: """
+                Writes ca.crt, client.crt, client.key and env. With authentication on, the application is the etcd user NAME, which
+                you create with `covey ctl user add NAME --no-password`; otherwise it has full access. The certificate is not renewed:
+                issue another before it expires. Earlier certificates of NAME stay valid until `covey certs revoke NAME`.
+                """,
+            options: CommonOptions.standard + [
+                Option("output-dir", .text, "The directory to write to. Default: NAME."),
+                Option("lifetime", .duration, default: "8760h0m0s", "How long the certificate is valid."),
+                Option("overwrite", .bool, "Replace the files of an earlier certificate in that directory."),
+            ])
+    ) { command, session throws(OperationError) in
+        do { return try await command.issueCertificate(session) } catch { throw OperationError(error) }
+    }
+
+    static let revokeCertificate = Subcommand.onCluster(
+        Command(
+            "revoke", "NAME", "revoke all certificates that `covey certs issue NAME` has issued",
+            options: CommonOptions.standard + [CommonOptions.yes])
+    ) { command, session throws(OperationError) in
+        let name = try command.applicationName()
+        return try await command.revoke(
+            name, owner: ClusterCommand.applicationPrefix + name, unknown: "no certificate was issued to \(name)", session)
+    }
+}
+
+extension ClusterCommand {
+    fileprivate static let applicationPrefix = "client "
+
+    fileprivate func applicationName() throws(OperationError) -> String {
+        guard let name = words.first, isPlainName(name) else {
+            throw OperationError(code: 2, text: "specify the application's name: letters, digits and dashes")
+        }
+        return name
+    }
+
+    fileprivate func issueCertificate(_ session: OperatorSession) async throws -> Int32 {
+        let (name, seconds) = (try applicationName(), values.duration("lifetime") / GoDuration.second)
+        let output = StateDirectory.absolute(values.isSet("output-dir") ? values.text("output-dir") : name)
+        guard seconds > 0 else { throw OperationError(code: 2, text: "--lifetime must be at least a second") }
+        guard try flag("overwrite") || !FileSystem.exists(output + "/client.key") else {
+            throw OperationError(code: 3, text: "\(output)/client.key exists. Choose another --output-dir, or add --overwrite")
+        }
+        guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        let view = await session.reader.observe(.full)
+        _ = try session.membership(view)
+        let key = try PrivateKey.generate()
+        var template = CertificateTemplate(
+            commonName: name, organizations: [inventory.name], usages: [.client], now: caSet.now, validitySeconds: seconds)
+        template.setUnits(uid: inventory.uid)
+        let leaf = try caSet.issuer(.client).issue(template, for: key)
+        try caSet.recordIssued(leaf, .client, Self.applicationPrefix + name)
+        // No certificate leaves this machine before any other operator's machine could revoke it.
+        try await session.coordinator.run(RecordUpdate(["certs", "issue", name]) { _ in }, view: view)
+        let credentials = TLSCredentials(trustedCA: output + "/ca.crt", certificate: output + "/client.crt", key: output + "/client.key")
+        let environment = ClientEnvironment(inventory, credentials, try memberHosts())
+        try FileSystem.makeDirectories(output)
+        try FileSystem.write(caSet.bundle(.client), to: credentials.trustedCA, mode: 0o644)
+        try FileSystem.write(leaf.pem + caSet.crossCertificate(.client), to: credentials.certificate, mode: 0o644)
+        try FileSystem.write(key.pem, to: credentials.key, mode: 0o600)
+        try FileSystem.write(Array(environment.file.utf8), to: output + "/env", mode: 0o644)
+        if values.asJSON {
+            TerminalOutput.json(["name": .string(name), "notAfter": .number(leaf.notAfter), "variables": environment.json])
+        }
+        let access =
+            view.members.values.contains(where: \.isAuthenticationEnabled)
+            ? "that of the etcd user \(name); to create it: covey ctl user add \(name) --no-password"
+            : "full, because authentication is off"
+        TerminalOutput.data(
+            """
+            endpoints    \(environment.endpoints)
+            CA           \(credentials.trustedCA)
+            certificate  \(credentials.certificate), valid until \(UTCTime.text(leaf.notAfter))
+            key          \(credentials.key)
+            for etcdctl  . \(output)/env
+            access       \(access)
+
+            """)
+        return 0
+    }
+}
