@@ -4,7 +4,6 @@ import json
 import os
 import subprocess
 
-from harness import ROOT
 from harness.checks import expect
 from harness.cluster import until
 from harness.container import Container, Image, build_image
@@ -42,16 +41,16 @@ def release():
 def external(scenario):
     """kubeadm accepts the configuration that `covey kubeadm` prints, and the cluster passes its preflight checks."""
     directory = scenario.unstarted(0).directory
-    inventory, state, files = ROOT + "/Inventory/local.yaml", directory + "/state", directory + "/kubeadm-etcd"
+    inventory, state, files = directory + "/state/local.yaml", directory + "/state", directory + "/kubeadm-etcd"
     covey = scenario.env.covey
     with open(directory + "/up", "wb") as log:
-        up = subprocess.Popen([covey, "up", inventory, "--state-dir", state], stdout=log, stderr=log)
+        up = subprocess.Popen([covey, "up", "--state-dir", state], stdout=log, stderr=log)
     try:
         def ready():
             with open(directory + "/up") as file:
                 text = file.read()
             expect(up.poll() is None, "covey up has exited: " + text)
-            return "ready after" in text
+            return "ready: " in text
         until("the cluster is ready", ready, 60)
         printed = subprocess.run(
             [covey, "kubeadm", "-f", inventory, "--state-dir", state, "--output-dir", files], capture_output=True, text=True, check=False)

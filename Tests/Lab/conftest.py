@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from drills import invariants
+from drills.shell import OperatorShell
 from drills.suites import SUITES, TRANSCRIPTS
 from drills.testbed import Testbed
 from harness import ROOT
@@ -21,7 +22,8 @@ from systemdlab.lab import Lab
 # `hostile_hosts` evicts a host for good, and after `stale_inventory` every change to the inventory needs a new generation.
 FILE_ORDER = """
     manual_cluster bootstrap members operators crashes slow_hosts host_environment certificate_expiry drift member_data backups recovery
-    rotation_and_upgrades hostile_hosts stale_inventory migration documents adoption total_loss transcripts transcript_of_mistakes
+    rotation_and_upgrades hostile_hosts stale_inventory migration installation documents adoption total_loss transcripts
+    transcript_of_mistakes
 """.split()
 TESTBED = pytest.StashKey[Testbed]()
 
@@ -115,6 +117,14 @@ def installed(testbed):
     """All hosts have the package."""
     if not testbed.cluster.is_installed:
         testbed.cluster.install()
+
+
+@pytest.fixture
+def shell(testbed):
+    """An operator's shell, and hosts that have an SSH server but nothing of Covey."""
+    if not hasattr(testbed, "shell"):
+        testbed.shell = OperatorShell(testbed.cluster)
+    return testbed.shell
 
 
 @pytest.fixture

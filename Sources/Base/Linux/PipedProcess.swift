@@ -1,4 +1,4 @@
-// Runs a child process to completion with a short input on stdin, and collects its stdout. It inherits stderr.
+// Runs a child process to completion with a short input on stdin, and collects its stdout. By default it inherits stderr.
 
 import CLinux
 import Glibc
@@ -22,17 +22,22 @@ package enum PipedProcess {
     ///
     /// `nanoseconds` is the timeout, after which the whole process group is killed. If the process itself exits in time, its background
     /// children may keep running, but their output is ignored.
-    package static func run(_ words: [String], input: [UInt8], within nanoseconds: UInt64? = nil) throws(SystemError) -> Result {
+    ///
+    /// `inputFile` is an open file to read instead of `input`, and `errorFile` one that receives stderr.
+    package static func run(
+        _ words: [String], input: [UInt8], within nanoseconds: UInt64? = nil, inputFile: Int32? = nil, errorFile: Int32? = nil
+    ) throws(SystemError) -> Result {
         guard let program = words.first, input.count <= inputMax else {
             throw SystemError("exec", words.first ?? "", code: EINVAL)
         }
         let end = nanoseconds.map { Clock.monotonic() + $0 }
         var down: [Int32] = [-1, -1]
         var up: [Int32] = [-1, -1]
-        guard unsafe pipe(&down) == 0, unsafe pipe(&up) == 0 else { throw SystemError("pipe") }
-        for end in down + up { _ = fcntl(end, F_SETFD, FD_CLOEXEC) }
+        guard unsafe covey_pipe(&down) == 0, unsafe covey_pipe(&up) == 0 else { throw SystemError("pipe") }
         let process: pid_t
-        do throws(SystemError) { process = try start(words, program, input: down[0], output: up[1], isGroup: end != nil) } catch {
+        do throws(SystemError) {
+            process = try start(words, program, input: inputFile ?? down[0], output: up[1], errors: errorFile, isGroup: end != nil)
+        } catch {
             for end in down + up { close(end) }
             throw error
         }
@@ -54,13 +59,14 @@ package enum PipedProcess {
 
     /// `isGroup` gives the process its own process group, so that it can be killed together with its children.
     private static func start(
-        _ words: [String], _ program: String, input: Int32, output: Int32, isGroup: Bool
+        _ words: [String], _ program: String, input: Int32, output: Int32, errors: Int32?, isGroup: Bool
     ) throws(SystemError) -> pid_t {
         var actions = unsafe posix_spawn_file_actions_t()
         unsafe posix_spawn_file_actions_init(&actions)
         defer { unsafe posix_spawn_file_actions_destroy(&actions) }
         unsafe posix_spawn_file_actions_adddup2(&actions, input, 0)
         unsafe posix_spawn_file_actions_adddup2(&actions, output, 1)
+        if let errors { unsafe posix_spawn_file_actions_adddup2(&actions, errors, 2) }
         let (process, code) = unsafe ProcessSpawner.spawn(program, words, actions: &actions, searchesPath: true, isGroup: isGroup)
         guard code == 0 else { throw SystemError("exec", program, code: code) }
         return process

@@ -1,6 +1,6 @@
 // The canonical form of an inventory: JSON with every default written out, hosts sorted by name, sizes in bytes and durations in
 // nanoseconds. Two files with the same meaning therefore have the same digest. The digest excludes the uid and the generation, which only
-// identify the cluster and the version, and the hooks, which belong to one operator's file.
+// identify the cluster and the version, and the hooks and SSH settings, which belong to one operator's file.
 
 import Digest
 import Formats
@@ -8,7 +8,7 @@ import JSON
 import Primitives
 
 package enum CanonicalInventory {
-    private static let excluded: Set<[String]> = [["metadata", "uid"], ["metadata", "generation"], ["spec", "hooks"]]
+    private static let excluded: Set<[String]> = [["metadata", "uid"], ["metadata", "generation"], ["spec", "hooks"], ["spec", "ssh"]]
 
     package static func digest(_ resolved: ResolvedSetting) -> InventoryDigest {
         let text = node(resolved, at: []).text()

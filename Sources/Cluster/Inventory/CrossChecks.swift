@@ -206,8 +206,12 @@ extension Inventory {
     }
 
     private func listening() -> [InventoryProblem] {
-        guard let listenAddress, !AddressText.isIP(listenAddress) else { return [] }
-        return [problem("spec.network.listen", "\(listenAddress) is a host name", "give an IP address to listen on")]
+        let lists = hosts.flatMap { [("hosts.\($0.name).clientListen", $0.clientListen), ("hosts.\($0.name).peerListen", $0.peerListen)] }
+        return (lists + [("network.listen", listenAddress.map { [$0] } ?? [])]).flatMap { path, addresses in
+            addresses.filter { !AddressText.isIP($0) }.map {
+                problem("spec." + path, "\($0) is a host name", "give an IP address to listen on")
+            }
+        }
     }
 
     /// Settings that not every etcd supports cause a warning instead of being ignored silently.

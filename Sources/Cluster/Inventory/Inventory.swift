@@ -35,6 +35,9 @@ package struct Inventory: Sendable, Equatable {
         package var clientPort: Int
         package var peerPort: Int
         package var metricsPort: Int
+        /// The addresses to listen on; empty for the cluster's default.
+        package var clientListen: [String] = []
+        package var peerListen: [String] = []
         /// The systemd unit of an adopted member, as written in the file; see `adoptedUnit`.
         package var unit: String?
         package var place: SourcePosition
@@ -163,6 +166,7 @@ package struct Inventory: Sendable, Equatable {
     package var quietTime: Int64
     package var movesLeaderOffSlowDisk: Bool
     package var hooks: Hooks
+    package var ssh: SSHSettings
     /// Nil if no backups are configured, which `covey status` points out.
     package var backup: BackupSettings?
 
@@ -272,7 +276,7 @@ extension Inventory {
         minimumTolerance = Int(spec.integer("policy.minTolerance"))
         quietTime = spec.integer("policy.quietTime")
         movesLeaderOffSlowDisk = spec.flag("policy.leaderOffSlowDisk")
-        hooks = Hooks(spec)
+        (hooks, ssh) = (Hooks(spec), SSHSettings(spec))
         backup = BackupSettings(spec)
         self.resolved = resolved
         digest = CanonicalInventory.digest(resolved)
@@ -292,6 +296,7 @@ extension Inventory.Host {
         peerPort = port("peer")
         metricsPort = port("metrics")
         unit = member.value.textIfAny("unit")
+        (clientListen, peerListen) = (member.value.texts("clientListen"), member.value.texts("peerListen"))
         clientsUseTLS = spec.text("tls.clientCA.mode") != "none"
         peersUseTLS = spec.text("tls.peerCA.mode") != "none"
         place = member.value.place ?? SourcePosition(line: 1, column: 1)

@@ -95,8 +95,20 @@ package struct InventoryDocument: Sendable, Equatable {
         return try applying([.remove(["spec", "tls", "leaf", "extraSANs", name]), .remove(["spec", "hosts", name])])
     }
 
-    package var withoutHooks: Self {
-        get throws(Failure) { inventory.resolved.find("spec.hooks")?.place == nil ? self : try applying([.remove(["spec", "hooks"])]) }
+    /// Without the settings that act on the operator's machine, which are never taken from a host, a backup or another operator.
+    package var withoutLocalSettings: Self {
+        get throws(Failure) {
+            try applying(["hooks", "ssh"].filter { inventory.resolved.find("spec.\($0)")?.place != nil }.map { .remove(["spec", $0]) })
+        }
+    }
+
+    /// Adds the settings that are not nil.
+    package func with(_ ssh: SSHSettings) throws(Failure) -> Self {
+        let values: [(name: String, value: YAMLEditor.Value?)] = [
+            ("user", ssh.user.map { .string($0) }), ("port", ssh.port.map { .integer($0) }), ("key", ssh.key.map { .string($0) }),
+            ("jump", ssh.jump.map { .string($0) }),
+        ]
+        return try applying(values.compactMap { name, value in value.map { .set(["spec", "ssh", name], $0) } })
     }
 
     private func requireHosts(_ names: Set<String>) throws(Failure) {

@@ -30,7 +30,7 @@ package enum InventorySchema {
     private static let spec: [SettingDefinition] = [
         SettingDefinition(
             "supervisor", .choice(["systemd", "processes"]), default: "systemd",
-            "What runs the members: systemd on separate hosts, or `covey up` as local processes."),
+            "What runs the members: systemd on separate hosts, or the agents of `covey up` on this machine."),
         SettingDefinition("server", .record(server), "The server that the members run."),
         SettingDefinition(
             "hosts", .table(key: .name, .shorthand("address", host), count: 1...64), required: true,
@@ -46,6 +46,8 @@ package enum InventorySchema {
         SettingDefinition("backup", .record(backup), "Backups and point-in-time recovery. Each backup is verified by a test restore."),
         SettingDefinition("maintenance", .record(maintenance), pending: true, "Maintenance windows and tasks."),
         SettingDefinition("policy", .record(policy), "Safety limits and automatic actions."),
+        SettingDefinition(
+            "ssh", .record(ssh), "How this machine reaches the hosts to install Covey. What is not set here comes from ~/.ssh/config."),
         SettingDefinition(
             "hooks", .record(hooks),
             "Commands to run before and after each step of an operation, on the machine that started it."),
@@ -120,6 +122,12 @@ package enum InventorySchema {
         SettingDefinition("peer", .integer(ports), follows: "spec.network.peer", "Port for peers on this host."),
         SettingDefinition(
             "metrics", .integer(ports), follows: "spec.network.metrics", "Port for metrics and health on this host."),
+        SettingDefinition(
+            "clientListen", .list(.text(.address), countMax: 8), follows: "spec.network.listen", becomes: "--listen-client-urls",
+            "The IP addresses to listen on for clients, such as the host's own and 127.0.0.1. Set by `covey adopt`."),
+        SettingDefinition(
+            "peerListen", .list(.text(.address), countMax: 8), follows: "spec.network.listen", becomes: "--listen-peer-urls",
+            "The IP addresses to listen on for peers. Set by `covey adopt`."),
         SettingDefinition(
             "unit", .text(service),
             """
@@ -369,6 +377,15 @@ package enum InventorySchema {
         SettingDefinition(
             "autoReplace", .choice(["off"]), default: "off", pending: true, "Replace a dead member automatically."),
         SettingDefinition("finalize", .choice(["manual"]), default: "manual", pending: true, "When an upgrade becomes final."),
+    ]
+
+    private static let ssh: [SettingDefinition] = [
+        SettingDefinition("user", .text(SSHSettings.userRule), "The user to log in as: root, or one who may use sudo without a password."),
+        SettingDefinition("port", .integer(ports), "The port of the hosts' SSH servers."),
+        SettingDefinition(
+            "key", .text(SSHSettings.keyRule), follows: "the SSH agent's keys, and the default ones",
+            "The private key, also for the jump host. A relative path starts at the inventory's directory."),
+        SettingDefinition("jump", .text(SSHSettings.jumpRule), "The jump host through which SSH connects, as `USER@HOST:PORT`."),
     ]
 
     private static let hooks: [SettingDefinition] = [

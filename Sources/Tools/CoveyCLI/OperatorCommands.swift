@@ -9,14 +9,17 @@ import Operations
 package enum OperatorCommands {
     package static let all: [Subcommand] = [
         .up, .status, .statusPage, .top, .who, .validate, .plan, .starterInventory, .schema, .render,
-        .enroll, .apply, .pull,
+        .enroll, .apply, .pull, .context,
         .group(
             "member", "add, remove, replace and list members",
             [.addMembers, .removeMembers, .replaceMember, .rebuildMember, .listMembers, .moveLeader]),
         .restart, .upgrade, .rollback, .finalize, .adopt, .migrate,
         .group(
-            "certs", "list, renew, verify and rotate certificates",
-            [.listCertificates, .renewCertificates, .repairCertificates, .verifyCertificates, .rotateCA, .listClients]),
+            "certs", "list, issue, renew, verify and rotate certificates",
+            [
+                .listCertificates, .issueCertificate, .revokeCertificate, .renewCertificates, .repairCertificates, .verifyCertificates,
+                .rotateCA, .listClients,
+            ]),
         .group("ca", "list and distribute CAs", [.listCAs, .distributeCAs]),
         .group("kit", "export and import the recovery kit", [.exportKit, .importKit]),
         .group("host", "evict a compromised host", [.evictHost]),

@@ -35,14 +35,16 @@ UPSTREAM = (ETCD34, ETCD35)
 # Clusters that the commands in a document create. The disks are sparse files, large enough for the default quota.
 README = Suite("readme", 4, lab=dict(data_megabytes=16384))
 TUTORIAL = Suite("tutorial", 4, lab=README.lab)
+# Hosts that Ansible manages, which needs Python on them.
+ANSIBLE = Suite("ansible", 3, is_long=True, lab=dict(README.lab, packages=("python3",)))
 # An existing etcd cluster that agents adopt.
 ADOPTED = Suite("adopted", 4, Adopted, etcd="etcd35", is_long=True)
-# Everything but a backup is lost. Each drill creates its own cluster. The hosts need ssh for the SFTP target.
-TOTAL_LOSS = Suite("total-loss", 3, Authenticated, is_long=True, lab=dict(data_megabytes=1024, packages=("openssh-client",)))
+# Everything but a backup is lost. Each drill creates its own cluster.
+TOTAL_LOSS = Suite("total-loss", 3, Authenticated, is_long=True, lab=dict(data_megabytes=1024))
 # Writes docs/transcripts.
 TRANSCRIPTS = Suite("transcripts", 4)
 
-SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, ADOPTED, TOTAL_LOSS, TRANSCRIPTS]
+SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, ANSIBLE, ADOPTED, TOTAL_LOSS, TRANSCRIPTS]
 
 under_load = pytest.mark.usefixtures("load")
 

@@ -60,6 +60,12 @@ class Faults:
             "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
             f"add rule inet lab in ip saddr {other.address} drop")
 
+    def close_port(self, port):
+        """Drops the packets that other hosts send to a TCP port."""
+        self._nft(
+            "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
+            f"add rule inet lab in iifname != lo tcp dport {port} drop")
+
     def partition(self, others):
         """Drops packets to and from `others`. All other hosts can still reach this one."""
         for other in others:

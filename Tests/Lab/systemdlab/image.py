@@ -1,7 +1,6 @@
 """Builds the file system with which all hosts begin: a minimal Debian with systemd, in a squashfs file that is kept between runs.
 
-It contains what a new host has, what the lab needs, and the libraries on which Covey's package depends. Installing the package
-therefore needs no network, and fails when a dependency is not declared.
+It contains what a new host has and what the lab needs, but no library for Covey, which must bring its own. The SSH server is not enabled.
 """
 
 import hashlib
@@ -13,8 +12,7 @@ from pathlib import Path
 from .processes import LabError, run
 
 SUITE = os.environ.get("LAB_SUITE", "bookworm")
-BASE = ["systemd", "systemd-sysv", "dbus", "iproute2", "procps"]
-LIBRARIES = ["libc6", "libcrypt1", "libgcc-s1", "liblmdb0", "libnghttp2-14", "libssl3", "libstdc++6", "libyaml-0-2", "libzstd1", "zlib1g"]
+BASE = ["systemd", "systemd-sysv", "dbus", "iproute2", "procps", "openssh-server", "sudo"]
 
 # Units that would only cost time or affect the machine. logind stays, because `systemctl reboot` needs its D-Bus name.
 MASKED = """
@@ -35,6 +33,7 @@ exec /lib/systemd/systemd
 HOOK = f"""set -e
 for unit in {' '.join(MASKED)}; do ln -sf /dev/null "$1/etc/systemd/system/$unit"; done
 ln -sf /lib/systemd/system/multi-user.target "$1/etc/systemd/system/default.target"
+rm -f "$1"/etc/systemd/system/*.wants/ssh.* "$1"/etc/ssh/ssh_host_*
 rm -f "$1/etc/machine-id" "$1/var/lib/dbus/machine-id" "$1/etc/hostname"
 mkdir -p "$1/var/log/journal" "$1/usr/local/sbin"
 cat > "$1/usr/local/sbin/lab-init" <<'INIT'
@@ -49,7 +48,7 @@ def directory():
 
 def path(extra_packages=()):
     """Returns the image's path, which includes a digest of its inputs."""
-    digest = hashlib.sha256("\n".join([SUITE, *BASE, *LIBRARIES, *extra_packages, HOOK]).encode()).hexdigest()[:16]
+    digest = hashlib.sha256("\n".join([SUITE, *BASE, *extra_packages, HOOK]).encode()).hexdigest()[:16]
     return directory() / f"base-{SUITE}-{digest}.sqfs"
 
 
@@ -75,7 +74,7 @@ def build(extra_packages=()):
         unfinished = image.with_suffix(f".{os.getpid()}")
         debian = subprocess.Popen(
             [
-                "mmdebstrap", "--quiet", "--variant=minbase", "--mode=root", f"--include={','.join([*BASE, *LIBRARIES, *extra_packages])}",
+                "mmdebstrap", "--quiet", "--variant=minbase", "--mode=root", f"--include={','.join([*BASE, *extra_packages])}",
                 "--dpkgopt=force-unsafe-io", "--dpkgopt=path-exclude=/usr/share/man/*", "--dpkgopt=path-exclude=/usr/share/doc/*",
                 "--dpkgopt=path-exclude=/usr/share/locale/*", '--aptopt=Acquire::Languages "none"',
                 '--aptopt=APT::Install-Recommends "false"', f"--customize-hook={hook}", "--format=tar", SUITE, "-",

@@ -17,6 +17,7 @@ BINARIES = {
     "ip": "iproute2",
     "nft": "nftables",
     "tc": "iproute2",
+    "ssh": "openssh-client",
     "strace": "strace",
     "openssl": "openssl",
     "lintian": "lintian",

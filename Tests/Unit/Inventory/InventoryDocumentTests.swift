@@ -44,7 +44,7 @@ import Testing
     @Test(arguments: [block, block + "\n", block.replacing("\n", with: "\r\n"), "\u{feff}" + block, flow, json])
     func `every edit works in every style`(_ text: String) throws {
         let original = try InventoryDocument(parsing: text)
-        let labelled = try original.withUID(Self.uid).withGeneration(4).withGeneration(5).withoutHooks
+        let labelled = try original.withUID(Self.uid).withGeneration(4).withGeneration(5).withoutLocalSettings
         #expect(labelled.inventory.digest == original.inventory.digest && labelled.inventory.hooks.isEmpty)
         let edited = try labelled.withEngine("etcd").withVoters(["c"]).withoutHost("b")
         #expect(edited.inventory.uid == Self.uid && edited.inventory.generation == 5 && edited.inventory.engine.binary != nil)

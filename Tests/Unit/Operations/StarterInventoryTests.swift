@@ -7,11 +7,11 @@ import Testing
     /// All digits, which YAML would read as a number unless it is quoted.
     private static let uid = String(repeating: "1", count: 32)
 
-    @Test func `only an inventory with addresses has a UID`() throws {
+    @Test func `every new inventory has a UID`() throws {
         let hosted = StarterInventory(name: "main", addresses: ["10.0.0.1"], uid: Self.uid)
         #expect(try inventory(hosted.text).uid == Self.uid)
         #expect(try inventory(hosted.json.text()).uid == Self.uid)
-        #expect(try inventory(StarterInventory(name: "main", addresses: [], uid: Self.uid).text).uid == nil)
+        #expect(try inventory(StarterInventory(name: "main", addresses: [], uid: Self.uid).text).uid == Self.uid)
     }
 
     @Test func `init prints a valid inventory`() throws {

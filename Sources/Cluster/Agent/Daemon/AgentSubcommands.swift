@@ -2,6 +2,7 @@
 
 import CLI
 import ClusterIO
+import Glibc
 import Host
 import Linux
 import Planner
@@ -32,10 +33,12 @@ package enum AgentSubcommands {
                             "Inventory file to reconcile automatically once all hosts have the same one, or off. Default: "
                                 + "\(InventoryWatcher.defaultPath)."),
                         Option("soak", .duration, default: "30s", "How long to wait after restarting each member."),
+                        parent,
                     ]),
-                actions: [join, release], supportsJSON: false
+                actions: [install, uninstall, join, release], supportsJSON: false
             ) { typed in
                 let values = typed.values
+                if values.isSet("parent"), !SupervisedProcess.endWithParent(Int32(clamping: values.integer("parent")), SIGTERM) { return 1 }
                 return AgentDaemon.run(
                     .init(
                         root: values.text("root"), supervisor: values.text("supervisor"), metrics: values.text("metrics"),
@@ -49,14 +52,32 @@ package enum AgentSubcommands {
     private static let backups = Subcommand(
         Command(
             BackupWorker.subcommandName, "CLUSTER", "take a cluster's backups on this host (started by the agent)",
-            options: [root, Option("parent", .integer(bits: 32), default: "0", "Exit when this process exits (PID).")], hidden: true),
+            options: [root, parent], hidden: true),
         supportsJSON: false
     ) { typed in
         BackupWorker(directories: AgentPaths(root: typed.values.text("root")), cluster: typed.arguments.first ?? "").run(
             parent: Int32(clamping: typed.values.integer("parent")))
     }
 
-    private static let root = Option("root", .text, "Root directory to prefix all paths with (for tests).")
+    private static let root = Option("root", .text, "Root directory to prefix all paths with, as `covey up` does.")
+    private static let parent = Option("parent", .integer(bits: 32), default: "0", "Exit when this process exits (PID).")
+
+    private static let install = Subcommand(
+        Command(
+            "install", "", "install this binary and its systemd units on this host (as root)",
+            description: """
+                `covey apply` and `covey enroll` run this over SSH. It creates the user covey and its directories, and starts nothing.
+                It also replaces an earlier installation and restarts its agent; members keep running their release.
+                """,
+            options: [Option("dry-run", .bool, "List the files that would be written, and change nothing.")])
+    ) { typed in HostInstallation.reporting(typed.name) { try HostInstallation.install(isDryRun: typed.values.bool("dry-run")) } }
+
+    private static let uninstall = Subcommand(
+        Command(
+            "uninstall", "", "remove Covey and its keys from a host that has no member (as root)",
+            description: "Quarantined data, backups and audit logs are kept. A package is left for the package manager to remove.",
+            options: [Option("uid", .text, "Refuse if the host belongs to another cluster than the one with this UID.")])
+    ) { typed in HostInstallation.reporting(typed.name) { try HostInstallation.uninstall(uid: typed.values.text("uid")) } }
 
     private static let join = Subcommand(
         Command(

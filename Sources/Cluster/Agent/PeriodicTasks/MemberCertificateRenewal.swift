@@ -56,7 +56,7 @@ struct MemberCertificateRenewal: Sendable {
         let end = Clock.monotonic() + Self.verificationTimeout
         var problem: String?
         while isRunning {
-            problem = await runBlocking { Self.verificationFailure(pending, me, at: inventory.localAddress(me), paths) }
+            problem = await runBlocking { Self.verificationFailure(pending, me, inventory, paths) }
             if problem == nil || Clock.monotonic() >= end { break }
             // After a cancellation the next start of the agent verifies again.
             guard (try? await Task.sleep(for: .milliseconds(500))) != nil else { return }
@@ -67,12 +67,13 @@ struct MemberCertificateRenewal: Sendable {
     }
 
     /// Why the member's ports do not present the new certificates. Blocks.
-    private static func verificationFailure(_ pending: PendingRenewal, _ me: Inventory.Host, at address: String, _ paths: ClusterPaths)
+    private static func verificationFailure(_ pending: PendingRenewal, _ me: Inventory.Host, _ inventory: Inventory, _ paths: ClusterPaths)
         -> String?
     {
         for (kind, port) in [(CertificateKind.server, me.clientPort), (.peer, me.peerPort)] {
             guard let wanted = pending.serials[kind.rawValue] else { continue }
             do throws(HandshakeProbe.Failure) {
+                let address = inventory.localAddress(me, kind.ca)
                 let leaf = try HandshakeProbe.of(kind.ca, paths.tls).handshake(address, port, name: me.address, confirmed: true)
                 if case let serial = Hexadecimal.encode(leaf.serial), serial != wanted {
                     return "port \(port) presents serial \(serial), expected \(wanted)"

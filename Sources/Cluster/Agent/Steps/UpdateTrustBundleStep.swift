@@ -129,7 +129,7 @@ extension Machine {
                 let me = inventory.hosts.first(where: { $0.name == host.name })
             else { return nil }
             probe = .of(role, paths.tls)
-            (address, port, name) = (inventory.localAddress(me), role == .client ? me.clientPort : me.peerPort, me.address)
+            (address, port, name) = (inventory.localAddress(me, role), role == .client ? me.clientPort : me.peerPort, me.address)
         }
         do throws(HandshakeProbe.Failure) {
             return Set(try probe.inspectPeerWithRetries(address, port, name: name).acceptedCAs.map(DistinguishedName.common))

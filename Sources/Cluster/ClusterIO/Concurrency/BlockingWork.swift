@@ -35,3 +35,15 @@ package final class BackgroundWork: Sendable {
         try outcome.value.withLock { $0 }.get()
     }
 }
+
+extension Array where Element: Sendable {
+    /// Runs `body` for all elements at once, each on a thread of its own that has ended when this returns.
+    package func mapOnThreads<Value: Sendable>(_ body: @escaping @Sendable (Element) throws -> Value) -> [Result<Value, any Error>] {
+        let results = BlockingQueue<(index: Int, result: Result<Value, any Error>)>()
+        let threads = enumerated().map { index, element in
+            BackgroundThread(name: "host") { results.push((index, Result { try body(element) })) }
+        }
+        for thread in threads { thread.join() }
+        return isEmpty ? [] : (results.takeAll() ?? []).sorted { $0.index < $1.index }.map(\.result)
+    }
+}

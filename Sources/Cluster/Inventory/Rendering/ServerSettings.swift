@@ -130,16 +130,19 @@ package struct ServerSettings: Sendable, Equatable {
         _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, _ directories: MemberPaths,
         names: EtcdFlagNaming = .experimental
     ) {
-        let listen = AddressText.inURL(inventory.listenAddress ?? listenable(host.address))
+        func listenURLs(_ addresses: [String], _ usesTLS: Bool, _ port: Int) -> String {
+            (addresses.isEmpty ? [inventory.listenAddress ?? listenable(host.address)] : addresses)
+                .map { "\(usesTLS ? "https" : "http")://\(AddressText.inURL($0)):\(port)" }.joined(separator: ",")
+        }
         set("name", host.name)
         set("data-dir", directories.data)
         if let wal = directories.wal { set("wal-dir", wal) }
         if let file = directories.ackWatermarkFile { set("ack-watermark-file", file) }
         if !identity.clusterID.isEmpty { set("expected-cluster-id", identity.clusterID) }
         if !identity.memberID.isEmpty { set("expected-member-id", identity.memberID) }
-        set("listen-client-urls", "\(host.clientsUseTLS ? "https" : "http")://\(listen):\(host.clientPort)")
+        set("listen-client-urls", listenURLs(host.clientListen, host.clientsUseTLS, host.clientPort))
         set("advertise-client-urls", host.clientURL)
-        set("listen-peer-urls", "\(host.peersUseTLS ? "https" : "http")://\(listen):\(host.peerPort)")
+        set("listen-peer-urls", listenURLs(host.peerListen, host.peersUseTLS, host.peerPort))
         set("initial-advertise-peer-urls", host.peerURL)
         set("listen-metrics-urls", "http://127.0.0.1:\(host.metricsPort)")
         set("initial-cluster", identity.initialCluster)

@@ -32,7 +32,7 @@ package struct ConnectivityProber: Sendable {
     package func ports(of host: Inventory.Host, locally: Bool = false) -> [AgentPB.ProbeTarget] {
         CARole.inUse(inventory).map { role in
             AgentPB.ProbeTarget(
-                host: host.name, address: locally ? inventory.localAddress(host) : host.address,
+                host: host.name, address: locally ? inventory.localAddress(host, role) : host.address,
                 port: UInt64(role == .client ? host.clientPort : host.peerPort), role: role.rawValue, name: host.address)
         }
     }
@@ -94,8 +94,9 @@ package struct ConnectivityProber: Sendable {
 
 extension Inventory {
     /// The address at which a host reaches its own member.
-    package func localAddress(_ host: Host) -> String {
-        guard let listenAddress else { return host.address }
+    package func localAddress(_ host: Host, _ role: CARole = .client) -> String {
+        let own = role == .client ? host.clientListen : host.peerListen
+        guard !own.contains(host.address), let listenAddress = own.first ?? listenAddress else { return host.address }
         guard AddressText.isWildcard(listenAddress) else { return listenAddress }
         return listenAddress == "::" ? "::1" : "127.0.0.1"
     }

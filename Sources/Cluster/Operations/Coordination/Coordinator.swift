@@ -265,14 +265,15 @@ package struct Coordinator: Sendable {
         }
     }
 
-    /// Replaces this machine's file with the inventory in effect, without its hooks. Returns nil if they already agree.
+    /// Replaces this machine's file with the inventory in effect, but keeps its SSH settings and takes no hooks. Returns nil if they
+    /// already agree.
     package func pull(saving save: (InventoryDocument) throws -> Void = { _ in }) async throws(OperationError) -> InventoryDocument? {
         let view = await reader.observe(.hosts)
         try checking { if view.record == nil { _ = try view.activeMembership() } }
         guard let current = view.record?.inventory,
             current.inventory.digest != inventory.digest || current.inventory.generation != inventory.generation
         else { return nil }
-        let pulled = try checking { try current.withoutHooks.withUID(agents.uid) }
+        let pulled = try checking { try current.withoutLocalSettings.with(inventory.ssh).withUID(agents.uid) }
         do { try save(document) } catch { throw OperationError(error) }
         try environment.files.replaceInventory(document, with: pulled)
         return pulled

@@ -7,11 +7,11 @@ import Operations
 import Planner
 
 extension Subcommand {
-    static let addMembers = Subcommand.onCluster(
+    static let addMembers = Subcommand.onInventory(
         Command(
             "add", "HOST...", "add members, first as learners and then, when they have caught up, as voters",
-            options: CommonOptions.standard + CommonOptions.membership)
-    ) { command, session throws(OperationError) in try await command.apply(session, adding: try command.hostArguments()) }
+            options: CommonOptions.standard + CommonOptions.membership + [HostInstaller.option])
+    ) { command in command.reportingFailureSync { () throws(OperationError) in command.apply(adding: try command.hostArguments()) } }
 
     static let removeMembers = Subcommand.onCluster(
         Command(
@@ -19,18 +19,18 @@ extension Subcommand {
             options: CommonOptions.standard + CommonOptions.memberRemoval)
     ) { command, session throws(OperationError) in try await command.apply(session, removing: try command.hostArguments()) }
 
-    static let replaceMember = Subcommand.onCluster(
+    static let replaceMember = Subcommand.onInventory(
         Command(
             "replace", "OLD NEW", "replace a member, alive or dead, with another host",
-            options: CommonOptions.standard + CommonOptions.membership)
-    ) { command, session throws(OperationError) in
+            options: CommonOptions.standard + CommonOptions.membership + [HostInstaller.option])
+    ) { command in
         let words = command.words
-        guard words.count == 2 else { throw OperationError(code: 2, text: "specify two hosts: OLD NEW") }
+        guard words.count == 2 else { return command.report(OperationError(code: 2, text: "specify two hosts: OLD NEW")) }
         guard words[0] != words[1] else {
-            throw OperationError(
-                code: 2, text: "to replace a member on the same host: \(Remedy.rebuild(host: words[0]).command(file: command.file.path))")
+            let rebuild = Remedy.rebuild(host: words[0]).command(file: command.file.path)
+            return command.report(OperationError(code: 2, text: "to replace a member on the same host: \(rebuild)"))
         }
-        return try await command.apply(session, adding: [words[1]], removing: [words[0]])
+        return command.apply(adding: [words[1]], removing: [words[0]])
     }
 
     static let rebuildMember = Subcommand.onCluster(

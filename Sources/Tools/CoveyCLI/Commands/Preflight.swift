@@ -13,12 +13,13 @@ extension Subcommand {
     static let preflight = Subcommand.onCluster(
         Command(
             "preflight", CommonOptions.inventory, "check whether the hosts can run members", options: CommonOptions.standard)
-    ) { command, session in
-        let view = await session.reader.observe(.hosts)
-        let found = await command.checks(session, view)
-        let reachable = command.inventory.hosts.filter { view.agents[$0.name] != nil }
-        return command.printOutcome(
-            found + connectivityChecks(await ConnectivityProber(session.agents, command.inventory).probePorts(reachable)))
+    ) { command, session in command.printOutcome(await command.preflight(session, await session.reader.observe(.hosts))) }
+}
+
+extension ClusterCommand {
+    func preflight(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
+        let reachable = inventory.hosts.filter { view.agents[$0.name] != nil }
+        return await checks(session, view) + Self.connectivityChecks(ConnectivityProber(session.agents, inventory).probePorts(reachable))
     }
 
     private static func connectivityChecks(_ results: [ConnectivityProber.Result]) -> [(host: String, check: AgentPB.Check)] {
@@ -43,9 +44,7 @@ extension Subcommand {
             }
         }
     }
-}
 
-extension ClusterCommand {
     /// Hosts that are unreachable in `view` are not waited for again.
     func checks(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
         let seen = view.agents
@@ -124,13 +123,22 @@ extension ClusterCommand {
             ])
             return count(.fail) > 0 ? 1 : 0
         }
-        TerminalOutput.data("PASS \(count(.pass))  WARN \(count(.warn))  FAIL \(count(.fail))\n")
+        TerminalOutput.data(found.summary)
+        return count(.fail) > 0 ? 1 : 0
+    }
+}
+
+extension [(host: String, check: AgentPB.Check)] {
+    /// The totals, and a line for each check that did not pass.
+    var summary: String {
+        func total(_ verdict: AgentPB.Check.Verdict) -> Int { filter { $0.check.verdict == verdict }.count }
+        var text = "PASS \(total(.pass))  WARN \(total(.warn))  FAIL \(total(.fail))\n"
         for verdict in [AgentPB.Check.Verdict.fail, .warn] {
-            for (host, check) in found where check.verdict == verdict {
+            for (host, check) in self where check.verdict == verdict {
                 let remedy = check.remedy.isEmpty ? "" : "      fix: \(check.remedy)"
-                TerminalOutput.data("\(verdict == .fail ? "FAIL" : "WARN") \(check.name) \(host): \(check.evidence)\(remedy)\n")
+                text += "\(verdict == .fail ? "FAIL" : "WARN") \(check.name) \(host): \(check.evidence)\(remedy)\n"
             }
         }
-        return count(.fail) > 0 ? 1 : 0
+        return text
     }
 }

@@ -5,43 +5,54 @@ import JSON
 
 struct StarterInventory {
     let name: String
-    /// Empty for three members on this machine.
+    /// Empty for three members and a spare on this machine.
     let addresses: [String]
-    /// Left out for a local cluster, which has no agents.
     let uid: String
+    /// The keys and values of `spec.ssh`.
+    var ssh: [(key: String, value: String)] = []
+
+    private typealias Entries = [(key: String, value: JSONValue)]
+
+    /// A laptop's disk is shared and slow, and nobody wants to wait between the steps of a tutorial.
+    private static let localSettings: [(group: String, key: String, value: String)] = [
+        ("storage", "maxFsyncP99", "1s"), ("policy", "quietTime", "1s"),
+    ]
+
+    private static func localHost(_ number: Int) -> Entries {
+        let ports = [("client", 2379), ("peer", 2380), ("metrics", 2381)].map { ($0, JSONValue.number(localPortBase(number) + $1)) }
+        return [("address", .string("127.0.0.1\(number)"))] + ports + (number == 4 ? [("role", .string("spare"))] : [])
+    }
+
+    /// The kernel gives ports from 32768 up to outgoing connections.
+    private static func localPortBase(_ number: Int) -> Int { number == 4 ? 20_010 : number * 10_000 }
 
     var text: String {
-        var out = "# covey schema prints all keys; covey plan FILE --explain KEY describes one.\n"
-        out += "metadata: {name: \(Self.quoted(name))\(addresses.isEmpty ? "" : ", uid: '\(uid)'")}\nspec:\n"
-        if addresses.isEmpty {
-            out += "  supervisor: processes\n  hosts:\n"
-            for i in 1...3 {
-                out += "    m\(i): {address: 127.0.0.1, client: \(i)2379, peer: \(i)2380, metrics: \(i)2381}\n"
-            }
-            return out
+        var out = "# covey schema prints all keys; covey plan --explain KEY describes one.\n"
+        out += "metadata: {name: \(Self.quoted(name)), uid: '\(uid)'}\nspec:\n"
+        guard addresses.isEmpty else {
+            if !ssh.isEmpty { out += "  ssh: {\(ssh.map { "\($0.key): \(Self.quoted($0.value))" }.joined(separator: ", "))}\n" }
+            return out + "  hosts:\n" + addresses.enumerated().map { "    kv\($0 + 1): \(Self.quoted($1))\n" }.joined()
         }
-        out += "  hosts:\n"
-        for (i, address) in addresses.enumerated() { out += "    kv\(i + 1): \(Self.quoted(address))\n" }
-        return out
+        out += "  supervisor: processes\n  hosts:\n"
+        for number in 1...4 {
+            let entries = Self.localHost(number).map { "\($0.key): \($0.value.string ?? $0.value.text())" }
+            out += "    m\(number): {\(entries.joined(separator: ", "))}\n"
+        }
+        return out + Self.localSettings.map { "  \($0.group): {\($0.key): \($0.value)}\n" }.joined()
     }
 
     /// The same inventory: JSON is YAML, too.
     var json: JSONValue {
-        var hosts = addresses.enumerated().map { JSONValue.Member("kv\($0 + 1)", .string($1)) }
-        var spec: [JSONValue.Member] = []
-        if addresses.isEmpty {
-            spec = [.init("supervisor", .string("processes"))]
-            hosts = (1...3).map { i in
-                let ports = ["client": 2379, "peer": 2380, "metrics": 2381] as KeyValuePairs
-                return .init(
-                    "m\(i)",
-                    .object([.init("address", .string("127.0.0.1"))] + ports.map { .init($0.key, .number(i * 10_000 + $0.value)) }))
-            }
+        func object(_ entries: Entries) -> JSONValue { .object(entries.map { .init($0.key, $0.value) }) }
+        var spec: Entries = [("hosts", object(addresses.enumerated().map { ("kv\($0 + 1)", .string($1)) }))]
+        if !ssh.isEmpty {
+            spec.append(("ssh", object(ssh.map { ($0.key, $0.key == "port" ? .number(Int($0.value) ?? 0) : .string($0.value)) })))
         }
-        let metadata: [JSONValue.Member] = [.init("name", .string(name))] + (addresses.isEmpty ? [] : [.init("uid", .string(uid))])
-        return .object([
-            .init("metadata", .object(metadata)), .init("spec", .object(spec + [.init("hosts", .object(hosts))])),
-        ])
+        if addresses.isEmpty {
+            spec = [("supervisor", .string("processes")), ("hosts", object((1...4).map { ("m\($0)", object(Self.localHost($0))) }))]
+            spec += Self.localSettings.map { ($0.group, object([($0.key, .string($0.value))])) }
+        }
+        return object([("metadata", object([("name", .string(name)), ("uid", .string(uid))])), ("spec", object(spec))])
     }
 
     /// Quotes what a person typed, because YAML might read it as a number or a boolean.

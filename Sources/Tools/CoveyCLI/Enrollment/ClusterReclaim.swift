@@ -23,7 +23,7 @@ struct ClusterReclaim: Sendable {
 
     static func run(_ command: ClusterCommand) throws -> Int32 {
         // The file may be a host's copy, and hooks run beside the new CA keys.
-        guard try command.file.document.withoutHooks == command.file.document else {
+        guard command.inventory.hooks.isEmpty else {
             throw OperationError(
                 code: 3,
                 text: "\(command.file.path) has hooks, which a compromised host may have added. Nothing was changed.\n"
@@ -99,13 +99,13 @@ struct ClusterReclaim: Sendable {
                 code: 3,
                 text: "--reclaim needs the hosts of \(inventory.quorum) of \(voters.count) voters to agree on \(what), but "
                     + "\(voters.count { reports[$0] != nil }) responded, and no majority agrees. Nothing was changed.\nCheck that the "
-                    + "inventory lists the current voters, and that they accept root over ssh.")
+                    + "inventory lists the current voters, and that you can become root there over SSH.")
         }
         return value
     }
 
     private func reportedUID() throws -> String {
-        let ssh = SSHTransport(remoteShell: command.values.text("remote-shell"))
+        let ssh = SSHTransport(command.file, command.directory, remoteShell: command.values.text("remote-shell"))
         let reports = attempt(inventory.voters) { host -> String in
             guard let record = HostRecord(try ssh.run(host, ["join", "request"], .object([.init("identify", .bool(true))]))),
                 record.cluster == inventory.name,

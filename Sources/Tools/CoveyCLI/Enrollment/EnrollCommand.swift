@@ -21,8 +21,10 @@ extension Subcommand {
     static let enroll = Subcommand.onInventory(
         Command(
             "enroll", "[HOST...]",
-            "issue agent certificates to hosts, over ssh or with a token. Default: all hosts in the inventory",
+            "install Covey on hosts and start their agents, over SSH or with a token. Default: all hosts",
             description: """
+                `covey apply` does this for new hosts. Use this command for a host that was reinstalled or has a new address, or to
+                replace the agents' binary (--binary). With --token or --remote-shell, Covey must already be installed.
                 The first enrollment creates the cluster's CAs, and writes a UID into an inventory that has none.
                 With --token, no connection is made to the hosts. Instead, a command is printed to run on each of them. It contains a
                 short-lived, single-use token for that host, and the fingerprint of the agent CA. Covey then waits until all hosts
@@ -41,14 +43,16 @@ extension Subcommand {
                 Option(
                     "release", .text, "For a host enrolled with another CA: the token that `covey agent release` printed there."),
                 Option("reclaim", .bool, "Take over a running cluster whose CAs were lost, with a new agent CA."),
+                HostInstaller.option,
             ]),
         unusedOptions: [
-            .requires("token", "listen", "advertise", "ttl"), .conflicts("token", "remote-shell"),
-            .conflicts("reclaim", "token", "release"),
+            .requires("token", "listen", "advertise", "ttl"), .conflicts("token", "remote-shell", "binary"),
+            .conflicts("remote-shell", "binary"),
+            .conflicts("reclaim", "token", "release", "binary"),
         ]
     ) { command in
         command.reportingFailureSync { () throws(OperationError) in
-            do { return try command.values.bool("reclaim") ? ClusterReclaim.run(command) : command.enroll() } catch {
+            do { return try command.values.bool("reclaim") ? ClusterReclaim.run(command) : command.enroll(command.words) } catch {
                 throw OperationError(error)
             }
         }
@@ -56,14 +60,20 @@ extension Subcommand {
 }
 
 extension ClusterCommand {
-    fileprivate func enroll() throws -> Int32 {
+    /// The value of a text option that only some commands have.
+    func text(_ name: String) -> String { values.option(name) == nil ? "" : values.text(name) }
+
+    /// `hosts` is empty for all hosts of the inventory.
+    @discardableResult
+    func enroll(_ hosts: [String]) throws -> Int32 {
         // A new UID is written only after the hosts have accepted it, so that a refusal leaves the file unchanged.
         let uid = try inventory.uid == nil && directory.uid == nil ? Self.newUID() : self.uid
         let proposed = InventoryFile(path: file.path, document: try file.document.withUID(uid))
         var enrollment = EnrollCommand(
-            file: proposed, directory: try StateDirectory(values.text("state-dir"), cluster: inventory.name, uid: uid), hosts: words,
-            remoteShell: values.text("remote-shell"), release: values.text("release"))
-        if values.bool("token") {
+            file: proposed, directory: try StateDirectory(values.text("state-dir"), cluster: inventory.name, uid: uid), hosts: hosts,
+            remoteShell: text("remote-shell"), release: text("release"))
+        enrollment.binaries = values.option("binary") == nil ? [] : values.list("binary")
+        if flag("token") {
             let seconds = values.duration("ttl") / GoDuration.second
             guard (1...86_400).contains(seconds) else {
                 throw OperationError(code: 2, text: "--ttl must be at least a second and at most a day")
@@ -74,13 +84,13 @@ extension ClusterCommand {
     }
 }
 
-struct EnrollCommand {
+struct EnrollCommand: Sendable {
     /// It must have a UID.
     let file: InventoryFile
     let directory: StateDirectory
     /// Empty for all hosts of the inventory.
     let hosts: [String]
-    /// The command that runs `covey agent join` on the host; empty for ssh to root at the host's address.
+    /// The command that runs `covey agent join` on the host; empty for ssh.
     let remoteShell: String
     /// The release token of a host that is enrolled with another CA; otherwise empty.
     let release: String
@@ -90,6 +100,11 @@ struct EnrollCommand {
     var isReclaiming = false
     /// Hosts that a restore leaves out, so their agents do not matter.
     var excluded: [String] = []
+
+    /// The binaries to install in place of this one.
+    var binaries: [String] = []
+
+    private var ssh: SSHTransport { SSHTransport(file, directory, remoteShell: remoteShell) }
 
     struct Token {
         var listen: String
@@ -107,7 +122,8 @@ struct EnrollCommand {
             }
             try checkNotEnrolledElsewhere(wanted)
             // The hosts are contacted first, so that no CA is created for a cluster that already has one.
-            let responses = token == nil ? try wanted.map(request) : []
+            if token == nil { try HostInstaller(ssh: ssh, binaries: binaries, events: events).install(on: wanted) }
+            let responses = token == nil ? try wanted.mapOnThreads(request).values() : []
             try checkNoExistingCA()
             try willCreate()
             let caSet = try ClusterCAs.creatingIfMissing(directory, file.inventory)
@@ -116,10 +132,9 @@ struct EnrollCommand {
                 return try EnrollmentServer.run(
                     caSet, wanted, listen: token.listen, advertise: token.advertise, seconds: token.seconds, events)
             }
-            let started = try zip(wanted, responses).map { try install($0, $1, caSet) }
-            for (host, certificate) in zip(wanted, started) {
-                if let certificate { try waitForAgent(on: host, presenting: certificate) }
-            }
+            _ = try Array(zip(wanted, responses)).mapOnThreads { host, response in
+                if let certificate = try install(host, response, caSet) { try waitForAgent(on: host, presenting: certificate) }
+            }.values()
             return 0
         } catch { throw OperationError(error) }
     }
@@ -223,13 +238,16 @@ struct EnrollCommand {
         let own = CallerIdentity.toAgents(directory)
         let probe = HandshakeProbe(trustedCA: own.trustedCA, certificate: own.certificate, key: own.key, usesHTTP2: true)
         let end = Clock.monotonic() + 30_000_000_000
-        var reason = ""
+        var (reason, reporter) = ("", WaitReporter(since: Clock.monotonic()))
         while Clock.monotonic() < end {
             do throws(HandshakeProbe.Failure) {
                 let shown = try probe.handshake(host.address, HostRecord.defaultPort, name: host.name, confirmed: true)
                 if shown.serial == certificate.serial { return }
                 reason = "it still presents its previous certificate"
             } catch { reason = error.description }
+            if let line = reporter.line("its agent is not reachable yet: \(reason)", at: Clock.monotonic()) {
+                ProgressLog(file.inventory).log(host.name, line)
+            }
             usleep(100_000)
         }
         throw OperationError(
@@ -239,7 +257,7 @@ struct EnrollCommand {
 
     private func join(_ host: Inventory.Host, _ phase: String, _ input: [JSONValue.Member]) throws -> JSONValue {
         let authorization: [JSONValue.Member] = [.init("release", .string(release)), .init("reclaim", .bool(isReclaiming))]
-        return try SSHTransport(remoteShell: remoteShell).run(host, ["join", phase], .object(input + authorization))
+        return try ssh.run(host, ["join", phase], .object(input + authorization))
     }
 }
 

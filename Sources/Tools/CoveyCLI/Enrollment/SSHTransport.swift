@@ -1,40 +1,143 @@
-// Runs `covey agent ...` on a host that has no agent yet, through ssh or another remote shell. The response is one JSON value.
+// Runs commands as root on a host that may have no agent yet: through ssh, through another remote shell, or for `covey up` on this machine.
 
 import AgentAPI
+import Certificates
 import ClusterIO
+import Glibc
 import Inventory
 import JSON
 import Linux
 import Operations
+import Planner
+import Recovery
 
 struct SSHTransport: Sendable {
-    /// The command that precedes `covey agent`. If it is empty, ssh connects as root to the host's address.
-    let remoteShell: String
+    private enum Route {
+        case ssh(SSHSettings)
+        /// The words that precede `covey agent`.
+        case remoteShell(String)
+        case local(StateDirectory)
+    }
 
-    func run(_ host: Inventory.Host, _ words: [String], _ input: JSONValue) throws -> JSONValue {
-        guard let name = ValidatedName(host.name), let address = ValidatedAddress(host.address) else {
-            throw OperationError(
-                code: 3, text: "\(QuotedScalar.text(host.name)) at \(QuotedScalar.text(host.address)) is not a valid host name and address")
+    private let route: Route
+
+    /// The exit codes of ssh itself, and of `asRoot` when sudo refuses.
+    private static let (sshFailure, sudoFailure): (Int32, Int32) = (255, 77)
+    private static let asRoot = #"[ "$(id -u)" = 0 ] && exec "$@"; sudo -n true || exit \#(sudoFailure); exec sudo -n "$@""#
+
+    /// For hosts that no inventory describes yet.
+    init(remoteShell: String) { route = remoteShell.isEmpty ? .ssh(SSHSettings()) : .remoteShell(remoteShell) }
+
+    init(_ file: InventoryFile, _ directory: StateDirectory, remoteShell: String) {
+        var settings = file.inventory.ssh
+        if let key = settings.key, !key.hasPrefix("/"), !key.hasPrefix("~"), file.path.contains("/") {
+            settings.key = FileSystem.parent(of: file.path) + "/" + key
         }
-        return try run(name: name, address: address, words, input)
+        route =
+            !remoteShell.isEmpty ? .remoteShell(remoteShell) : file.inventory.supervisor == .processes ? .local(directory) : .ssh(settings)
+    }
+
+    /// Only ssh can run scripts, because nothing is known about how another remote shell treats its arguments.
+    var runsScripts: Bool { if case .ssh = route { true } else { false } }
+
+    /// Runs `covey agent WORDS`, whose response is one JSON value.
+    func run(_ host: Inventory.Host, _ words: [String], _ input: JSONValue) throws -> JSONValue {
+        try JSONValue(parsing: run(host, ["covey", "agent"] + words, input: Array(input.text().utf8)))
+    }
+
+    func run(name: ValidatedName, address: ValidatedAddress, _ words: [String], _ input: JSONValue) throws -> JSONValue {
+        try run(Inventory.Host(name: name.description, address: address.description, clientPort: 0, peerPort: 0), words, input)
+    }
+
+    /// Returns the command's output. `inputFile` is an open file to read instead of `input`.
+    func run(_ host: Inventory.Host, _ words: [String], input: [UInt8] = [], inputFile: Int32? = nil) throws -> [UInt8] {
+        guard let errors = unsafe tmpfile() else { throw SystemError("create", "a temporary file") }
+        defer { unsafe fclose(errors) }
+        let descriptor = unsafe fileno(errors)
+        let result = try PipedProcess.run(try command(host, words), input: input, inputFile: inputFile, errorFile: descriptor)
+        if result.outcome == .exited(0) { return result.output }
+        var message = [UInt8](repeating: 0, count: 2_000)
+        let count = unsafe pread(descriptor, &message, message.count, 0)
+        let lines = String(decoding: message.prefix(max(0, count)), as: UTF8.self).split(whereSeparator: \.isNewline)
+        throw failure(host, result.outcome, lines.filter { !$0.hasPrefix("@") }.map(String.init))
+    }
+
+    /// Lets ssh show the host's fingerprint and ask the user about it. Returns false if there is no terminal, or the user declines.
+    func askAboutHostKey(of host: Inventory.Host) throws -> Bool {
+        guard case .ssh(let settings) = route, StandardStreams.isTerminal(STDIN_FILENO) else { return false }
+        let words = Self.ssh(settings, isInteractive: true) + ["--", try validated(host).address.description, "true"]
+        return try PipedProcess.run(words, input: []).outcome == .exited(0)
     }
 
     /// A validated name or address cannot be mistaken for an option, and means nothing to a shell.
-    func run(name: ValidatedName, address: ValidatedAddress, _ words: [String], _ input: JSONValue) throws -> JSONValue {
-        let prefix: [String] =
-            remoteShell.isEmpty
-            ? ["ssh", "-o", "BatchMode=yes", "-o", "StrictHostKeyChecking=yes", "--", "root@\(address)"]
-            : remoteShell.split(separator: " ").map { String($0).replacing("HOST", with: name.description) }
-        let words = prefix + ["covey", "agent"] + words
-        let result = try PipedProcess.run(words, input: Array(input.text().utf8))
-        if result.outcome == .exited(3) {
-            throw OperationError(code: 3, text: "\(name) refused the request; see its output above")
+    private func validated(_ host: Inventory.Host) throws -> (name: ValidatedName, address: ValidatedAddress) {
+        if let name = ValidatedName(host.name), let address = ValidatedAddress(host.address) { return (name, address) }
+        throw OperationError(
+            code: 3, text: "\(QuotedScalar.text(host.name)) at \(QuotedScalar.text(host.address)) is not a valid host name and address")
+    }
+
+    private func command(_ host: Inventory.Host, _ words: [String]) throws -> [String] {
+        let (name, address) = try validated(host)
+        switch route {
+        case .ssh(let settings):
+            let line = (["sh", "-c", Self.asRoot, "sh"] + words).map(ShellQuoting.quoted).joined(separator: " ")
+            return Self.ssh(settings, isInteractive: false) + ["--", address.description, line]
+        case .remoteShell(let prefix):
+            return prefix.split(separator: " ").map { String($0).replacing("HOST", with: name.description) } + words
+        case .local(let directory):
+            let binary = try FileSystem.linkTarget("/proc/self/exe")
+            return ["env", "COVEY_AGENT_ROOT=\(directory.localHost(name.description))", binary] + words.dropFirst()
         }
-        guard result.outcome == .exited(0) else {
-            throw OperationError(
-                text: "\(words.joined(separator: " ")) failed: \(result.outcome); see its output above, and check that Covey is "
-                    + "installed on the host")
+    }
+
+    private static func ssh(_ settings: SSHSettings, isInteractive: Bool) -> [String] {
+        let options =
+            (isInteractive ? ["StrictHostKeyChecking=ask"] : ["StrictHostKeyChecking=yes", "BatchMode=yes"])
+            + ["ConnectTimeout=15", "ServerAliveInterval=5", "ServerAliveCountMax=3"] + (settings.key == nil ? [] : ["IdentitiesOnly=yes"])
+        let common = ["ssh"] + options.flatMap { ["-o", $0] } + (settings.key.map { ["-i", $0] } ?? [])
+        // With -J, these options would not apply to the jump host.
+        let proxy = settings.jump.map { jump in
+            let words = common.map { ShellQuoting.quoted($0).replacing("%", with: "%%") }
+            return ["-o", "ProxyCommand=\(words.joined(separator: " ")) -W '[%h]:%p' -- ssh://\(jump)"]
         }
-        return try JSONValue(parsing: result.output)
+        return common + ["-T"] + (proxy ?? []) + (settings.user.map { ["-l", $0] } ?? []) + (settings.port.map { ["-p", "\($0)"] } ?? [])
+    }
+
+    static func hasUnknownHostKey(_ error: any Error) -> Bool { OperationError(error).text.contains(unknownHostKey) }
+    private static let unknownHostKey = "its SSH host key, or that of the jump host, is not known"
+
+    private func failure(_ host: Inventory.Host, _ outcome: ChildProcess.Outcome, _ lines: [String]) -> OperationError {
+        func error(_ what: String, _ next: String = "", code: Int32 = 1) -> OperationError {
+            let details = lines.prefix(6).map { "\n    \($0)" }.joined()
+            return OperationError(code: code, text: "\(host.name) (\(host.address)): \(what)\(details)\(next.isEmpty ? "" : "\n  " + next)")
+        }
+        if outcome == .exited(3) { return error("it refused the request", code: 3) }
+        guard case .ssh(let settings) = route else {
+            return error(
+                "the remote shell failed (\(outcome))", "Check that it reaches the host as root, and that Covey is installed there.")
+        }
+        if outcome == .exited(Self.sudoFailure) {
+            return error(
+                "the user may not use sudo without a password", "Allow that in /etc/sudoers.d, or set spec.ssh.user: root.", code: 3)
+        }
+        if outcome == .exited(127) { return error("a command was not found", "If that is covey, install it there: covey apply") }
+        guard outcome == .exited(Self.sshFailure) else { return error("the command failed (\(outcome))") }
+        func says(_ phrases: String...) -> Bool { lines.contains { line in phrases.contains { line.contains($0) } } }
+        let options = (settings.jump.map { "-J \($0) " } ?? "") + (settings.port.map { "-p \($0) " } ?? "")
+        let login = "ssh \(options)\(settings.user.map { $0 + "@" } ?? "")\(host.address)"
+        if says("has changed") {
+            return error(
+                "its SSH host key has changed", "If the host was reinstalled: ssh-keygen -R \(host.address). Then: \(login)", code: 3)
+        }
+        if says("Host key verification failed") {
+            return error(Self.unknownHostKey, "Log in once, and compare the fingerprint: \(login)", code: 3)
+        }
+        if says("Permission denied", "Too many authentication") {
+            return error("SSH refused the login", "Check spec.ssh.user and spec.ssh.key, or add the key to your SSH agent.", code: 3)
+        }
+        if says("connect to host", "Could not resolve", "open failed") {
+            return error("its SSH server cannot be reached", "Check the address, spec.ssh.port, spec.ssh.jump and the firewall.", code: 3)
+        }
+        return error("the SSH connection was lost", "Run the command again.")
     }
 }

@@ -1,0 +1,101 @@
+// `covey agent install` and `uninstall`, for hosts without a package. The binary contains everything that a package would install, and uses
+// the same paths, so a package can take over later.
+
+import ClusterIO
+import Glibc
+import Host
+import Inventory
+import Linux
+import Systemd
+import Telemetry
+
+enum HostInstallation {
+    private typealias Refusal = JoinCommand.Refusal
+
+    private static let binary = "/usr/bin/covey"
+    /// Only packages create this.
+    private static let packageMarker = "/usr/lib/covey/bin/etcd"
+
+    private static var supportFiles: [RenderedFile] {
+        UnitFiles.all.map { RenderedFile(path: "/usr/lib/" + $0.path.replacing("systemd/", with: "systemd/system/"), text: $0.text) }
+            + [RenderedFile(path: "/usr/lib/systemd/catalog/covey.catalog", text: JournalMessage.catalog)]
+    }
+
+    static func reporting(_ command: String, _ body: () throws -> Void) -> Int32 {
+        do {
+            guard geteuid() == 0 else { throw Refusal(description: "this needs root; run it with sudo") }
+            guard SystemdDBusClient.isPresent else { throw Refusal(description: "this host does not run systemd") }
+            FileSystem.distrustOtherUsers()
+            try body()
+            return 0
+        } catch {
+            TerminalOutput.problem("\(error)", of: command)
+            return error is Refusal ? 3 : 1
+        }
+    }
+
+    /// Prints the files that it writes. The binary comes last, so a host that has it has everything.
+    static func install(isDryRun: Bool) throws {
+        guard try !FileSystem.entryExists(packageMarker) else {
+            throw Refusal(description: "a package has installed Covey on this host; upgrade it with the package manager")
+        }
+        let content = try FileSystem.read(FileSystem.linkTarget("/proc/self/exe"), bytesMax: 1 << 30)
+        let isFirst = try !FileSystem.exists(binary)
+        let files = try supportFiles.filter { try FileSystem.readIfExists($0.path) != Array($0.text.utf8) }
+        let hasBinary = try !isFirst && FileSystem.read(binary, bytesMax: 1 << 30) == content
+        guard !files.isEmpty || !hasBinary else { return TerminalOutput.data("Nothing to do.\n") }
+        TerminalOutput.data((files.map(\.path) + (hasBinary ? [] : [binary])).map { $0 + "\n" }.joined())
+        if isDryRun { return }
+        do {
+            for file in files {
+                try FileSystem.makeDirectories(FileSystem.parent(of: file.path), mode: 0o755)
+                try FileSystem.write(Array(file.text.utf8), to: file.path, mode: 0o644)
+            }
+            try run("systemd-sysusers", "covey.conf")
+            try run("systemd-tmpfiles", "--create", "covey.conf")
+            try reloadSystemd()
+            if !hasBinary { try FileSystem.write(content, to: binary, mode: 0o755) }
+        } catch {
+            if isFirst { for file in files { FileSystem.removeBestEffort(file.path) } }
+            throw error
+        }
+        if !isFirst { try run("systemctl", "try-restart", "covey-agent.service") }
+    }
+
+    static func uninstall(uid: String) throws {
+        let paths = AgentPaths(root: "")
+        if let host = try EnrolledHost(paths) {
+            let (cluster, own) = (host.machine.cluster, host.machine.host.uid)
+            guard uid.isEmpty || uid == own else {
+                throw Refusal(description: "this host belongs to cluster \(cluster) (\(own)), not to \(uid). Nothing was changed")
+            }
+            try host.checkHasNoMember(to: "be uninstalled")
+            // The agent stops first, because it would start the others again.
+            try run("systemctl", "disable", "--now", "covey-agent.service")
+            try run("systemctl", "stop", "covey-health@\(cluster).timer", "covey-backup@\(cluster).service")
+            let units = "/etc/systemd/system"
+            let generated = [
+                "\(units)/covey-server@\(cluster).service", "\(units)/timers.target.wants/covey-health@\(cluster).timer",
+                "/etc/tmpfiles.d/covey-\(cluster).conf", paths[cluster].configuration,
+            ]
+            let dropIns = try FileSystem.names(in: units).filter { $0.hasPrefix("covey-") && $0.hasSuffix("@\(cluster).service.d") }
+            try host.moveStateAside()
+            // The identity goes last, so that an interrupted run can be repeated.
+            for path in generated + dropIns.map({ "\(units)/\($0)" }) + [paths.identity] { try FileSystem.removeTree(path) }
+        }
+        let isPackaged = try FileSystem.entryExists(packageMarker)
+        if !isPackaged { for path in supportFiles.map(\.path) + [binary] { try FileSystem.remove(path) } }
+        try reloadSystemd()
+        TerminalOutput.data(isPackaged ? "unenrolled; remove the package covey with the package manager\n" : "uninstalled\n")
+    }
+
+    private static func reloadSystemd() throws {
+        try run("journalctl", "--update-catalog")
+        try run("systemctl", "daemon-reload")
+    }
+
+    private static func run(_ words: String...) throws {
+        let outcome = try PipedProcess.run(words, input: []).outcome
+        guard outcome == .exited(0) else { throw Refusal(description: "\(words.joined(separator: " ")) failed: \(outcome)") }
+    }
+}

@@ -1,0 +1,77 @@
+- name: Create the directory for the binary
+  ansible.builtin.file:
+    path: /usr/local/lib/covey
+    state: directory
+    mode: "0755"
+  become: true
+
+- name: Copy the binary
+  ansible.builtin.copy:
+    src: "{{ covey_binary }}"
+    dest: /usr/local/lib/covey/covey
+    mode: "0755"
+  become: true
+  register: covey_copy
+
+# In check mode a new binary is not there to be run, and the copy has already reported the change.
+- name: Install the binary and its units
+  ansible.builtin.command: /usr/local/lib/covey/covey agent install {{ '--dry-run' if ansible_check_mode else '' }}
+  become: true
+  check_mode: false
+  when: not (ansible_check_mode and covey_copy is changed)
+  register: covey_install
+  changed_when: "'Nothing to do' not in covey_install.stdout"
+
+- name: Determine the host's address
+  ansible.builtin.set_fact:
+    covey_resolved_address: "{{ covey_address }}"
+
+- name: Create or change the cluster
+  run_once: true
+  delegate_to: localhost
+  become: false
+  vars:
+    covey_first: "{{ hostvars[ansible_play_hosts_all[0]] }}"
+    covey_apply: ["{{ covey_binary }}", apply, --file, "{{ covey_inventory }}", --state-dir, "{{ covey_state_dir }}"]
+  block:
+    - name: Draft the inventory
+      ansible.builtin.command:
+        argv: >-
+          {{ [covey_binary, 'init', '--name', covey_name]
+             + (['--user', covey_first.ansible_user] if 'ansible_user' in covey_first else [])
+             + (['--port', covey_first.ansible_port | string] if 'ansible_port' in covey_first else [])
+             + (['--key', covey_first.ansible_ssh_private_key_file] if 'ansible_ssh_private_key_file' in covey_first else [])
+             + ansible_play_hosts_all | map('extract', hostvars, 'covey_resolved_address') | list }}
+      check_mode: false
+      changed_when: false
+      when: covey_inventory is not exists
+      register: covey_draft
+
+    - name: Write the inventory
+      ansible.builtin.copy:
+        content: "{{ covey_draft.stdout }}\n"
+        dest: "{{ covey_inventory }}"
+        mode: "0644"
+      when: covey_draft is not skipped
+
+    - name: Plan the changes
+      ansible.builtin.command:
+        argv: "{{ covey_apply + ['--dry-run', '--detailed-exitcode'] }}"
+      check_mode: false
+      when: covey_inventory is exists
+      register: covey_plan
+      changed_when: covey_plan.rc == 10
+      failed_when: covey_plan.rc not in [0, 10]
+
+    - name: Apply them
+      ansible.builtin.command:
+        argv: "{{ covey_apply + (['--yes'] if covey_accept_losses else []) }}"
+      when: covey_plan is changed
+      register: covey_applied
+      changed_when: true
+
+    # The key of a new cluster's recovery kit is shown only this once.
+    - name: Show what was done
+      ansible.builtin.debug:
+        var: covey_applied.stderr_lines
+      when: covey_applied is changed

@@ -1,0 +1,98 @@
+"""What can go wrong between bare hosts and a cluster, and the Ansible role. test_documents.py covers the way that succeeds."""
+
+import contextlib
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from drills.fleet import AGENT
+from drills.shell import LAB_SETTINGS, leftovers
+from drills.suites import ANSIBLE, TUTORIAL, runs_on
+from systemdlab.processes import until
+
+
+@contextlib.contextmanager
+def changed(host, change, undo):
+    host.run(["sh", "-ec", change])
+    yield
+    host.run(["sh", "-ec", undo])
+
+
+@runs_on(TUTORIAL)
+def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell):
+    fleet = testbed.cluster
+    h1, h2, h3, jump = fleet.all_hosts
+
+    def init(*options):
+        shell.run(f"covey init --name trial --user admin {' '.join(options)} {h1.address} {h2.address} {h3.address} > cluster.yaml")
+        shell.edit_inventory("spec:\n", "spec:\n" + LAB_SETTINGS)
+
+    def expect_refusal(*phrases):
+        output = shell.run("covey apply", status=3)
+        assert all(phrase in output for phrase in (*phrases, "No host was changed")), output
+        assert [leftovers(host) for host in fleet.all_hosts] == [[]] * 4 and not (fleet.directory / ".covey/trial/pki").exists()
+
+    init()
+    # Each host's problem is reported, in one run.
+    with changed(h1, "mv /home/admin/.ssh /home/admin/off", "mv /home/admin/off /home/admin/.ssh"), \
+            changed(h2, "mv /etc/sudoers.d/admin /root", "mv /root/admin /etc/sudoers.d"), \
+            changed(h3, "systemctl stop ssh", "systemctl start ssh"):
+        expect_refusal("SSH refused the login", "may not use sudo", "its SSH server cannot be reached")
+    known_hosts = shell.keys / "known_hosts"
+    known_hosts.write_text(shell.known_hosts[h3] + shell.known_hosts[h3].replace(h3.address, h2.address))
+    old_libc = "printf '#!/bin/sh\\necho glibc 2.28\\n' > /usr/local/bin/getconf; chmod +x /usr/local/bin/getconf"
+    with changed(h3, old_libc, "rm /usr/local/bin/getconf"):
+        expect_refusal("host key, or that of the jump host, is not known", "host key has changed", "Covey needs glibc 2.34 or later")
+    known_hosts.write_text("".join(shell.known_hosts.values()))
+
+    # The connection to h2 is cut in the middle of the upload.
+    init("--jump", f"admin@{jump.address}", "--key", "ssh/admin")
+    h2.throttle(1_000_000)
+    with subprocess.Popen(
+        ["bash", "-c", ". ./exports; covey apply"], cwd=fleet.directory, env=shell.environment, stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as apply:
+        until(lambda: h2.text("find", "/usr/bin", "-name", ".covey-upload*", "-size", "+100k"), 60, "the upload does not begin")
+        h2.run(["pkill", "--signal", "KILL", "--full", "^sshd: admin"])
+        output = apply.communicate(timeout=120)[0]
+    assert apply.returncode == 1 and f"kv2 ({h2.address}): the SSH connection was lost" in output, output
+    until(lambda: not leftovers(h2), 30, "the upload was left behind")
+    h2.heal()
+
+    # The firewall blocks a member's port.
+    h3.close_port(2380)
+    output = shell.run("covey apply", status=3)
+    assert "FAIL ports.reach" in output and "kv3 port 2380" in output and "no cluster was created" in output, output
+    h3.heal()
+
+    shell.run("covey apply")
+    assert "trial  HEALTHY" in shell.run("covey status --context trial")
+    shell.run("covey decommission --uninstall --yes && covey context rm trial && rm cluster.yaml")
+    assert [leftovers(host) for host in fleet.all_hosts] == [[]] * 4
+
+
+@runs_on(ANSIBLE)
+def test_the_ansible_role_is_idempotent_and_has_a_check_mode(testbed, shell):
+    if not shutil.which("ansible-playbook"):
+        pytest.skip("this drill needs Ansible: apt-get install ansible-core")
+    fleet = testbed.cluster
+    hosts = "".join(f"{host.name} ansible_host={host.address} ansible_user=admin\n" for host in fleet.hosts)
+    (fleet.directory / "hosts").write_text(f"[covey]\n{hosts}")
+
+    def play(options=""):
+        """Returns the number of changes."""
+        output = shell.run(f"LC_ALL=C.UTF-8 ansible-playbook -i hosts -e covey_inventory=$PWD/cluster.yaml {options} covey-v*/ansible/site.yml")
+        return sum(map(int, re.findall(r"changed=(\d+)", output)))
+
+    assert play("--check") > 0
+    assert not fleet.inventory.exists() and [leftovers(host) for host in fleet.hosts] == [[]] * 3
+    assert play() > 0
+    assert " HEALTHY " in shell.run("covey status")
+    assert play() == play("--check") == 0
+
+    fleet.hosts[1].run(["rm", "/usr/lib/systemd/system/covey.slice"])
+    assert play("--check") == 1 and play() == 1
+    until(lambda: fleet.hosts[1].property(AGENT, "ActiveState") == "active", 30, "the agent does not run")
+    assert play() == 0
