@@ -140,13 +140,16 @@ private struct UpCommand {
         Task { [page] in
             var (memory, reporter) = (LastKnownStatus(), WaitReporter(since: Clock.monotonic()))
             while true {
-                // A cluster without members has no report.
-                let report = try? await observer.observe(memberHTTP, reader, &memory)
-                let state = report.map { "\($0.votersHealthy) of \($0.voters) members are healthy" } ?? "the cluster has no members"
-                let isReady = report.map { $0.votersHealthy == $0.voters } == true
-                if isReady || report == nil || Clock.monotonic() >= end {
+                let report: ClusterReport
+                do { report = try await observer.observe(memberHTTP, reader, &memory) } catch {
+                    events.log("not ready: \(OperationError(error).text)")
+                    return Self.printInstructions(command, [], context: context, page: page)
+                }
+                let state = "\(report.votersHealthy) of \(report.voters) members are healthy"
+                let isReady = report.votersHealthy == report.voters
+                if isReady || Clock.monotonic() >= end {
                     events.log(isReady ? "ready: \(state)" : "not ready: \(state); see: covey status")
-                    return Self.printInstructions(command, report?.rows.filter(\.isMember).map(\.host) ?? [], context: context, page: page)
+                    return Self.printInstructions(command, report.rows.filter(\.isMember).map(\.host), context: context, page: page)
                 }
                 if let line = reporter.line(state, at: Clock.monotonic()) { events.log(line) }
                 // Only the end of the process cancels this.
