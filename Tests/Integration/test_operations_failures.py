@@ -356,15 +356,42 @@ def test_members_are_replaced_with_a_login_in_place_of_client_certificates(env, 
     operator.wait_until_healthy(["n2", "n3", "n4"])
 
 
-@pytest.mark.thorough
-def test_quorum_is_lost_during_a_migration_with_tls_and_the_survivor_is_already_migrated(env, directory):
+# A host is lost during a migration
+
+
+def half_migrated(env, directory):
+    """Returns a cluster whose migration to Covey was killed after the first member, and the hosts that still run etcd."""
     cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
-    operator = cluster.operator
-    migration = operator.start("migrate", "--to", "covey", "--yes", "--soak", "10m")
+    migration = cluster.operator.start("migrate", "--to", "covey", "--yes", "--soak", "10m")
     migration.wait_for("[ok ] 1/")
     migration.kill()
-    for host in cluster.voters:
-        if not (host.data / "member/covey.json").exists():
-            host.kill()
-    recover(operator, operator.wait_for_status("NO-QUORUM"))
+    return cluster, [host for host in cluster.voters if not (host.data / "member/covey.json").exists()]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("removal", ["replace", pytest.param("evict", marks=pytest.mark.manual)])
+def test_member_that_is_lost_during_a_migration_is_replaced(env, directory, removal):
+    cluster, (lost, _) = half_migrated(env, directory)
+    operator = cluster.operator
+    lost.kill()
+    until(lambda: operator.status()["votersHealthy"] == 2, "the other members do not serve")
+    if removal == "evict":
+        operator.covey("host", "evict", lost.name, "--yes")
+        operator.covey("member", "add", "n4")
+    else:
+        operator.covey("op", "abort", "--yes", code=1)
+        operator.covey("member", "replace", lost.name, "n4", "--yes")
+    assert operator.wait_for_status("DEGRADED")["remedies"][0] == "covey migrate --to covey"
+    assert "ENGINE" in operator.covey("restart", code=3)
+    operator.covey("migrate", "--to", "covey", "--soak", "0s")
+    operator.wait_until_healthy([host.name for host in cluster.hosts if host is not lost])
     operator.expect_keys()
+
+
+@pytest.mark.thorough
+def test_quorum_is_lost_during_a_migration_with_tls_and_the_survivor_is_already_migrated(env, directory):
+    cluster, lost = half_migrated(env, directory)
+    for host in lost:
+        host.kill()
+    recover(cluster.operator, cluster.operator.wait_for_status("NO-QUORUM"))
+    cluster.operator.expect_keys()

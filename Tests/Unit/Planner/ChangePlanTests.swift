@@ -127,7 +127,7 @@ import Testing
         #expect(plan.kind == .repair && plan.steps.map(\.action) == [.repair("kv3", .init(unit: true))])
     }
 
-    @Test func `an upgrade restarts the leader last, and is refused during a membership change`() throws {
+    @Test func `an upgrade restarts the leader last, and is combined with a membership change only if a member is lost`() throws {
         var view = try Fixture.view()
         func upgrade(_ voters: [Int] = [1, 2, 3]) throws -> ChangePlan {
             try plan(voters, from: view) { $0.release = .init(name: "new", sha256: "ab", isUnsigned: false) }
@@ -146,6 +146,19 @@ import Testing
         #expect(try upgrade().rolling == ["kv2", "kv1"] && checksVersions() == false)
         view.disconnect("kv1")
         #expect(try refusal { try upgrade() } == "AGENTS")
+        let replacement = try upgrade([2, 3, 4])
+        #expect(replacement.leaving == ["kv1"] && replacement.rolling == ["kv2"])
+        #expect(try replacement.safetyCheckContext(Fixture.document().inventory, isResuming: false)?.checks.contains(.version) == false)
+    }
+
+    @Test func `a member of the other engine is left as it is by a replacement, unless it has to be started`() throws {
+        var view = try Fixture.view()
+        view.agents["kv3"]?.engine = "etcd"
+        view.agents["kv3"]?.needsRestart = true
+        let steps = try plan([1, 3, 4], from: view).steps.map(\.action)
+        #expect(steps == [.prepare("kv4"), .add("kv4"), .remove("kv2", id: 102, isDead: false), .publish])
+        view.stop("kv3")
+        #expect(try refusal { try plan([1, 3, 4], from: view) } == "ENGINE")
     }
 
     @Test func `a cluster with an unhealthy member is not up to date`() throws {

@@ -44,7 +44,7 @@ package struct HostEviction: EmergencyProcedure {
                     "The other members have no quorum without \(name). Check first whether you can repair that: covey status\n")
             }
             // etcd checks certificates only when a connection is opened.
-            if current.engine.binary != nil, !impact.losses.contains(.outage) {
+            if others.contains(where: { Self.runsEtcd($0.name, current, view) }), !impact.losses.contains(.outage) {
                 impact.losses += Impact.restarting(among: others.count).losses
             }
         }
@@ -91,18 +91,23 @@ package struct HostEviction: EmergencyProcedure {
         if member != nil || operation.isResumed { phases.append(.unlisted { try await members.restorePeerURLs() }) }
         phases.append(
             Phase("configuration", "the hosts' files no longer list \(name)") {
-                let view = await operation.observe(.hosts)
-                try await HostSteps(operation).render(operation.voters.filter { view.agents[$0]?.recordProblem.isEmpty == true })
+                try await HostSteps(operation).render(await HostSteps(operation).configurable(operation.voters))
             })
-        if operation.inventory.engine.binary != nil, member != nil || operation.isResumed {
+        if member != nil || operation.isResumed {
             phases.append(
                 .unlisted {
-                    let names = Set(operation.voters).subtracting(operation.hosts(past: "restart"))
-                    try await MemberRestarter(operation).roll(names, into: .unchanged)
+                    let (view, done) = (await operation.observe(.hosts), operation.hosts(past: "restart"))
+                    let names = operation.voters.filter { Self.runsEtcd($0, operation.inventory, view) && !done.contains($0) }
+                    if !names.isEmpty { try await MemberRestarter(operation).roll(Set(names), into: .unchanged) }
                 })
         }
         phases.append(Phase("verify", outcome: { outcome(operation) }) { try await verify(operation) })
         return phases
+    }
+
+    /// During a migration, the inventory does not say which engine a member runs.
+    private static func runsEtcd(_ host: String, _ inventory: Inventory, _ view: ClusterView) -> Bool {
+        (inventory.engine.binary != nil) != view.membersOfOtherEngine(than: inventory).contains(host)
     }
 
     private func revoked(_ operation: OpenOperation) -> [AgentPB.IssuedCertificate] { operation.record.revoked.filter { $0.owner == name } }

@@ -43,7 +43,9 @@ package struct RollingRestart: Procedure {
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let voters = try coordinator.checking { try view.activeMembership() }.voters.map(\.name)
         if let only, !voters.contains(only) { throw OperationError(code: 2, text: "\(only) is not a member") }
-        try view.record?.inventory.inventory.refuseToStop(only.map { [$0] } ?? voters)
+        let (current, hosts) = (view.record?.inventory.inventory ?? coordinator.inventory, only.map { [$0] } ?? voters)
+        try current.refuseToStop(hosts)
+        try coordinator.checking { try view.checkEngine(of: current, on: hosts) }
         return Proposal(impact: try await coordinator.checkRestart(view, arguments: arguments, only: only, isResuming: isResuming))
     }
 

@@ -78,14 +78,20 @@ package struct HostSteps: Sendable {
             record.membership?.isClosed = false
         }
         operation.coordinator.updateFile(to: operation.inventory)
-        let view = await operation.observe(.hosts)
-        let hosts = operation.inventory.hosts.map(\.name).filter { view.agents[$0]?.recordProblem.isEmpty == true }
+        let hosts = await configurable(operation.inventory.hosts.map(\.name))
         try await render(hosts.filter(operation.voters.contains))
         // A spare has no server, so nothing depends on its files.
         let spares = hosts.filter { !operation.voters.contains($0) }
         for (host, result) in zip(spares, await spares.concurrentResults { try await render([$0]) }) {
             if case .failure(let error) = result { operation.console.log(host, "its files were not updated: \(error.text)") }
         }
+    }
+
+    /// Those of the hosts whose files can be rendered now. A member of another engine keeps its files until it is migrated.
+    func configurable(_ hosts: [String]) async -> [String] {
+        let view = await operation.observe(.hosts)
+        let others = view.membersOfOtherEngine(than: operation.inventory)
+        return hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true && !others.contains($0) }
     }
 
     /// Marks an operation whose inventory a command has edited.

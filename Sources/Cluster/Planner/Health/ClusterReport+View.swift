@@ -57,6 +57,12 @@ extension ClusterReport {
         } else if record.membership?.isClosed == true {
             worsen(.atRisk, "the cluster is closed to clients, because a recovery was not completed", .apply)
         }
+        if record.openOperation == nil, case let others = view.membersOfOtherEngine(than: record.inventory.inventory), !others.isEmpty {
+            let (wanted, other) = (record.inventory.inventory.engine.name, view.agents[others[0]]?.engine ?? "")
+            worsen(
+                .degraded, "a migration is unfinished: the engine is \(other) on \(others.joined(separator: ", ")), and not \(wanted)",
+                .migrate(engine: other), .migrate(engine: wanted))
+        }
         for fork in view.forks {
             worsen(.atRisk, "some hosts run timeline \(fork.token), which a second recovery started", .apply)
         }

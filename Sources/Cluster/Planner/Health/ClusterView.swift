@@ -67,6 +67,24 @@ package struct ClusterView: Sendable {
             "Revert the setting. To use another disk, mount it at the old path, and rebuild one member at a time.")
     }
 
+    /// The members whose data another engine than the inventory's has written, as an unfinished migration leaves them.
+    package func membersOfOtherEngine(than inventory: Inventory) -> [String] {
+        (ledger?.members ?? []).map(\.name).filter { name in
+            agents[name].map { ["covey", "etcd"].contains($0.engine) && $0.engine != inventory.engine.name } == true
+        }
+    }
+
+    /// Refuses if a member would get the files or the binary of an engine that cannot read its data.
+    package func checkEngine(of inventory: Inventory, on hosts: [String]) throws(Refusal) {
+        guard let name = membersOfOtherEngine(than: inventory).first(where: hosts.contains), let engine = agents[name]?.engine else {
+            return
+        }
+        throw Refusal(
+            "ENGINE", "the data on \(name) was written by engine \(engine), but the inventory specifies \(inventory.engine.name)",
+            "Replace any member that is lost. Then give all members the same engine", .migrate(engine: inventory.engine.name),
+            .migrate(engine: engine))
+    }
+
     /// Refuses if most voters run, but do not let their agents log in. They may well be serving.
     package func checkMembersAcceptAgents() throws(Refusal) {
         guard let ledger, ledger.voters.isMajority({ members[$0.name]?.isLoginRefused == true }) else { return }

@@ -100,6 +100,8 @@ package struct ChangePlan: Sendable, Equatable {
     package var unhealthyMembers: [UnhealthyMember] = []
     /// Hosts that do not take part, because their agents are unreachable.
     package var leftOut: [String] = []
+    /// The members that stay run different engines or releases, because an upgrade or a migration is unfinished.
+    var hasMixedServers = false
 
     package var isUpToDate: Bool { steps.isEmpty && differences.isEmpty && unhealthyMembers.isEmpty }
 
@@ -132,7 +134,7 @@ package struct ChangePlan: Sendable, Equatable {
         // The planner has compared the member lists, and the plan removes what does not belong.
         return SafetyCheckContext(
             inventory: inventory, ledger: ledger, joining: joining, leaving: leaving, isResuming: isResuming,
-            checks: SafetyCheck.change.filter { $0 != .members })
+            checks: SafetyCheck.change.filter { $0 != .members && ($0 != .version || !hasMixedServers) })
     }
 }
 

@@ -207,16 +207,22 @@ package struct ChangePlanner {
             return !healthy.contains(member.memberID) ? 1 : member.name == view.leader ? 3 : 2
         }
         let moving = unordered.sorted { (rank($0), $0.name) < (rank($1), $1.name) }
-        try checkHosts(remaining)
+        let changesMembers = !leaving.isEmpty || !joining.isEmpty
+        // A migration needs all members, so an unfinished one must not prevent a replacement. Its members are left as they are.
+        let mayMixEngines = changesMembers && view.record?.inventory.inventory.engine.name == inventory.engine.name
+        let untouched = view.membersOfOtherEngine(than: inventory).filter { name in
+            mayMixEngines && view.members[name]?.isHealthy == true && !readdressed.contains { $0.name == name }
+        }
+        let managed = remaining.filter { !untouched.contains($0.name) }
+        try checkHosts(managed)
         // A server cannot start at an address that its host no longer has.
         for host in inventory.hosts where needed.contains(where: { $0.name == host.name }) && view.agents[host.name]?.isRunning == false {
             try view.checkAddress(of: host)
         }
-        plan.differences = remaining.flatMap { member in
+        plan.differences = managed.flatMap { member in
             (view.agents[member.name]?.differences ?? []).map { .init(host: member.name, found: $0) }
         }
 
-        let changesMembers = !leaving.isEmpty || !joining.isEmpty
         if healthy.isEmpty, readdressed.count > 1, remaining.allSatisfy({ readdressed.contains($0) || view.agents[$0.name] == nil }) {
             for host in inventory.voters { try view.checkAddress(of: host) }
             throw Refusal(
@@ -245,7 +251,7 @@ package struct ChangePlanner {
             try planMembership(leaving, joining, remaining)
         }
         for member in deferred { try planMove(member) }
-        try planRefresh(remaining)
+        try planRefresh(managed)
     }
 
     private func isLeaving(_ member: Ledger.Member, _ listed: [AgentPB.ListedMember]?) -> Bool {
@@ -264,15 +270,9 @@ package struct ChangePlanner {
 
     private func checkHosts(_ members: [Ledger.Member]) throws(Refusal) {
         try view.checkDirectories(of: inventory, on: members.map(\.name))
+        try view.checkEngine(of: inventory, on: members.map(\.name))
         for member in members {
             guard let agent = view.agents[member.name] else { continue }
-            if ["covey", "etcd"].contains(agent.engine), agent.engine != inventory.engine.name {
-                throw Refusal(
-                    "ENGINE",
-                    "the data on \(member.name) was written by engine \(agent.engine), "
-                        + "but the inventory specifies \(inventory.engine.name)",
-                    "To keep it, set engine: \(agent.engine). To change it", .migrate(engine: inventory.engine.name))
-            }
             if let wrong = agent.differences.first(where: { $0.kind == .file && !$0.remedy.isEmpty }) {
                 throw Refusal("SETTINGS", wrong.what, "Correct the file on \(member.name), then run", .apply)
             }
@@ -319,10 +319,14 @@ package struct ChangePlanner {
     private mutating func planMembership(
         _ leaving: [Ledger.Member], _ joining: [Inventory.Host], _ remaining: [Ledger.Member]
     ) throws(Refusal) {
-        if let release = desired.release, !joining.isEmpty, let old = remaining.first(where: { !runsRelease($0.name) }) {
+        let servers = remaining.compactMap { member in view.agents[member.name].map { [$0.engine, $0.runningRelease] } }
+        plan.hasMixedServers = Set(servers).count > 1
+        // An upgrade needs all members, so it cannot come first if one is missing.
+        let isComplete = healthy.count >= max(voters.count, view.record?.inventory.inventory.voters.count ?? 0)
+        if let release = desired.release, !joining.isEmpty, isComplete, let old = remaining.first(where: { !runsRelease($0.name) }) {
             throw Refusal(
                 "ARTIFACT", "the plan changes the membership, but \(old.name) does not run \(release.name) yet",
-                "Upgrade and change the membership in two separate runs of covey apply.")
+                "Upgrade first, with covey upgrade, and then change the membership.")
         }
         plan.kind = .change
         for host in joining { try admit(host, isLeaving: leaving.contains { $0.name == host.name }) }
@@ -394,7 +398,9 @@ package struct ChangePlanner {
     private mutating func planRefresh(_ members: [Ledger.Member]) throws(Refusal) {
         let names = members.map(\.name)
         let moved = plan.moving
-        let mayRestart = voters.count > 1 && names.contains { view.agents[$0]?.needsRestart == true && !moved.contains($0) }
+        // Restarts wait until an unfinished migration has been completed.
+        let isMigrating = view.membersOfOtherEngine(than: inventory).contains { !plan.leaving.contains($0) }
+        let mayRestart = voters.count > 1 && !isMigrating && names.contains { view.agents[$0]?.needsRestart == true && !moved.contains($0) }
         // This comes first, because publishing opens a recovered cluster to clients.
         if inventory.enablesAuthentication, view.members.values.contains(where: { $0.isHealthy && !$0.isAuthenticationEnabled }) {
             if plan.kind == .nothing { plan.kind = .refresh }
@@ -415,7 +421,7 @@ package struct ChangePlanner {
         for name in names where !repair(of: name).summary.isEmpty && !moved.contains(name) { append(.repair(name, repair(of: name))) }
         let restarting = Impact.restarting(among: voters.count)
         let during = min(tolerance, restarting.tolerance ?? 0)
-        if let release = desired.release {
+        if let release = desired.release, !isMigrating {
             let behind = names.filter { !runsRelease($0) }
             for name in behind.filter({ $0 != view.leader }) + behind.filter({ $0 == view.leader }) {
                 guard view.agents[name] != nil else {

@@ -79,7 +79,10 @@ struct CARotationProcedure: Procedure {
                 text: "the agents on \(unreachable.joined(separator: ", ")) are unreachable, but every host must receive the new CA. "
                     + "Nothing was changed.\nStart the agents. If the hosts are lost: \(removal)")
         }
-        if role != .agent { _ = try CertificateProvisioner.issuer(for: "the rotation", inventory, view, coordinator.environment) }
+        if role != .agent {
+            try coordinator.checking { try view.checkEngine(of: inventory, on: membership.members.map(\.name)) }
+            _ = try CertificateProvisioner.issuer(for: "the rotation", inventory, view, coordinator.environment)
+        }
         let restartsMembers = role != .agent && inventory.engine.binary != nil
         if restartsMembers { try inventory.refuseToStop(membership.voters.map(\.name)) }
         var impact = Impact.restarting(among: membership.voters.count)
