@@ -449,6 +449,23 @@ def test_reclaim_takes_no_hooks_and_works_with_a_dead_host(env, directory):
     laptop.expect_keys()
 
 
+@pytest.mark.thorough
+@pytest.mark.parametrize("kind", ["covey", pytest.param("etcd35", marks=pytest.mark.manual)])
+def test_data_comes_back_although_the_ca_keys_and_the_certificates_are_lost(env, directory, kind):
+    cluster = Deployment(env, directory, server=server_setting(env, kind), tls="{renewal: operator}").bootstrap()
+    laptop = cluster.machine("laptop")
+    cluster.operator.ctl("snapshot", "save", laptop.directory / "snapshot.db", host=cluster.n1)
+    laptop.covey("enroll", "--reclaim", *cluster.remote_shell)
+    for host in cluster.voters:
+        host.lose_data()
+    assert "so a NEW CA is created" in laptop.covey("restore", "snapshot.db", "--yes")
+    laptop.wait_until_healthy()
+    laptop.expect_keys()
+    assert "the rotation of the peer CA is unfinished" in laptop.covey("status")
+    laptop.covey("certs", "rotate-ca", "peer", "--yes")
+    assert "the rotation of the peer CA" not in laptop.covey("status", code=(0, 11))
+
+
 def test_restore_from_scratch_trusts_no_former_host_and_no_agent_ca_from_the_backup(env, directory):
     target = pathlib.Path(directory, "backups")
     target.mkdir()

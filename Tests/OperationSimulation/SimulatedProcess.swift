@@ -180,6 +180,8 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, LocalFil
     func isCurrent(_ intermediate: AgentPB.CertificateState, _ role: CARole) -> Bool { true }
     func bundle(_ role: CARole) -> [UInt8] { [] }
     func fingerprint(_ role: CARole) -> String? { nil }
+    var lostCAs: [CARole] { [] }
+    func replaceLostCA(_ role: CARole) { world.violation("a CA was replaced although its key is not lost") }
     func issued() -> [AgentPB.IssuedCertificate] { [] }
     func revoked() -> [AgentPB.IssuedCertificate] { [] }
     func checkRejection(of revoked: [AgentPB.IssuedCertificate], by hosts: [Inventory.Host]) -> [String] { [] }

@@ -54,6 +54,17 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 
     package func fingerprint(_ role: CARole) -> String? { cas.localCA(CAKind(role)).map { Hexadecimal.encode($0.certificate.fingerprint) } }
 
+    package var lostCAs: [CARole] { CARole.allCases.filter { cas.currentCA(CAKind($0)) != nil && cas.localCA(CAKind($0)) == nil } }
+
+    package func replaceLostCA(_ role: CARole) throws(OperationError) {
+        do throws(PKIError) {
+            var store = try CAStore(cas.directory.pki, CAKind(role))
+            if store.next == nil { try store.createNext(now: cas.now, seconds: role.settings(cas.inventory).lifetime / 1_000_000_000) }
+            try store.promoteNext(isBridged: false, operators: [], now: cas.now)
+            try reload()
+        } catch { throw OperationError(error) }
+    }
+
     package func issued() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.issuedIndex) }
 
     package func revoked() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.revoked) }

@@ -140,6 +140,10 @@ package protocol CertificateIssuer: Sendable {
     func bundle(_ role: CARole) -> [UInt8]
     /// The SHA-256 of the issuing CA's certificate; nil if its key is not on this machine.
     func fingerprint(_ role: CARole) -> String?
+    /// The CAs that this machine knows, but whose keys were lost.
+    var lostCAs: [CARole] { get }
+    /// Creates a CA that takes over at once. The lost one stays trusted until its rotation is completed.
+    func replaceLostCA(_ role: CARole) throws(OperationError)
     /// Every unexpired certificate that this machine has issued.
     func issued() throws(OperationError) -> [AgentPB.IssuedCertificate]
     /// Certificates that were revoked on this machine, such as the former identity of a host that was enrolled again.

@@ -75,9 +75,18 @@ package struct DisasterRecovery: EmergencyProcedure {
                 "  - No host has the cluster record. Certificates that were issued after the recovery kit or backup was written are\n"
                     + "    unknown, and stay valid. If a host was compromised since then, rotate all CAs: covey certs rotate-ca\n")
         }
+        for role in casToReplace(coordinator.inventory, view, coordinator.environment) {
+            let effect = role == .client ? " Clients must then trust it." : ""
+            coordinator.console.show("  - The key of the \(role.rawValue) CA is lost, so a NEW CA is created.\(effect)\n")
+        }
         proposal.acceptors = hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true || $0 == spec.host }
         (proposal.isEmergency, proposal.requiresAllHosts) = (true, true)
         return proposal
+    }
+
+    /// A rotation needs a running cluster, so the recovery itself replaces a lost CA if its first member needs a certificate.
+    private func casToReplace(_ inventory: Inventory, _ view: ClusterView, _ environment: Environment) -> [CARole] {
+        CertificateProvisioner.needsIssuer(spec.host, inventory, view, environment) ? environment.certificates?.lostCAs ?? [] : []
     }
 
     /// The server starts only after the old timeline has ended, so whatever could prevent that must be found now.
@@ -250,6 +259,11 @@ package struct DisasterRecovery: EmergencyProcedure {
 
     private func startFirstMember(_ operation: OpenOperation) async throws(OperationError) {
         let (name, hosts) = (spec.host, HostSteps(operation))
+        for role in casToReplace(operation.inventory, await operation.observe(.hosts), operation.environment) {
+            try await operation.commit { $0.hasRecoveryKit = false }
+            try operation.environment.certificates?.replaceLostCA(role)
+            operation.console.log("created a new \(role.rawValue) CA. To distrust the lost one: covey certs rotate-ca \(role.rawValue)")
+        }
         try await hosts.prepareToStart(name)
         try await hosts.start(operation.voters)
         try await hosts.waitUntilHealthy(name, seconds: 3_600)

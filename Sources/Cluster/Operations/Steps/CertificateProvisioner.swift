@@ -23,6 +23,11 @@ package struct CertificateProvisioner: Sendable {
         _ = try issuer(for: host, inventory, view, environment)
     }
 
+    /// Whether the host cannot get its certificates without the key of a CA.
+    static func needsIssuer(_ host: String, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment) -> Bool {
+        !inventory.renewsOnHosts || !missingIntermediates([host], inventory, view, revoked: view.record?.revoked ?? [], environment).isEmpty
+    }
+
     private static func missingIntermediates(
         _ hosts: [String], _ inventory: Inventory, _ view: ClusterView, revoked: [AgentPB.IssuedCertificate], _ environment: Environment
     ) -> [(host: String, role: CARole)] {
@@ -118,6 +123,8 @@ package struct CertificateProvisioner: Sendable {
                     "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Run the command on the machine "
                     + "that has them, or restore them here: covey kit import FILE")
         }
+        // A recovery was checked before it began, and gives every member the CAs of this machine.
+        if view.ledger?.isClosed == true, view.record?.openOperation?.kind == DisasterRecovery.kind { return issuer }
         let members = (view.record?.activeMembership?.voters ?? []).compactMap { view.agents[$0.name] }
         for role in CARole.issuedByCovey(inventory) {
             guard let own = issuer.fingerprint(role) else { continue }

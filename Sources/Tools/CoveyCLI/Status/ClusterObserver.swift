@@ -111,6 +111,7 @@ struct ClusterObserver: Sendable {
             let view = try await observe(through: reader)
             memory.operation = view.operation
             report = ClusterReport(inventory, view, file: file.path, now: Clock.wall())
+            if view.record?.openOperation == nil { report.notes += unfinishedRotations() }
             if view.agents.isEmpty {
                 report.level = .unknown
                 let isRejected = view.unreachable.values.contains { $0.contains("certificate") }
@@ -128,6 +129,18 @@ struct ClusterObserver: Sendable {
         }
         memory.fillInUnreachable(&report, Clock.wall())
         return report
+    }
+
+    /// Only the machine with the CAs knows about these.
+    private func unfinishedRotations() -> [String] {
+        let option = file.path == Remedy.defaultFile ? "" : " -f \(file.path)"
+        return [CAKind.agent, .client, .peer].filter { FileSystem.mayExist("\(directory.pki)/\($0.rawValue)-ca.crt") }.compactMap { role in
+            do throws(PKIError) {
+                guard case let store = try CAStore(directory.pki, role), store.next != nil || store.previous != nil else { return nil }
+                return "the rotation of the \(role.rawValue) CA is unfinished, so the old CA is still trusted: "
+                    + "covey certs rotate-ca \(role.rawValue)\(option)"
+            } catch { return "the \(role.rawValue) CA cannot be read: \(error)" }
+        }
     }
 
     private func observe(through reader: ClusterReader) async throws(OperationError) -> ClusterView {
