@@ -20,7 +20,7 @@ extension Subcommand {
                 The last stage waits for external clients that still use certificates from the old CA. The command then lists them
                 and exits with code 4 (see also: covey certs clients). Run it again when they have new certificates.
                 """,
-            options: CommonOptions.standard + [
+            options: CommonOptions.standard + CommonOptions.overrides + [
                 CommonOptions.yes,
                 Option(
                     "quiet-period", .duration, default: "24h0m0s",
@@ -53,9 +53,10 @@ extension ClusterCommand {
     fileprivate func rotate(_ role: CAKind, _ session: OperatorSession) async throws(OperationError) -> Int32 {
         guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         if let obstacle = CARotationProcedure.obstacle(role, inventory) { throw OperationError(code: 3, text: obstacle) }
-        let rotation = try CARotationProcedure(
+        var rotation = try CARotationProcedure(
             role, in: directory, quietPeriod: values.duration("quiet-period") / GoDuration.second, waived: Set(values.list("waive")),
             isCompromised: values.bool("compromised"))
+        rotation.overrides = try overrides()
         try await session.coordinator.run(rotation)
         let names = try CARotationProcedure.store(role, in: directory).names
         guard names.previous != nil else {

@@ -27,6 +27,7 @@ struct CARotationProcedure: Procedure {
     let waived: Set<String>
     /// The old key may have been stolen, so it does not cross-sign the new CA, and no client is waited for.
     let isCompromised: Bool
+    var overrides = SafetyCheckOverrides()
 
     /// Continues the rotation that is under way, or begins one.
     init(_ role: CAKind, in directory: StateDirectory, quietPeriod: Int64, waived: Set<String>, isCompromised: Bool) throws(OperationError)
@@ -38,7 +39,7 @@ struct CARotationProcedure: Procedure {
 
     var arguments: [String] {
         [role.rawValue, "--from=\(from)", "--quiet=\(quietPeriod)"] + (isCompromised ? ["--compromised"] : [])
-            + waived.sorted().map { "--waive=\($0)" }
+            + waived.sorted().map { "--waive=\($0)" } + overrides.arguments
     }
 
     init(recorded arguments: [String]) throws(OperationError) {
@@ -47,6 +48,7 @@ struct CARotationProcedure: Procedure {
         else { throw OperationError(text: "the recorded arguments of the CA rotation are invalid") }
         (self.role, self.from, self.quietPeriod) = (role, from, quietPeriod)
         (waived, isCompromised) = (Set(arguments.values(of: "waive")), arguments.contains("--compromised"))
+        overrides = SafetyCheckOverrides(recorded: arguments)
     }
 
     static func store(_ role: CAKind, in directory: StateDirectory) throws(OperationError) -> CAStore {
@@ -91,7 +93,7 @@ struct CARotationProcedure: Procedure {
             impact.tolerance = max(0, min(impact.tolerance ?? 0, view.tolerance(of: membership.voters.map(\.memberID))))
         } else {
             impact = try await coordinator.checkRestart(
-                view, checks: [.quorum, .members, .certificates, .clock], arguments: [], isResuming: isResuming)
+                view, checks: [.quorum, .members, .certificates, .clock], arguments: arguments, isResuming: isResuming)
         }
         return Proposal(impact: restartsMembers ? impact : Impact())
     }
