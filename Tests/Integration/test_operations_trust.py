@@ -221,7 +221,15 @@ def test_evicted_host_is_refused_even_with_newly_minted_certificates(env, direct
     n3.start()
     until(lambda: operator.status()["votersHealthy"] >= 2, "the other members do not serve")
     assert "REMOVES member n3" in operator.covey("host", "evict", "n3", code=3)
-    assert "rejects the agent, client, peer certificates of n3" in operator.covey("host", "evict", "n3", "--yes")
+    if kind == "covey":
+        operator.before_step("configuration", "exit 1")
+        operator.covey("host", "evict", "n3", "--rotate-cas", "--yes", code=4)
+        operator.configure(hooks=None)
+        eviction = operator.covey("op", "resume")
+        assert "No CA was rotated" in eviction
+    else:
+        eviction = operator.covey("host", "evict", "n3", "--yes")
+    assert "rejects the agent, client, peer certificates of n3" in eviction and "What Covey cannot do for you" in eviction
 
     for port, credentials in stolen + mint("after-"):
         assert not any(host.accepts(port, credentials, n3) for host in honest), credentials

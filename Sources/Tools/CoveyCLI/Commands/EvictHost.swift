@@ -32,7 +32,7 @@ extension ClusterCommand {
         }
         try await HostEviction.run(name, session.coordinator)
         var rotated: [CARole] = []
-        defer { TerminalOutput.data(checklist(name, session.reader.record?.inventory.inventory ?? inventory, rotated: rotated)) }
+        defer { TerminalOutput.data(EvictionChecklist(session).text(name, rotated: rotated)) }
         guard rotates else { return 0 }
         for role in [CARole.peer, .client] where CARotationProcedure.obstacle(CAKind(role), inventory) == nil {
             // A rotation that is under way is completed first, because the host may have had an intermediate of its new CA.
@@ -45,9 +45,25 @@ extension ClusterCommand {
         }
         return 0
     }
+}
 
-    private func checklist(_ name: String, _ inventory: Inventory, rotated: [CARole]) -> String {
-        let option = file.path == Remedy.defaultFile ? "" : " -f \(file.path)"
+struct EvictionChecklist {
+    private let session: OperatorSession
+    private var file: String { session.coordinator.file }
+
+    init(_ session: OperatorSession) { self.session = session }
+
+    /// Prints nothing unless the operation that has just been resumed is an eviction.
+    func printAfterResume() {
+        guard let operation = session.reader.record?.operation, operation.kind == HostEviction.kind, let name = operation.arguments.first
+        else { return }
+        TerminalOutput.data(text(name, rotated: []))
+        TerminalOutput.data("No CA was rotated. To do that: \(Remedy.evict(host: name).command(file: file)) --rotate-cas\n")
+    }
+
+    fileprivate func text(_ name: String, rotated: [CARole]) -> String {
+        let inventory = session.reader.record?.inventory.inventory ?? session.inventory
+        let option = file == Remedy.defaultFile ? "" : " -f \(file)"
         var items = [
             "Data: \(name) could read and change every key. Rotate the secrets that the cluster stores, and check for changes.",
             "etcd users, roles and passwords: it could change them as root. Review them (etcdctl user list, etcdctl role list), and set "
@@ -74,9 +90,9 @@ extension ClusterCommand {
                         + "local proxy: \(action)")
             }
         }
-        if !rotated.isEmpty { items.append("Store a new recovery kit: \(Remedy.exportRecoveryKit.command(file: file.path))") }
+        if !rotated.isEmpty { items.append("Store a new recovery kit: \(Remedy.exportRecoveryKit.command(file: file))") }
         items.append(
-            "Add a replacement under a new name: list it in \(file.path), then covey enroll HOST\(option) and "
+            "Add a replacement under a new name: list it in \(file), then covey enroll HOST\(option) and "
                 + "covey member add HOST\(option)"
         )
         return "\(name) was evicted. What Covey cannot do for you:\n" + items.map { "  [ ] \($0)\n" }.joined()

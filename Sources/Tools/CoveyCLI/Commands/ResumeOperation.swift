@@ -17,6 +17,7 @@ extension Subcommand {
     ) { command, session throws(OperationError) in
         try await session.coordinator.resume(command.words.first, overrides: try command.overrides(), among: procedures)
         command.writeKitIfCreated(session)
+        EvictionChecklist(session).printAfterResume()
         return 0
     }
 
