@@ -119,6 +119,8 @@ def test_unfinished_bootstrap_runs_only_the_operators_own_hooks_and_can_be_abort
     operator.covey("op", "abort", "--yes")
     assert cluster.n1.record().membership == "" and not (cluster.n1.configuration / "ledger.json").exists()
     cluster.n3.start()
+    with socket.create_server((cluster.n2.address, cluster.n2.ports["client"])):
+        assert "n2 cannot listen on port %d" % cluster.n2.ports["client"] in operator.covey("apply", code=3)
     operator.covey("apply")
     operator.wait_until_healthy()
     tokens = {json.loads(host.record().membership)["token"] for host in cluster.voters}

@@ -287,7 +287,10 @@ package final class ApplyProcedure: Procedure {
         guard membership.state == .active else {
             guard operation.record.allows(.endTimeline(token: membership.token)) else { return }
             try await operation.commit { $0.end(membership.timeline) }
-            for member in membership.members { try await HostSteps(operation).clearIfPossible(member.name, reason: "aborted") }
+            for name in membership.members.map(\.name) { try await HostSteps(operation).clearIfPossible(name, reason: "aborted") }
+            // A server that has written no data is not retired by the record, and may still be waiting for its restart.
+            let agents = await operation.observe(.hosts).agents
+            try await HostSteps(operation).stop(membership.members.map(\.name).filter { agents[$0]?.unit?.isEnabled == true })
             return
         }
         for member in MembershipChanger.unfinished(await operation.probeMembers(isDetailed: true))

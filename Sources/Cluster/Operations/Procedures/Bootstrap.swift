@@ -4,6 +4,7 @@ import AgentProtocol
 import Formats
 import Inventory
 import Planner
+import Protobuf
 
 struct Bootstrap: Sendable {
     private let operation: OpenOperation
@@ -24,7 +25,9 @@ struct Bootstrap: Sendable {
             .unlisted {
                 try await SafetyChecker(operation).compareHosts(names, inventory)
                 // When the bootstrap is resumed, members may already listen on the ports.
-                if operation.record.membership == nil { try await requireConnectivity(members: [], joining: inventory.voters, code: 3) }
+                guard operation.record.membership == nil else { return }
+                try await requireFreePorts()
+                try await requireConnectivity(members: [], joining: inventory.voters, code: 3)
             },
             Phase("release", "release installed on each host") { try await ReleaseDistributor(operation).stage(names) },
             Phase("record", "pending on \(names.count) hosts, token \(token)") {
@@ -105,6 +108,24 @@ struct Bootstrap: Sendable {
             throw OperationError(
                 code: 4, text: "the data of \(names.joined(separator: ", ")) differs at revision \(revision), or cannot be compared")
         }
+    }
+
+    /// A server that cannot bind would be restarted until the other process ends, and then take its port.
+    private func requireFreePorts() async throws(OperationError) {
+        let inventory = operation.inventory
+        let problems = try await inventory.voters.concurrently { host -> [String] in
+            let request = AgentPB.DescribeRequest(
+                cluster: inventory.name, ports: [host.clientPort, host.peerPort].map { UInt64($0) },
+                address: inventory.listenAddress ?? host.address, dataDirectory: inventory.dataDirectory)
+            let response: AgentPB.DescribeResponse = try await operation.agents.call(host.name, RPC.Agent.describe, request, seconds: 30)
+            return response.checks.filter { $0.name.hasPrefix("port.") && $0.verdict == .fail }
+                .map { "\(host.name) cannot listen on port \($0.name.dropFirst(5)) of \($0.evidence)".reported }
+        }.joined()
+        guard !problems.isEmpty else { return }
+        throw OperationError(
+            code: 3,
+            text: "PORTS: \(problems.joined(separator: "; ")). Nothing was changed.\nFind the other process there (ss -ltnp), or choose "
+                + "other ports. To manage a running etcd cluster, use covey adopt.")
     }
 
     private func requireConnectivity(members: [Inventory.Host], joining: [Inventory.Host], code: Int32) async throws(OperationError) {
