@@ -301,6 +301,9 @@ def test_adoption_takes_no_ssh_options_and_no_yaml_from_a_member(env, directory)
     assert calls.read_text() == "m1 covey agent adopt inspect\n" and not operator.file.exists()
     adopt("m1", "/var/lib/etcd", code=0)
     assert "/var/lib/etcd" in operator.file.read_text()
+    operator.file.unlink()
+    write_script(operator.directory / "bin/ssh", "exec yes")
+    assert "signal: 9" in adopt("m1", "/var/lib/etcd", code=0)
 
 
 # Operators

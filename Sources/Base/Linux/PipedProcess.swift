@@ -23,9 +23,11 @@ package enum PipedProcess {
     /// `nanoseconds` is the timeout, after which the whole process group is killed. If the process itself exits in time, its background
     /// children may keep running, but their output is ignored.
     ///
-    /// `inputFile` is an open file to read instead of `input`, and `errorFile` one that receives stderr.
+    /// `inputFile` is an open file to read instead of `input`, and `errorFile` one that receives stderr. A process without a timeout is
+    /// killed if it prints more than `outputLimit` bytes.
     package static func run(
-        _ words: [String], input: [UInt8], within nanoseconds: UInt64? = nil, inputFile: Int32? = nil, errorFile: Int32? = nil
+        _ words: [String], input: [UInt8], within nanoseconds: UInt64? = nil, inputFile: Int32? = nil, errorFile: Int32? = nil,
+        outputLimit: Int = .max
     ) throws(SystemError) -> Result {
         guard let program = words.first, input.count <= inputMax else {
             throw SystemError("exec", words.first ?? "", code: EINVAL)
@@ -48,8 +50,9 @@ package enum PipedProcess {
         // Write errors are ignored: if the process did not read its input, its exit code reports the failure.
         _ = unsafe input.withUnsafeBytes { unsafe write(down[1], $0.baseAddress, $0.count) }
         close(down[1])
-        let (output, isLate) = end.map { readOutput(up[0], of: process, until: $0) } ?? (readOutput(up[0]), false)
+        let (output, isLate) = end.map { readOutput(up[0], of: process, until: $0) } ?? (readOutput(up[0], limit: outputLimit), false)
         if isLate { stop(process) }
+        if output.count > outputLimit { kill(process, SIGKILL) }
         var status: Int32 = 0
         while unsafe waitpid(process, &status, 0) < 0, errno == EINTR {}
         let signal = status & 0x7f
@@ -72,16 +75,17 @@ package enum PipedProcess {
         return process
     }
 
-    /// Reads from the pipe until EOF, that is, until every process has closed its write end.
-    private static func readOutput(_ descriptor: Int32) -> [UInt8] {
+    /// Reads from the pipe until EOF, that is, until every process has closed its write end, or until `limit` is exceeded.
+    private static func readOutput(_ descriptor: Int32, limit: Int) -> [UInt8] {
         var output: [UInt8] = []
         var buffer = [UInt8](repeating: 0, count: 65536)
-        while true {
+        while output.count <= limit {
             let count = unsafe read(descriptor, &buffer, buffer.count)
             if count < 0 && errno == EINTR { continue }
-            if count <= 0 { return output }
+            if count <= 0 { break }
             output += buffer[..<count]
         }
+        return output
     }
 
     /// Reads output until the process exits or the deadline `end` passes.

@@ -43,13 +43,17 @@ class OperatorShell:
         self.run_blocks(sections(self.read("docs/how-to/installation.md"))["Unpack the tarball"])
 
     def _start_sshd(self, host):
-        """Returns the host's line for known_hosts."""
+        """Returns the host's line for known_hosts. Like many real hosts, it has a banner and a shell that prints text."""
         script = """
             useradd --create-home --password '*' admin
             install -d -o admin -m 0700 ~admin/.ssh
             cat > ~admin/.ssh/authorized_keys
             echo 'admin ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/admin
             ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
+            yes 'Permission denied to intruders. This policy has changed.' | head -n 60 > /etc/banner
+            echo 'Banner /etc/banner' > /etc/ssh/sshd_config.d/banner.conf
+            echo 'printf "systemd is our friend"; trap "echo Goodbye" EXIT' > ~admin/.bashrc
+            usermod --shell /bin/bash admin
             systemctl enable --now ssh.service"""
         host.run(["bash", "-ec", script], input=(self.keys / "admin.pub").read_text())
         return f"{host.address} {host.text('cat', '/etc/ssh/ssh_host_ed25519_key.pub')}\n"

@@ -23,7 +23,14 @@ struct SSHTransport: Sendable {
 
     /// The exit codes of ssh itself, and of `asRoot` when sudo refuses.
     private static let (sshFailure, sudoFailure): (Int32, Int32) = (255, 77)
-    private static let asRoot = #"[ "$(id -u)" = 0 ] && exec "$@"; sudo -n true || exit \#(sudoFailure); exec sudo -n "$@""#
+    private static let asRoot = """
+        [ "$(id -u)" = 0 ] || { sudo -n true || exit \(sudoFailure); set -- sudo -n "$@"; }; \
+        printf \(delimiter); "$@"; status=$?; printf \(delimiter); exit $status
+        """
+    /// Encloses the command's output, because a login shell may print anything before and after it.
+    private static let delimiter = "::covey-output::"
+    /// A compromised host must not be able to exhaust this machine's memory.
+    private static let outputMax = 4 << 20
 
     /// For hosts that no inventory describes yet.
     init(remoteShell: String) { route = remoteShell.isEmpty ? .ssh(SSHSettings()) : .remoteShell(remoteShell) }
@@ -54,12 +61,19 @@ struct SSHTransport: Sendable {
         guard let errors = unsafe tmpfile() else { throw SystemError("create", "a temporary file") }
         defer { unsafe fclose(errors) }
         let descriptor = unsafe fileno(errors)
-        let result = try PipedProcess.run(try command(host, words), input: input, inputFile: inputFile, errorFile: descriptor)
-        if result.outcome == .exited(0) { return result.output }
+        let result = try PipedProcess.run(
+            try command(host, words), input: input, inputFile: inputFile, errorFile: descriptor, outputLimit: Self.outputMax)
+        if result.outcome == .exited(0) {
+            guard runsScripts else { return result.output }
+            let parts = result.output.split(separator: Array(Self.delimiter.utf8), omittingEmptySubsequences: false)
+            if parts.count == 3 { return Array(parts[1]) }
+            throw OperationError(code: 3, text: "\(host.name) (\(host.address)): the user's shell did not run the command")
+        }
+        // The reason comes last, after whatever the login has printed.
         var message = [UInt8](repeating: 0, count: 2_000)
-        let count = unsafe pread(descriptor, &message, message.count, 0)
+        let count = unsafe pread(descriptor, &message, message.count, max(0, lseek(descriptor, 0, SEEK_END) - message.count))
         let lines = String(decoding: message.prefix(max(0, count)), as: UTF8.self).split(whereSeparator: \.isNewline)
-        throw failure(host, result.outcome, lines.filter { !$0.hasPrefix("@") }.map(String.init))
+        throw failure(host, result.outcome, lines.filter { !$0.hasPrefix("@") }.suffix(6).map { String($0).reported })
     }
 
     /// Lets ssh show the host's fingerprint and ask the user about it. Returns false if there is no terminal, or the user declines.
@@ -92,7 +106,7 @@ struct SSHTransport: Sendable {
 
     private static func ssh(_ settings: SSHSettings, isInteractive: Bool) -> [String] {
         let options =
-            (isInteractive ? ["StrictHostKeyChecking=ask"] : ["StrictHostKeyChecking=yes", "BatchMode=yes"])
+            (isInteractive ? ["StrictHostKeyChecking=ask"] : ["StrictHostKeyChecking=yes", "BatchMode=yes", "LogLevel=ERROR"])
             + ["ConnectTimeout=15", "ServerAliveInterval=5", "ServerAliveCountMax=3"] + (settings.key == nil ? [] : ["IdentitiesOnly=yes"])
         let common = ["ssh"] + options.flatMap { ["-o", $0] } + (settings.key.map { ["-i", $0] } ?? [])
         // With -J, these options would not apply to the jump host.
@@ -108,7 +122,7 @@ struct SSHTransport: Sendable {
 
     private func failure(_ host: Inventory.Host, _ outcome: ChildProcess.Outcome, _ lines: [String]) -> OperationError {
         func error(_ what: String, _ next: String = "", code: Int32 = 1) -> OperationError {
-            let details = lines.prefix(6).map { "\n    \($0)" }.joined()
+            let details = lines.map { "\n    \($0)" }.joined()
             return OperationError(code: code, text: "\(host.name) (\(host.address)): \(what)\(details)\(next.isEmpty ? "" : "\n  " + next)")
         }
         if outcome == .exited(3) { return error("it refused the request", code: 3) }
@@ -135,7 +149,7 @@ struct SSHTransport: Sendable {
         if says("Permission denied", "Too many authentication") {
             return error("SSH refused the login", "Check spec.ssh.user and spec.ssh.key, or add the key to your SSH agent.", code: 3)
         }
-        if says("connect to host", "Could not resolve", "open failed") {
+        if says("connect to host", "Could not resolve", "forwarding failed") {
             return error("its SSH server cannot be reached", "Check the address, spec.ssh.port, spec.ssh.jump and the firewall.", code: 3)
         }
         return error("the SSH connection was lost", "Run the command again.")
