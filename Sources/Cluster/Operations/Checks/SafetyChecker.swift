@@ -194,15 +194,19 @@ package struct SafetyChecker: Sendable {
                 remedies: [remedy])
         }
         if let versions = list({ $0.version + ($0.engineVersion.isEmpty ? "" : ", etcd \($0.engineVersion)") }) {
-            throw OperationError(code: 3, text: "VERSION: the hosts have different versions: \(versions)")
+            let advice = list({ $0.version }) == nil ? "Install the same etcd on all hosts." : sameBinaryAdvice
+            throw OperationError(code: 3, text: "VERSION: the hosts have different versions: \(versions).\n\(advice)")
         }
         if inventory.engine.binary == nil, inventory.artifact.file == nil,
             let digests = list({ String($0.binaryDigest.reported.prefix(12)) })
         {
-            throw OperationError(
-                code: 3,
-                text: "VERSION: the hosts have different packaged binaries: \(digests).\nInstall the same package on all hosts, or set "
-                    + "spec.server.artifact.file")
+            throw OperationError(code: 3, text: "VERSION: the hosts have different binaries: \(digests).\n\(sameBinaryAdvice)")
         }
+    }
+
+    private var sameBinaryAdvice: String {
+        let option = coordinator.file == Remedy.defaultFile ? "" : " -f \(coordinator.file)"
+        return "Install the same package on these hosts. If Covey has installed them, this gives them this machine's binary and restarts "
+            + "no member: covey enroll HOST... --binary \"$(command -v covey)\"\(option)"
     }
 }
