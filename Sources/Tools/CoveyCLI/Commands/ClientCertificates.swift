@@ -79,9 +79,11 @@ extension ClusterCommand {
             TerminalOutput.json(["name": .string(name), "notAfter": .number(leaf.notAfter), "variables": environment.json])
         }
         let access =
-            view.members.values.contains(where: \.isAuthenticationEnabled)
-            ? "that of the etcd user \(name); to create it: covey ctl user add \(name) --no-password"
-            : "full, because authentication is off"
+            name == OperatorCertificateGrant.root
+            ? "FULL, also with authentication on, because root is etcd's administrator"
+            : view.members.values.contains(where: \.isAuthenticationEnabled)
+                ? "that of the etcd user \(name); to create it: covey ctl user add \(name) --no-password"
+                : "full, because authentication is off"
         TerminalOutput.data(
             """
             endpoints    \(environment.endpoints)
