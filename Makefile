@@ -28,7 +28,7 @@ RELEASE := swift build -c release --static-swift-stdlib -debug-info-format $(DEB
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps build release tools up check test bench simulate simulate-operations attack fuzz soak sanitize drill transcripts units lint format proto package image dist kubernetes docs reference clean
+.PHONY: help deps build release tools up check test bench simulate simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
 
 help:
 	@grep -E '^[-a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
@@ -136,6 +136,19 @@ units: ## regenerate the files in Units
 
 drill: package ## run drills on real systemd hosts (root): make drill ONLY='disk or power', ALL=1 adds the long ones
 	$(PYTEST) -sv Tests/Lab --maxfail=3 -m 'default$(if $(ALL), or long)' --seed=$(or $(SEED),random) $(if $(ONLY),-k '$(ONLY)')
+
+PREVIOUS ?= $(shell sed -nE 's/^\#\# [0-9.]+ \(.*commit ([0-9a-f]+)\)$$/\1/p' CHANGELOG.md | head -n 1)
+
+.build/previous/%/covey:
+	rm -rf $(@D) && git clone -q --shared --no-checkout . $(@D)/source && git -C $(@D)/source checkout -q $*
+	$(MAKE) -C $(@D)/source release
+	cd $(@D)/source && Units/package/build .build/release/covey .. && cp .build/release/covey ..
+	rm -rf $(@D)/source
+
+drill-upgrade: package ## upgrade from the newest release in the changelog (root), or from PREVIOUS=COMMIT
+	$(if $(PREVIOUS),,$(error the changelog names no release; choose a commit: make drill-upgrade PREVIOUS=COMMIT))
+	$(MAKE) .build/previous/$(PREVIOUS)/covey
+	$(PYTEST) -sv Tests/Lab/test_previous_release.py -m long --previous-release=.build/previous/$(PREVIOUS)
 
 transcripts: package ## regenerate docs/transcripts from a drill on real hosts
 	$(PYTEST) -xv Tests/Lab -k transcripts --transcripts=docs/transcripts

@@ -48,6 +48,7 @@ OPTIONS = {
     "--pid": dict(type=int, help="the process of --endpoint, to measure its memory and CPU time"),
     "--keep-data": dict(action="store_true", help="keep the data and logs of every test"),
     "--package": dict(metavar="FILE", help="the Debian package that drills install (default: the one from `make package`)"),
+    "--previous-release": dict(metavar="DIRECTORY", help="the binary and Debian package of an earlier release; adds the upgrade from it"),
     "--keep-lab": dict(action="store_true", help="leave the systemd hosts of drills running for inspection"),
     "--transcripts": dict(metavar="DIRECTORY", help="adds the drills that record what an operator sees, and writes their pages there"),
 }

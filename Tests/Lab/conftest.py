@@ -10,7 +10,7 @@ import pytest
 
 from drills import invariants
 from drills.shell import OperatorShell
-from drills.suites import SUITES, TRANSCRIPTS
+from drills.suites import PREVIOUS, SUITES, TRANSCRIPTS
 from drills.testbed import Testbed
 from harness import ROOT
 from harness.environment import installed as require_executable
@@ -22,8 +22,8 @@ from systemdlab.lab import Lab
 # `hostile_hosts` evicts a host for good, and after `stale_inventory` every change to the inventory needs a new generation.
 FILE_ORDER = """
     manual_cluster bootstrap members operators crashes slow_hosts host_environment certificate_expiry drift member_data backups recovery
-    rotation_and_upgrades hostile_hosts stale_inventory migration installation documents adoption total_loss transcripts
-    transcript_of_mistakes
+    rotation_and_upgrades hostile_hosts stale_inventory migration installation documents adoption total_loss previous_release
+    transcripts transcript_of_mistakes
 """.split()
 TESTBED = pytest.StashKey[Testbed]()
 
@@ -46,14 +46,15 @@ def pytest_itemcollected(item):
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config, items):
-    """Groups the drills by suite, and deselects the transcripts unless --transcripts is given."""
+    """Groups the drills by suite, and deselects those whose option is not given."""
     def position(item):
         suite = suite_of(item)
         return (SUITES.index(suite), FILE_ORDER.index(item.path.stem.removeprefix("test_")), item.location[1]) if suite else ()
 
-    if not config.option.transcripts:
-        config.hook.pytest_deselected(items=[item for item in items if suite_of(item) is TRANSCRIPTS])
-        items[:] = [item for item in items if suite_of(item) is not TRANSCRIPTS]
+    for suite, option in ((TRANSCRIPTS, config.option.transcripts), (PREVIOUS, config.option.previous_release)):
+        if not option:
+            config.hook.pytest_deselected(items=[item for item in items if suite_of(item) is suite])
+            items[:] = [item for item in items if suite_of(item) is not suite]
     items.sort(key=position)
 
 
@@ -82,13 +83,16 @@ def shared_testbed(options, package):
             return current
         current = None
         stack.close()
-        binaries = [os.path.abspath(options.covey)]
+        first_package, binaries = package, [os.path.abspath(options.covey)]
+        if suite is PREVIOUS:
+            previous = Path(options.previous_release).resolve()
+            first_package, binaries = max(previous.glob("covey_*.deb")), [previous / "covey"]
         if suite.etcd:
             etcd = options.etcd34 if suite.etcd == "etcd34" else os.path.join(options.etcd35, "etcd")
             binaries.append(require_executable(etcd, "make deps"))
         lab = Lab(f"drill-{os.getpid()}-{next(numbers)}-{suite.name}", **suite.lab)
         hosts = stack.enter_context(booted(lab, suite.hosts, options.keep_lab))
-        current = Testbed(suite, lab, suite.cluster_class(lab, hosts, package, *binaries))
+        current = Testbed(suite, lab, suite.cluster_class(lab, hosts, first_package, *binaries))
         if not options.keep_lab:
             stack.callback(shutil.rmtree, current.cluster.directory, ignore_errors=True)
         stack.callback(current.abort_load)

@@ -332,10 +332,10 @@ class Credentials:
 class Host:
     """A root directory and the agent that manages it. The agent runs the member as its child."""
 
-    def __init__(self, binary, directory, name, address):
+    def __init__(self, binary, directory, name, address, ports):
         self.binary, self.name, self.address = binary, name, address
         self.root = directory / name
-        self.ports = dict(zip(("client", "peer", "metrics"), free_ports(3)))
+        self.ports = dict(zip(("client", "peer", "metrics"), ports))
         self.configuration = self.root / "etc/covey/main"
         self.identity = self.root / "etc/covey/agent"
         self.state = self.root / "var/lib/covey-agent/main"
@@ -449,11 +449,13 @@ class Host:
 class Deployment:
     """The hosts n1 to n4 of a cluster named main, and its operator's machine. n1 to n3 are voters, and n4 is a spare."""
 
-    def __init__(self, env, directory, operator=None, uid=None, voters=3, **settings):
+    def __init__(self, env, directory, operator=None, uid=None, voters=3, subnet=None, first_port=None, **settings):
         self.binary, self.directory = env.covey, pathlib.Path(directory)
         self.directory.mkdir(exist_ok=True)
-        self.subnet = free_subnet()
-        self.hosts = [Host(env.covey, self.directory, "n%d" % number, "%s.%d" % (self.subnet, number)) for number in (1, 2, 3, 4)]
+        self.subnet, ports = subnet or free_subnet(), range(first_port, first_port + 12) if first_port else free_ports(12)
+        self.hosts = [
+            Host(env.covey, self.directory, "n%d" % (index + 1), "%s.%d" % (self.subnet, index + 1), ports[3 * index:3 * index + 3])
+            for index in range(4)]
         self.n1, self.n2, self.n3, self.n4 = self.hosts
         self.voters = self.hosts[:voters]
         self.remote_shell = ["--remote-shell", "env COVEY_AGENT_ROOT=%s/HOST" % self.directory]

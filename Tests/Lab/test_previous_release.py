@@ -1,0 +1,47 @@
+"""Upgrades a cluster that the previous release has created. `make drill-upgrade` builds that release and runs this drill."""
+
+import json
+import time
+from pathlib import Path
+
+from drills.cluster import UNIT
+from drills.gaps import longest_gap_summary
+from drills.suites import PREVIOUS, runs_on, under_load
+from systemdlab.processes import run
+
+
+def commit_of(binary):
+    return json.loads(run([binary, "version", "-o", "json"]))["commit"]
+
+
+def running_commits(fleet):
+    return {
+        json.loads(host.text(f"/proc/{host.property(UNIT, 'MainPID')}/exe", "version", "-o", "json"))["commit"] for host in fleet.hosts}
+
+
+@runs_on(PREVIOUS)
+@under_load
+def test_the_previous_release_is_upgraded_and_rolled_back(testbed, options, package):
+    """Follows docs/how-to/rolling-upgrade.md."""
+    fleet, started_at = testbed.cluster, time.monotonic()
+    old, new = commit_of(fleet.binary), commit_of(options.covey)
+    assert old != new and running_commits(fleet) == {old}
+
+    # The new commands work with old agents, and with a mix of both.
+    fleet.package, fleet.binary = package, Path(options.covey).resolve()
+    for host in fleet.all_hosts:
+        fleet.wait_status_healthy()
+        fleet.install_on(host)
+        fleet.wait_for_agent(host)
+    assert running_commits(fleet) == {old}
+
+    for command, commit in ((("upgrade", "--canary", "2s"), new), (("rollback",), old), (("upgrade", "--canary", "2s"), new)):
+        fleet.wait_status_healthy()
+        fleet.operate(*command, "--soak", "1s")
+        assert running_commits(fleet) == {commit}
+    fleet.operate("finalize")
+
+    leaving, joining = fleet.followers()[0], fleet.spare
+    fleet.operate("member", "replace", leaving.name, joining.name, "--yes")
+    fleet.set_members(*fleet.others(leaving), joining)
+    print(f"{old} to {new}; {longest_gap_summary(testbed, started_at)}")
