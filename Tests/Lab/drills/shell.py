@@ -29,7 +29,10 @@ class OperatorShell:
         with ThreadPoolExecutor() as pool:
             self.known_hosts = dict(zip(fleet.all_hosts, pool.map(self._start_sshd, fleet.all_hosts)))
         (self.keys / "known_hosts").write_text("".join(self.known_hosts.values()))
-        (self.keys / "config").write_text(f"IdentityFile {self.keys}/admin\nUserKnownHostsFile {self.keys}/known_hosts\n")
+        (self.keys / "config").write_text(
+            f"IdentityFile {self.keys}/admin\nUserKnownHostsFile {self.keys}/known_hosts\n"
+            # A connection that asks for this forwarding fails, because the port is privileged.
+            "RemoteForward 1 localhost:1\nExitOnForwardFailure yes\n")
         # ssh finds ~/.ssh through the user database, so the real one gets this configuration as an option.
         (self.bin / "ssh").write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {self.keys}/config "$@"\n')
         (self.bin / "ssh").chmod(0o755)

@@ -104,10 +104,14 @@ struct SSHTransport: Sendable {
         }
     }
 
+    /// These override ~/.ssh/config. With a forwarded agent, display or port, a compromised host could reach the other machines.
+    private static let isolation = ["ForwardAgent=no", "ForwardX11=no", "ClearAllForwardings=yes", "GSSAPIDelegateCredentials=no"]
+
     private static func ssh(_ settings: SSHSettings, isInteractive: Bool) -> [String] {
         let options =
             (isInteractive ? ["StrictHostKeyChecking=ask"] : ["StrictHostKeyChecking=yes", "BatchMode=yes", "LogLevel=ERROR"])
-            + ["ConnectTimeout=15", "ServerAliveInterval=5", "ServerAliveCountMax=3"] + (settings.key == nil ? [] : ["IdentitiesOnly=yes"])
+            + isolation + ["ConnectTimeout=15", "ServerAliveInterval=5", "ServerAliveCountMax=3"]
+            + (settings.key == nil ? [] : ["IdentitiesOnly=yes"])
         let common = ["ssh"] + options.flatMap { ["-o", $0] } + (settings.key.map { ["-i", $0] } ?? [])
         // With -J, these options would not apply to the jump host.
         let proxy = settings.jump.map { jump in
