@@ -79,7 +79,9 @@ def test_contexts_terminals_and_client_certificates(env, directory):
         return "value-0" in machine.run("covey", "ctl", *options, "--command-timeout=20s", "get", "data/00", variables=variables)
 
     assert has_keys(elsewhere) and not has_keys(staging.operator)
-    assert has_keys(staging.operator, COVEY_CONTEXT="main") and has_keys(staging.operator, "--context", "main", COVEY_CONTEXT=second["name"])
+    assert not has_keys(elsewhere, COVEY_CONTEXT=second["name"]) and has_keys(operator, COVEY_CONTEXT="main")
+    assert "another cluster.yaml" in staging.operator.run("covey", "apply", variables={"COVEY_CONTEXT": "main"}, code=2)
+    assert has_keys(staging.operator, "--context", "main", COVEY_CONTEXT=second["name"])
     assert "commands still use cluster.yaml" in operator.covey("context", "use", second["name"])
     assert not has_keys(elsewhere) and has_keys(operator)
     assert elsewhere.status()["voters"] == 1 and "Nothing to do" in elsewhere.covey("apply", "-f", operator.file)

@@ -1,7 +1,7 @@
 // Finds the cluster that a command is about. Every command uses the first of these:
 //
 //  1. the inventory on its command line
-//  2. the context that --context names, or else COVEY_CONTEXT
+//  2. the context that --context names, or else COVEY_CONTEXT, unless that contradicts the next
 //  3. cluster.yaml in the working directory
 //  4. the context that `covey context use` has selected
 //  5. on a host, the cluster that it belongs to
@@ -43,7 +43,18 @@ package struct ClusterLocation: Sendable {
             guard context == nil else { throw OperationError(code: 2, text: "specify either --context or an inventory, not both") }
             return location(of: inventory)
         }
-        if let name = context ?? ProcessEnvironment["COVEY_CONTEXT"] { return try location(named: name) }
+        if let context { return try location(named: context) }
+        if let name = ProcessEnvironment["COVEY_CONTEXT"] {
+            let found = try location(named: name)
+            // The variable is easily forgotten, and so is the directory. Either mistake would change the wrong cluster.
+            guard FileSystem.isAccessible(Remedy.defaultFile), StateDirectory.absolute(Remedy.defaultFile) != found.inventory else {
+                return found
+            }
+            throw OperationError(
+                code: 2,
+                text: "COVEY_CONTEXT selects \(found.inventory), but this directory has another \(Remedy.defaultFile).\n"
+                    + "Add --context \(name) or -f \(Remedy.defaultFile), or run: unset COVEY_CONTEXT")
+        }
         if FileSystem.isAccessible(Remedy.defaultFile) { return location(of: Remedy.defaultFile) }
         if let name = try contexts?.currentName() {
             var found = try location(named: name)

@@ -171,7 +171,7 @@ private struct UpCommand {
                 "page": page.map { .string($0) } ?? .null, "variables": environment.json,
             ])
         }
-        let selection = context.map { "export COVEY_CONTEXT=\($0)" } ?? "eval \"$(covey env \(command.file.path))\""
+        let selection = context.map { "covey context use \($0)" } ?? "eval \"$(covey env \(command.file.path))\""
         TerminalOutput.data(
             """
 
