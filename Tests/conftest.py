@@ -145,8 +145,10 @@ def env(options):
 
 
 @pytest.fixture(autouse=True)
-def directory(env, options, monkeypatch):
+def directory(env, options, monkeypatch, tmp_path_factory):
     """The test's temporary directory, which is also the default for `tempfile`. Its teardown stops everything the test started."""
+    # pytest chooses its own directory on first use, and that must not be inside one that is removed.
+    tmp_path_factory.getbasetemp()
     path = tempfile.mkdtemp(prefix="covey-test-")
     monkeypatch.setattr(tempfile, "tempdir", path)
     yield path
