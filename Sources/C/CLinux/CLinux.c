@@ -142,6 +142,23 @@ covey_crc32c covey_crc32c_instruction(void) {
     unsigned a, b, c, d;
     return __get_cpuid(1, &a, &b, &c, &d) && (c & bit_SSE4_2) ? crc32c : 0;
 }
+#elif defined(__aarch64__)
+#include <string.h>
+#include <sys/auxv.h>
+
+__attribute__((target("crc"))) static uint32_t crc32c(uint32_t crc, const void *bytes, long count) {
+    const unsigned char *at = bytes;
+    for (; count >= 8; count -= 8, at += 8) {
+        uint64_t word;
+        memcpy(&word, at, sizeof word);
+        crc = __builtin_arm_crc32cd(crc, word);
+    }
+    for (; count > 0; count--) crc = __builtin_arm_crc32cb(crc, *at++);
+    return crc;
+}
+
+// The instructions are optional in ARMv8.0.
+covey_crc32c covey_crc32c_instruction(void) { return getauxval(AT_HWCAP) & HWCAP_CRC32 ? crc32c : 0; }
 #else
 covey_crc32c covey_crc32c_instruction(void) { return 0; }
 #endif
