@@ -23,15 +23,16 @@ DEBUG_INFO ?= none
 STATIC_LIBRARIES := ssl crypto crypt nghttp2 lmdb yaml zstd z
 COMMIT := $(shell git describe --always --abbrev=12 --dirty --exclude='*' 2>/dev/null)
 LINK_OBJECT := .build/link/commit-$(COMMIT).o
-RELEASE := swift build -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) -Xswiftc -enforce-exclusivity=unchecked \
-	$(HARDENED) --pkg-config-path .build/link -Xlinker $(LINK_OBJECT)
+RELEASE_BUILD := swift build -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) -Xswiftc -enforce-exclusivity=unchecked \
+	$(HARDENED)
+RELEASE := $(RELEASE_BUILD) --pkg-config-path .build/link -Xlinker $(LINK_OBJECT)
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps build release tools up check test bench simulate simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
+.PHONY: help deps build release release-arm64 tools up check test bench simulate simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
 
 help:
-	@grep -E '^[-a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
+	@grep -E '^[-a-z0-9]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
 
 deps: .deps/ready ## install libraries, etcd and test tools (apt, PyPI); needed once
 
@@ -71,6 +72,10 @@ $(LINK_OBJECT): Units/package/link.c .deps/libraries
 release: $(LINK_OBJECT) ## build the release binary: .build/release/covey
 	$(RELEASE) --product covey
 	@Units/package/hardened .build/release/covey
+
+release-arm64: ## cross-build for tests under emulation: .build/arm64/covey
+	COMMIT=$(COMMIT) DEV_PACKAGES='$(filter %-dev,$(BUILD_PACKAGES))' STATIC_LIBRARIES='$(STATIC_LIBRARIES)' \
+		Units/package/cross-arm64 $(RELEASE_BUILD)
 
 tools: $(LINK_OBJECT) ## build the simulators and the generator of random requests
 	$(RELEASE) --product covey-sim
