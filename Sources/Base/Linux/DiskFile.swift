@@ -3,6 +3,13 @@
 import CLinux
 import Glibc
 
+/// Closes a descriptor that may hold a `flock`. Closing alone would not release the lock while a child process, which another thread is
+/// just starting, has a copy of the descriptor.
+package func unlockAndClose(_ descriptor: Int32) {
+    flock(descriptor, LOCK_UN)
+    close(descriptor)
+}
+
 /// Owns a file descriptor. After writing, call `close()` to see its error; otherwise `deinit` closes the file.
 package struct DiskFile: ~Copyable {
     /// -1 after `close()`, so that later calls fail with `EBADF`.
@@ -34,11 +41,11 @@ package struct DiskFile: ~Copyable {
 
     package func size() throws(SystemError) -> Int { Int(try status().st_size) }
 
-    /// Takes a shared `flock` until the file is closed. Returns false if another process holds an exclusive one.
-    package func tryLockShared() throws(SystemError) -> Bool {
-        if flock(descriptor, LOCK_SH | LOCK_NB) == 0 { return true }
+    /// Whether another process holds an exclusive `flock` on the file.
+    package func isLocked() throws(SystemError) -> Bool {
+        if flock(descriptor, LOCK_SH | LOCK_NB) == 0, flock(descriptor, LOCK_UN) == 0 { return false }
         guard errno == EWOULDBLOCK else { throw SystemError("flock", path) }
-        return false
+        return true
     }
 
     /// Turns direct I/O on or off. If the file system refuses, the setting stays as it was.

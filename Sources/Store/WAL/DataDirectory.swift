@@ -226,7 +226,7 @@ package final class DirectoryLock: Sendable {
         }
     }
 
-    deinit { close(descriptor) }
+    deinit { unlockAndClose(descriptor) }
 
     /// Records a clean shutdown; call it after syncing everything. If the record is lost, the next process rereads the disk, which does no
     /// harm.

@@ -31,6 +31,22 @@ import WAL
         #expect(try FileSystem.read(path, bytesMax: .max) == bytes)
     }
 
+    @Test func `a directory is unlocked even if a new child process still has the descriptor`() throws {
+        let directory = DataDirectory(place("data"))
+        var lock: DirectoryLock? = try directory.prepare()
+        var wanted = stat()
+        try #require(stat(directory.lockFile, &wanted) == 0)
+        let descriptor = (0..<65_536).first { (descriptor: Int32) in
+            var status = stat()
+            return fstat(descriptor, &status) == 0 && status.st_dev == wanted.st_dev && status.st_ino == wanted.st_ino
+        }
+        let inherited = fcntl(try #require(descriptor), F_DUPFD_CLOEXEC, 0)
+        defer { close(inherited) }
+        withExtendedLifetime(lock) {}
+        lock = nil
+        _ = try directory.prepare()
+    }
+
     @Test func `a clean shutdown counts only for the same boot and the same directory`() throws {
         let directory = DataDirectory(place("data"))
         #expect(try !directory.prepare().wasShutDownCleanly)

@@ -141,7 +141,7 @@ package struct PreflightChecks {
     private func isInUse(_ path: String) -> Bool {
         if machine.fileErrors.reporting(else: true, { try machine.unit().mainProcess > 0 }) { return true }
         // A lock that cannot be tested may be held.
-        do throws(SystemError) { return try !DiskFile(opening: path + "/member/lock", O_RDONLY).tryLockShared() } catch {
+        do throws(SystemError) { return try DiskFile(opening: path + "/member/lock", O_RDONLY).isLocked() } catch {
             return error.code != ENOENT && error.code != ENOTDIR
         }
     }

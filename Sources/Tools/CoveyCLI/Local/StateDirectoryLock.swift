@@ -25,13 +25,13 @@ struct StateDirectoryLock: ~Copyable {
         self.descriptor = descriptor
     }
 
-    deinit { close(descriptor) }
+    deinit { unlockAndClose(descriptor) }
 
     /// The id of the process that holds the lock, as text; empty when there is none.
     static func holder(of path: String) throws(SystemError) -> String {
         let opened = try FileSystem.ifExists { () throws(SystemError) in try FileSystem.openDescriptor(path, O_RDWR) }
         guard let descriptor = opened else { return "" }
-        defer { close(descriptor) }
+        defer { unlockAndClose(descriptor) }
         if flock(descriptor, LOCK_SH | LOCK_NB) == 0 { return "" }
         return holder(descriptor)
     }

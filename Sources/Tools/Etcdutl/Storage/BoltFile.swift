@@ -43,7 +43,7 @@ final class BoltFile {
         }
     }
 
-    deinit { close(descriptor) }
+    deinit { unlockAndClose(descriptor) }
 
     var layout: (imageBytes: Int, hasDigest: Bool) { SnapshotFileLayout.layout(fileBytes: fileBytes) }
 
