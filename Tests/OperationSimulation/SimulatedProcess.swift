@@ -182,6 +182,8 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, LocalFil
     func fingerprint(_ role: CARole) -> String? { nil }
     var lostCAs: [CARole] { [] }
     func replaceLostCA(_ role: CARole) { world.violation("a CA was replaced although its key is not lost") }
+    func rotation(_ role: CARole) -> (old: [UInt8], new: [UInt8])? { nil }
+    func retireReplacedCAs(_ record: ClusterRecord) -> [CARole] { [] }
     func issued() -> [AgentPB.IssuedCertificate] { [] }
     func revoked() -> [AgentPB.IssuedCertificate] { [] }
     func checkRejection(of revoked: [AgentPB.IssuedCertificate], by hosts: [Inventory.Host]) -> [String] { [] }

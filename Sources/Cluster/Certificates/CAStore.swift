@@ -132,13 +132,37 @@ package struct CAStore: Sendable {
     /// Stops trusting the previous CA. Its files are kept for audits.
     package mutating func retirePrevious() throws(PKIError) {
         guard let previous else { return }
-        let place = "\(directory)/retired"
-        try PKIFileSystem.makeDirectories(place)
-        let kept = "\(place)/\(name)-\(Hexadecimal.encode(previous.serial).prefix(16))"
-        if try PKIFileSystem.exists(path(".former", "key")) { try Self.move(path(".former", "key"), kept + ".key") }
-        try Self.move(path(".former", "crt"), kept + ".crt")
+        try archive(previous, from: ".former")
+        try PKIFileSystem.remove(path(".former", "crt"))
         try PKIFileSystem.remove(path(".former", "operators"))
         try reload()
+    }
+
+    /// Retires all CAs in favour of one that another machine has put into effect. Its key is here only if it is the next CA.
+    package mutating func retireAll(for successor: [UInt8], now: Int64) throws(PKIError) {
+        try retirePrevious()
+        if next?.pem == successor {
+            try promoteNext(isBridged: false, operators: [], now: now)
+            return try retirePrevious()
+        }
+        try PKIFileSystem.remove(path(".bridge", "crt"))
+        try archive(current, from: "")
+        if let next {
+            // Without its key, the certificate would look like an interrupted promotion, so it is removed first.
+            try PKIFileSystem.remove(path(".next", "crt"))
+            try archive(next, from: ".next")
+        }
+        try PKIFileSystem.write(successor, to: path("", "crt"), mode: 0o644)
+        try PKIFileSystem.syncParent(of: path("", "crt"))
+        try reload()
+    }
+
+    /// Copies the certificate to retired/, and moves its key there.
+    private func archive(_ ca: Certificate, from place: String) throws(PKIError) {
+        try PKIFileSystem.makeDirectories("\(directory)/retired")
+        let kept = "\(directory)/retired/\(name)-\(Hexadecimal.encode(ca.serial).prefix(16))"
+        try PKIFileSystem.write(ca.pem, to: kept + ".crt", mode: 0o644)
+        if try PKIFileSystem.exists(path(place, "key")) { try Self.move(path(place, "key"), kept + ".key") }
     }
 
     // MARK: Crash recovery

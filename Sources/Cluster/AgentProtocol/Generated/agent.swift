@@ -221,6 +221,7 @@ package enum AgentPB {
         package var operation: AgentPB.Operation? = nil
         package var origin: UInt64 = 0
         package var revisionFloor: Int64 = 0
+        package var caHistory: [AgentPB.CertificateFile] = []
 
         package init() {}
         package init(
@@ -228,7 +229,7 @@ package enum AgentPB {
             isGenerationAutomatic: Bool = false, membership: String = "", endedTimelines: [AgentPB.Timeline] = [],
             removedMembers: [UInt64] = [], issued: [AgentPB.IssuedCertificate] = [], revoked: [AgentPB.IssuedCertificate] = [],
             evicted: [String] = [], pauseReason: String = "", hasRecoveryKit: Bool = false, operation: AgentPB.Operation? = nil,
-            origin: UInt64 = 0, revisionFloor: Int64 = 0
+            origin: UInt64 = 0, revisionFloor: Int64 = 0, caHistory: [AgentPB.CertificateFile] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -247,6 +248,7 @@ package enum AgentPB {
             self.operation = operation
             self.origin = origin
             self.revisionFloor = revisionFloor
+            self.caHistory = caHistory
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -269,12 +271,14 @@ package enum AgentPB {
                 case 15: try reader.read(&operation)
                 case 16: try reader.read(&origin)
                 case 17: try reader.read(&revisionFloor)
+                case 18: try reader.read(&caHistory)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(18, caHistory)
             writer.field(17, revisionFloor)
             writer.field(16, origin)
             writer.field(15, operation)
@@ -314,6 +318,7 @@ package enum AgentPB {
                 FieldDescriptor(15, "operation", .message({ AgentPB.Operation.descriptor }), .explicit),
                 FieldDescriptor(16, "origin", .uint64),
                 FieldDescriptor(17, "revision_floor", .int64),
+                FieldDescriptor(18, "ca_history", .message({ AgentPB.CertificateFile.descriptor }), .repeated),
             ])
     }
 

@@ -65,6 +65,32 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         } catch { throw OperationError(error) }
     }
 
+    package func rotation(_ role: CARole) throws(OperationError) -> (old: [UInt8], new: [UInt8])? {
+        do throws(PKIError) {
+            guard let store = try store(role), let previous = store.previous else { return nil }
+            return (previous.pem, store.current.pem)
+        } catch { throw OperationError(error) }
+    }
+
+    package func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole] {
+        var retired: [CARole] = []
+        do throws(PKIError) {
+            for role in CARole.allCases {
+                guard var store = try store(role), let successor = record.successor(of: store.current.pem, role.rawValue) else { continue }
+                try store.retireAll(for: successor, now: cas.now)
+                retired.append(role)
+            }
+            if !retired.isEmpty { try reload() }
+        } catch { throw OperationError(error) }
+        return retired
+    }
+
+    /// Nil unless Covey manages the CA.
+    private func store(_ role: CARole) throws(PKIError) -> CAStore? {
+        guard cas.currentCA(CAKind(role)) != nil, role.settings(cas.inventory).files == nil else { return nil }
+        return try CAStore(cas.directory.pki, CAKind(role))
+    }
+
     package func issued() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.issuedIndex) }
 
     package func revoked() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.revoked) }

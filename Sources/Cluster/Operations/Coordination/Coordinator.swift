@@ -39,6 +39,7 @@ package struct Coordinator: Sendable {
         let view: ClusterView
         if let given { view = given } else { view = await reader.observe(.full) }
         try checking { try view.checkRecordIsKnown() }
+        try retireReplacedCAs(view.record?.content)
         // A lock or a pause explains more than whatever else the checks would find.
         let obstacle = obstacle(view)
         let proposal: Proposal
@@ -47,6 +48,14 @@ package struct Coordinator: Sendable {
         }
         if let obstacle, !proposal.isEmergency, !proposal.ignoresPause || view.record?.openOperation != nil { throw obstacle }
         try await execute(procedure, proposal, view, resuming: nil)
+    }
+
+    /// A CA that was rotated away may have been stolen. A machine that still has it is treated like one that has lost the key.
+    func retireReplacedCAs(_ record: ClusterRecord?) throws(OperationError) {
+        guard let record, let certificates = environment.certificates else { return }
+        for role in try certificates.retireReplacedCAs(record) {
+            console.log("! another machine has rotated the \(role.rawValue) CA, so this machine's copy is no longer used")
+        }
     }
 
     /// Why no operation may start; nil if one may.
@@ -107,6 +116,7 @@ package struct Coordinator: Sendable {
         guard let kind = kinds.first(where: { $0.kinds.contains(open.kind) }) else { return try await abort(open.id, among: kinds) }
         let procedure = try kind.init(recorded: recorded + overrides.arguments)
         _ = try openOperation(open.id, view)
+        try retireReplacedCAs(view.record?.content)
         do throws(OperationError) {
             try await execute(procedure, try await procedure.propose(self, view, isResuming: true), view, resuming: open)
         } catch var error {
@@ -202,6 +212,8 @@ package struct Coordinator: Sendable {
             return record
         }
         guard let record = await lock.head?.content else { throw OperationError(text: "the lock has no record") }
+        // The record may be newer than the one that the proposal was made for.
+        try retireReplacedCAs(record)
         console.log("op \(record.operation?.id ?? id) · epoch \(lock.ballot.epoch) · \(owner)")
         return OpenOperation(lock, record, self, isResumed: resuming != nil)
     }

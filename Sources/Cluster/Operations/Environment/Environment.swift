@@ -144,6 +144,10 @@ package protocol CertificateIssuer: Sendable {
     var lostCAs: [CARole] { get }
     /// Creates a CA that takes over at once. The lost one stays trusted until its rotation is completed.
     func replaceLostCA(_ role: CARole) throws(OperationError)
+    /// The certificates of the previous and the current CA, in PEM form; nil unless a rotation is under way.
+    func rotation(_ role: CARole) throws(OperationError) -> (old: [UInt8], new: [UInt8])?
+    /// Retires the CAs that the record lists as replaced, as those of an old recovery kit are, and returns their roles.
+    func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole]
     /// Every unexpired certificate that this machine has issued.
     func issued() throws(OperationError) -> [AgentPB.IssuedCertificate]
     /// Certificates that were revoked on this machine, such as the former identity of a host that was enrolled again.

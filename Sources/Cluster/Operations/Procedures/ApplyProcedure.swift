@@ -44,6 +44,7 @@ package final class ApplyProcedure: Procedure {
         // A plan of kind `repair` starts stopped members, and the next one does the rest.
         for isLast in [false, true] {
             var view = await coordinator.reader.observe(.full, against: coordinator.document)
+            try coordinator.retireReplacedCAs(view.record?.content)
             let target = try target(coordinator, options, view)
             if target != coordinator.document { view = await coordinator.reader.observe(.full, against: target) }
             let rebuilds = try options.rebuilding.map { name throws(OperationError) in

@@ -44,7 +44,11 @@ package struct DisasterRecovery: EmergencyProcedure {
     }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        if isResuming { return Proposal() }
+        // Another machine may resume the recovery, with fewer keys.
+        if isResuming {
+            let roles = casToReplace(view.record?.target.inventory ?? coordinator.inventory, view, coordinator.environment)
+            return Proposal(impact: Impact(losses: roles.map(Loss.replaceCA)))
+        }
         try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
         let hosts = participants(coordinator.inventory, view)
         guard hosts.contains(spec.host) else {
@@ -75,10 +79,7 @@ package struct DisasterRecovery: EmergencyProcedure {
                 "  - No host has the cluster record. Certificates that were issued after the recovery kit or backup was written are\n"
                     + "    unknown, and stay valid. If a host was compromised since then, rotate all CAs: covey certs rotate-ca\n")
         }
-        for role in casToReplace(coordinator.inventory, view, coordinator.environment) {
-            let effect = role == .client ? " Clients must then trust it." : ""
-            coordinator.console.show("  - The key of the \(role.rawValue) CA is lost, so a NEW CA is created.\(effect)\n")
-        }
+        proposal.impact.losses += casToReplace(coordinator.inventory, view, coordinator.environment).map(Loss.replaceCA)
         proposal.acceptors = hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true || $0 == spec.host }
         (proposal.isEmergency, proposal.requiresAllHosts) = (true, true)
         return proposal
@@ -260,10 +261,14 @@ package struct DisasterRecovery: EmergencyProcedure {
     private func startFirstMember(_ operation: OpenOperation) async throws(OperationError) {
         let (name, hosts) = (spec.host, HostSteps(operation))
         for role in casToReplace(operation.inventory, await operation.observe(.hosts), operation.environment) {
+            guard operation.record.allows(.replaceCA(role)) else {
+                throw OperationError(code: 4, text: "\(name) needs a new \(role.rawValue) CA, which the confirmed plan did not include")
+            }
             try await operation.commit { $0.hasRecoveryKit = false }
             try operation.environment.certificates?.replaceLostCA(role)
             operation.console.log("created a new \(role.rawValue) CA. To distrust the lost one: covey certs rotate-ca \(role.rawValue)")
         }
+        for role in CARole.allCases { try await CertificateProvisioner(operation).recordRotation(role) }
         try await hosts.prepareToStart(name)
         try await hosts.start(operation.voters)
         try await hosts.waitUntilHealthy(name, seconds: 3_600)

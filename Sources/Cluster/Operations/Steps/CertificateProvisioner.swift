@@ -123,7 +123,7 @@ package struct CertificateProvisioner: Sendable {
                     "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Run the command on the machine "
                     + "that has them, or restore them here: covey kit import FILE")
         }
-        // A recovery was checked before it began, and gives every member the CAs of this machine.
+        // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.
         if view.ledger?.isClosed == true, view.record?.openOperation?.kind == DisasterRecovery.kind { return issuer }
         let members = (view.record?.activeMembership?.voters ?? []).compactMap { view.agents[$0.name] }
         for role in CARole.issuedByCovey(inventory) {
@@ -141,6 +141,14 @@ package struct CertificateProvisioner: Sendable {
             )
         }
         return issuer
+    }
+
+    /// Commits that this machine's new CA has taken over, before any host gets a certificate from it.
+    package func recordRotation(_ role: CARole) async throws(OperationError) {
+        guard let (old, new) = try operation.environment.certificates?.rotation(role),
+            operation.record.successor(of: old, role.rawValue) != new
+        else { return }
+        try await operation.commit { $0.replaceCA(role.rawValue, old, with: new) }
     }
 
     /// The serial numbers of the certificates that a host holds now.

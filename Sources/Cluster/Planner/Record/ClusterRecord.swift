@@ -32,6 +32,8 @@ package struct ClusterRecord: Sendable, Equatable {
     /// The certificates that were issued to hosts and operators, so that any operator can revoke them.
     package var issued: [AgentPB.IssuedCertificate] = []
     package var revoked: [AgentPB.IssuedCertificate] = []
+    /// The members' CAs that took part in a rotation, oldest first. Of each role, only the last one may issue certificates.
+    package var caHistory: [AgentPB.CertificateFile] = []
     /// The names of hosts that are no longer trusted.
     package var evicted: [String] = []
     /// Why operations are refused; empty if they are allowed.
@@ -95,6 +97,18 @@ package struct ClusterRecord: Sendable, Equatable {
         revoked.removeAll { $0.notAfter < horizon }
     }
 
+    /// Records that the CA `new` issues certificates in place of `old`. Both are in PEM form.
+    package mutating func replaceCA(_ role: String, _ old: [UInt8], with new: [UInt8]) {
+        let entries = [old, new].map { AgentPB.CertificateFile(name: role, pem: $0) }
+        caHistory = caHistory.filter { !entries.contains($0) } + entries
+    }
+
+    /// The CA that issues certificates now, if `ca` has been replaced.
+    package func successor(of ca: [UInt8], _ role: String) -> [UInt8]? {
+        let history = caHistory.filter { $0.name == role }.map(\.pem)
+        return history.dropLast().contains(ca) ? history.last : nil
+    }
+
     // MARK: Whose data
 
     package enum DataOwner: Sendable, Equatable {
@@ -155,7 +169,8 @@ package struct ClusterRecord: Sendable, Equatable {
             uid: uid, sequence: sequence, parent: parent, ballot: ballot, inventory: inventory.text,
             isGenerationAutomatic: isGenerationAutomatic, membership: membership?.json.text() ?? "", endedTimelines: endedTimelines,
             removedMembers: removedMembers, issued: issued, revoked: revoked, evicted: evicted, pauseReason: pauseReason,
-            hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin, revisionFloor: revisionFloor
+            hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin, revisionFloor: revisionFloor,
+            caHistory: caHistory
         ).encoded()
     }
 
@@ -167,6 +182,7 @@ package struct ClusterRecord: Sendable, Equatable {
             (isGenerationAutomatic, endedTimelines, removedMembers) = (wire.isGenerationAutomatic, wire.endedTimelines, wire.removedMembers)
             (issued, revoked, evicted, revisionFloor) = (wire.issued, wire.revoked, wire.evicted, wire.revisionFloor)
             (pauseReason, hasRecoveryKit, operation) = (wire.pauseReason, wire.hasRecoveryKit, wire.operation)
+            caHistory = wire.caHistory
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)

@@ -16,6 +16,10 @@ package enum Loss: Sendable, Hashable {
     case lowerTolerance(Int)
     /// The record's majority is unreachable, and that of Raft's voters decides instead.
     case bypassHosts([String])
+    /// A CA whose key is not on this machine is replaced without a rotation.
+    case replaceCA(CARole)
+    /// The members trust a client CA that this machine does not know, and stop doing so.
+    case distrustUnknownCA
 
     /// The form in which a record lists the loss.
     package var key: String {
@@ -26,6 +30,8 @@ package enum Loss: Sendable, Hashable {
         case .endTimeline(let token): "end \(token)"
         case .emptyCluster: "empty"
         case .lowerTolerance(let count): "tolerance \(count)"
+        case .replaceCA(let role): "replace \(role.rawValue) CA"
+        case .distrustUnknownCA: "distrust unknown CA"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
         }
     }
@@ -38,6 +44,10 @@ package enum Loss: Sendable, Hashable {
         case .endTimeline(let token): "ENDS timeline \(token): its members are stopped and can never rejoin"
         case .emptyCluster: "creates a NEW, EMPTY cluster in place of one that had data"
         case .lowerTolerance(let count): "LOWERS the fault tolerance to \(count), below the plan that was confirmed"
+        case .replaceCA(let role):
+            "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"
+                + (role == .client ? ". Clients must then trust it" : "")
+        case .distrustUnknownCA: "DISTRUSTS a client CA that this machine does not know: its certificates stop working"
         case .bypassHosts(let hosts):
             "CONTINUES without \(hosts.joined(separator: ", ")), and discards any operation or revocation that only they know of"
         }

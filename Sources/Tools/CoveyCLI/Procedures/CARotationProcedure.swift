@@ -95,7 +95,18 @@ struct CARotationProcedure: Procedure {
             impact = try await coordinator.checkRestart(
                 view, checks: [.quorum, .members, .certificates, .clock], arguments: arguments, isResuming: isResuming)
         }
-        return Proposal(impact: restartsMembers ? impact : Impact())
+        if !restartsMembers { impact = Impact() }
+        if !isCompromised, try dropsUnknownClientCA(coordinator, view) { impact.losses.append(.distrustUnknownCA) }
+        return Proposal(impact: impact)
+    }
+
+    /// Another machine may have left a rotation unfinished, for clients that still have certificates from an older CA.
+    private func dropsUnknownClientCA(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> Bool {
+        guard role == .client, let issuer = coordinator.environment.certificates as? LocalCertificateIssuer else { return false }
+        let store = try Self.store(role, in: issuer.cas.directory)
+        return (view.ledger?.voters ?? []).isMajority { voter in
+            view.agents[voter.name]?.clientTrustDigests.contains { store.name(of: $0) == $0 } == true
+        }
     }
 
     func phases(_ operation: OpenOperation) throws(OperationError) -> [Phase] {
@@ -149,6 +160,7 @@ private struct CARotationSteps: Sendable {
         var previous: CARotation.Step?
         while true {
             var store = try store()
+            if let role = CARole(rawValue: role.rawValue) { try await CertificateProvisioner(operation).recordRotation(role) }
             let hosts = try await trustedCAs()
             let mayBegin = store.names.current == rotation.from || issuer.cas.localCA(role) == nil
             guard CARotation.stage(store.names, hosts) ?? .trust <= last else { return }
