@@ -35,12 +35,8 @@ extension ClusterCommand {
         defer { TerminalOutput.data(EvictionChecklist(session).text(name, rotated: rotated)) }
         guard rotates else { return 0 }
         for role in [CARole.peer, .client] where CARotationProcedure.obstacle(CAKind(role), inventory) == nil {
-            // A rotation that is under way is completed first, because the host may have had an intermediate of its new CA.
-            let isUnderWay = try CARotationProcedure.store(CAKind(role), in: directory).previous != nil
-            for _ in 0..<(isUnderWay ? 2 : 1) {
-                let rotation = try CARotationProcedure(CAKind(role), in: directory, quietPeriod: 0, waived: [], isCompromised: true)
-                try await session.coordinator.run(rotation)
-            }
+            let rotation = try CARotationProcedure(CAKind(role), in: directory, quietPeriod: 0, waived: [], isCompromised: true)
+            try await session.coordinator.run(rotation)
             rotated.append(role)
         }
         return 0

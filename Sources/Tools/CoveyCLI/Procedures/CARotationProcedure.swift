@@ -29,11 +29,11 @@ struct CARotationProcedure: Procedure {
     let isCompromised: Bool
     var overrides = SafetyCheckOverrides()
 
-    /// Continues the rotation that is under way, or begins one.
+    /// Continues the rotation that is under way, or begins one. After a theft it does both, because every existing key is suspect.
     init(_ role: CAKind, in directory: StateDirectory, quietPeriod: Int64, waived: Set<String>, isCompromised: Bool) throws(OperationError)
     {
         let names = try Self.store(role, in: directory).names
-        (self.role, from) = (role, names.previous ?? names.current)
+        (self.role, from) = (role, (isCompromised ? names.next : names.previous) ?? names.current)
         (self.quietPeriod, self.waived, self.isCompromised) = (quietPeriod, waived, isCompromised)
     }
 
