@@ -148,7 +148,7 @@ import Testing
         #expect(try refusal { try upgrade() } == "AGENTS")
         let replacement = try upgrade([2, 3, 4])
         #expect(replacement.leaving == ["kv1"] && replacement.rolling == ["kv2"])
-        #expect(try replacement.safetyCheckContext(Fixture.document().inventory, isResuming: false)?.checks.contains(.version) == false)
+        #expect(try replacement.safetyCheckContext(Fixture.document().inventory, isResuming: false)?.allowsMixedServers == true)
     }
 
     @Test func `a member of the other engine is left as it is by a replacement, unless it has to be started`() throws {

@@ -36,11 +36,14 @@ package struct EngineMigration: Procedure {
             ? try coordinator.checking { try (view.record?.target ?? coordinator.document).withEngine(engine) }
             : try coordinator.edited(view) { try $0.withEngine(engine) }
         // With both engines in the cluster, the versions differ by intent.
-        let isMixed = isResuming || Set(voters.compactMap { view.agents[$0]?.engine }).count > 1
+        let isMixed = isResuming || view.ledger?.isMigrating == true
         let checks = SafetyCheck.change.filter { !isMixed || $0 != .version }
         var proposal = Proposal(
             impact: try await coordinator.checkRestart(
                 view, inventory: target.inventory, checks: checks, arguments: arguments, isResuming: isResuming), target: target)
+        if engine == "covey", EngineMigrationCheck.toCovey(await coordinator.agents.clusterVersion(voters)).isIrreversible {
+            proposal.impact.losses.append(.leaveEtcd34)
+        }
         proposal.requiresAllHosts = true
         return proposal
     }
@@ -55,6 +58,7 @@ package struct EngineMigration: Procedure {
     package func abort(_ operation: OpenOperation) async throws(OperationError) {
         try await retarget(otherEngine, operation)
         try await operation.run(try await migrating(among: Set(operation.hosts(past: "convert")), operation, mayRevert: false))
+        try await HostSteps(operation).endMigrationIfComplete()
     }
 
     private func retarget(_ engine: String, _ operation: OpenOperation) async throws(OperationError) {
@@ -113,6 +117,7 @@ package struct EngineMigration: Procedure {
     private func convert(_ name: String, into release: String?, _ operation: OpenOperation) async throws(OperationError) {
         let (hosts, restarter, engine) = (HostSteps(operation), MemberRestarter(operation), operation.inventory.engine.name)
         try await restarter.prepareToStop(name)
+        try await operation.commit { $0.membership?.isMigrating = true }
         try await operation.pass("convert \(name)")
         try await hosts.stop([name])
         // The conversion takes as long as reading the database. Repeating the request returns its result.

@@ -78,6 +78,7 @@ package struct HostSteps: Sendable {
             record.membership?.isClosed = false
         }
         operation.coordinator.updateFile(to: operation.inventory)
+        try await endMigrationIfComplete()
         let hosts = await configurable(operation.inventory.hosts.map(\.name))
         try await render(hosts.filter(operation.voters.contains))
         // A spare has no server, so nothing depends on its files.
@@ -85,6 +86,14 @@ package struct HostSteps: Sendable {
         for (host, result) in zip(spares, await spares.concurrentResults { try await render([$0]) }) {
             if case .failure(let error) = result { operation.console.log(host, "its files were not updated: \(error.text)") }
         }
+    }
+
+    /// A migration also ends when the last member of the other engine is replaced.
+    func endMigrationIfComplete() async throws(OperationError) {
+        guard operation.record.membership?.isMigrating == true, operation.environment.signatures.principal.isOperator else { return }
+        let (view, engine) = (await operation.observe(.hosts), operation.record.inventory.inventory.engine.name)
+        guard operation.voters.allSatisfy({ view.agents[$0]?.engine == engine }) else { return }
+        try await operation.commit { $0.membership?.isMigrating = false }
     }
 
     /// Those of the hosts whose files can be rendered now. A member of another engine keeps its files until it is migrated.

@@ -9,6 +9,8 @@ package struct EngineMigrationCheck: Sendable, Equatable {
     package var obstacle: String?
     /// What the operator should know before deciding.
     package var notes: [String] = []
+    /// The cluster cannot return to the etcd release that it runs now.
+    package var isIrreversible = false
 
     package init(obstacle: String? = nil, notes: [String] = []) { (self.obstacle, self.notes) = (obstacle, notes) }
 
@@ -42,9 +44,11 @@ package struct EngineMigrationCheck: Sendable, Equatable {
         }
         let back =
             level.minor < 5
-            ? "after the last member is migrated the cluster version is 3.5: you can migrate back to etcd 3.5 or later, but not to 3.4"
+            ? "the cluster version is 3.5: you can migrate back to etcd 3.5 or later, but not to 3.4"
             : "the cluster version stays 3.\(level.minor), so you can migrate back: covey migrate --to etcd"
-        return EngineMigrationCheck(notes: [back])
+        var check = EngineMigrationCheck(notes: [back])
+        check.isIrreversible = level.minor < 5
+        return check
     }
 
     private static func release(_ text: String) -> ClusterVersion? { ClusterVersion(text).map { ClusterVersion($0.major, $0.minor) } }

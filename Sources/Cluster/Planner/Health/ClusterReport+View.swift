@@ -59,9 +59,12 @@ extension ClusterReport {
         }
         if record.openOperation == nil, case let others = view.membersOfOtherEngine(than: record.inventory.inventory), !others.isEmpty {
             let (wanted, other) = (record.inventory.inventory.engine.name, view.agents[others[0]]?.engine ?? "")
-            worsen(
-                .degraded, "a migration is unfinished: the engine is \(other) on \(others.joined(separator: ", ")), and not \(wanted)",
-                .migrate(engine: other), .migrate(engine: wanted))
+            let what = "the engine is \(other) on \(others.joined(separator: ", ")), and not \(wanted)"
+            if record.membership?.isMigrating == true {
+                worsen(.degraded, "a migration is unfinished: \(what)", .migrate(engine: other), .migrate(engine: wanted))
+            } else {
+                worsen(.degraded, "\(what), although no migration was started", .rebuild(host: others[0]), .evict(host: others[0]))
+            }
         }
         for fork in view.forks {
             worsen(.atRisk, "some hosts run timeline \(fork.token), which a second recovery started", .apply)

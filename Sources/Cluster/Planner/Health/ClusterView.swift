@@ -79,10 +79,17 @@ package struct ClusterView: Sendable {
         guard let name = membersOfOtherEngine(than: inventory).first(where: hosts.contains), let engine = agents[name]?.engine else {
             return
         }
-        throw Refusal(
-            "ENGINE", "the data on \(name) was written by engine \(engine), but the inventory specifies \(inventory.engine.name)",
-            "Replace any member that is lost. Then give all members the same engine", .migrate(engine: inventory.engine.name),
-            .migrate(engine: engine))
+        let what = "the data on \(name) was written by engine \(engine), but the inventory specifies \(inventory.engine.name)"
+        let migration = Remedy.migrate(engine: inventory.engine.name)
+        if ledger?.isMigrating == true {
+            throw Refusal(
+                "ENGINE", what, "Replace any member that is lost. Then give all members the same engine", migration,
+                .migrate(engine: engine))
+        }
+        guard record?.inventory.inventory.engine.name == inventory.engine.name else {
+            throw Refusal("ENGINE", what, "To keep the engine, set engine: \(engine). To change it", migration)
+        }
+        throw Refusal("ENGINE", what, "No migration was started, so the host is at fault", .rebuild(host: name), .evict(host: name))
     }
 
     /// Refuses if most voters run, but do not let their agents log in. They may well be serving.

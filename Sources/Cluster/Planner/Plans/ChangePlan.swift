@@ -132,9 +132,11 @@ package struct ChangePlan: Sendable, Equatable {
         }
         guard kind == .change, !joining.isEmpty || !leaving.isEmpty else { return nil }
         // The planner has compared the member lists, and the plan removes what does not belong.
-        return SafetyCheckContext(
+        var context = SafetyCheckContext(
             inventory: inventory, ledger: ledger, joining: joining, leaving: leaving, isResuming: isResuming,
-            checks: SafetyCheck.change.filter { $0 != .members && ($0 != .version || !hasMixedServers) })
+            checks: SafetyCheck.change.filter { $0 != .members })
+        context.allowsMixedServers = hasMixedServers
+        return context
     }
 }
 

@@ -319,8 +319,8 @@ package struct ChangePlanner {
     private mutating func planMembership(
         _ leaving: [Ledger.Member], _ joining: [Inventory.Host], _ remaining: [Ledger.Member]
     ) throws(Refusal) {
-        let servers = remaining.compactMap { member in view.agents[member.name].map { [$0.engine, $0.runningRelease] } }
-        plan.hasMixedServers = Set(servers).count > 1
+        let releases = Set(remaining.compactMap { view.agents[$0.name]?.runningRelease })
+        plan.hasMixedServers = view.ledger?.isMigrating == true || releases.count > 1
         // An upgrade needs all members, so it cannot come first if one is missing.
         let isComplete = healthy.count >= max(voters.count, view.record?.inventory.inventory.voters.count ?? 0)
         if let release = desired.release, !joining.isEmpty, isComplete, let old = remaining.first(where: { !runsRelease($0.name) }) {

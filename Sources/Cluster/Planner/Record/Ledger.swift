@@ -62,6 +62,8 @@ package struct Ledger: Sendable, Equatable {
     package var members: [Member]
     /// Clients are not admitted yet, because the cluster is still being rebuilt from a copy of its data.
     package var isClosed = false
+    /// A migration has converted a member, and the members may still run different engines.
+    package var isMigrating = false
 
     /// The ledger of a cluster that is about to be created.
     package static func pending(_ inventory: Inventory, token: String) -> Ledger {
@@ -104,7 +106,7 @@ package struct Ledger: Sendable, Equatable {
 
     package var json: JSONValue {
         // Optional fields are omitted when unset, so that existing ledgers stay byte-identical.
-        let more: [JSONValue.Member] = isClosed ? [.init("closed", .bool(true))] : []
+        let more: [JSONValue.Member] = [("closed", isClosed), ("migrating", isMigrating)].filter(\.1).map { .init($0.0, .bool(true)) }
         return .object(
             [
                 .init("format", .number(Self.format)), .init("cluster", .string(cluster)),
@@ -144,7 +146,7 @@ package struct Ledger: Sendable, Equatable {
         self.init(
             cluster: cluster, state: state, token: token, clusterID: clusterID, bootstrapped: bootstrapped,
             generation: generation, digest: InventoryDigest(hex: digest), members: members)
-        isClosed = json["closed"]?.bool ?? false
+        (isClosed, isMigrating) = (json["closed"]?.bool ?? false, json["migrating"]?.bool ?? false)
     }
 
     package init(

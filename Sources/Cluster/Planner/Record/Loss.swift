@@ -20,6 +20,8 @@ package enum Loss: Sendable, Hashable {
     case replaceCA(CARole)
     /// The members trust a client CA that this machine does not know, and stop doing so.
     case distrustUnknownCA
+    /// A migration raises the cluster version, which cannot be lowered to 3.4 again.
+    case leaveEtcd34
 
     /// The form in which a record lists the loss.
     package var key: String {
@@ -32,6 +34,7 @@ package enum Loss: Sendable, Hashable {
         case .lowerTolerance(let count): "tolerance \(count)"
         case .replaceCA(let role): "replace \(role.rawValue) CA"
         case .distrustUnknownCA: "distrust unknown CA"
+        case .leaveEtcd34: "leave 3.4"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
         }
     }
@@ -47,6 +50,7 @@ package enum Loss: Sendable, Hashable {
         case .replaceCA(let role):
             "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"
                 + (role == .client ? ". Clients must then trust it" : "")
+        case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
         case .distrustUnknownCA: "DISTRUSTS a client CA that this machine does not know: its certificates stop working"
         case .bypassHosts(let hosts):
             "CONTINUES without \(hosts.joined(separator: ", ")), and discards any operation or revocation that only they know of"

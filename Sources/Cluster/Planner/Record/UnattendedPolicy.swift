@@ -36,6 +36,7 @@ package enum UnattendedPolicy {
         try require(before.state == .pending || after.state == .active && after.clusterID == before.clusterID, "change the cluster ID")
         try require(after.generation >= before.generation, "lower the generation")
         try require(after.isClosed == before.isClosed, "open or close the cluster")
+        try require(after.isMigrating == before.isMigrating, "migrate the cluster")
         for old in before.members {
             let new = after.member(named: old.name)
             let isKept =

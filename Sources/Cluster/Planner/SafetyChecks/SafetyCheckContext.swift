@@ -20,6 +20,8 @@ package struct SafetyCheckContext: Sendable, Equatable {
     package var checks: [SafetyCheck] = SafetyCheck.change
     /// A NOSPACE alarm does not block the change, which may be the larger quota that ends it.
     package var ignoresFullStore = false
+    /// The running servers may have different versions, because an upgrade or a migration is unfinished.
+    package var allowsMixedServers = false
     /// The Raft term at an earlier observation. A higher term means that there was an election after the plan was made.
     package var termBefore: UInt64?
 
@@ -327,7 +329,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
         }
         let servers = facts.voters.filter(\.value.isHealthy).mapValues(\.version)
         let complaints =
-            differs(facts.hosts.mapValues(\.agentVersion), "agents") + differs(servers, "servers")
+            differs(facts.hosts.mapValues(\.agentVersion), "agents") + (allowsMixedServers ? [] : differs(servers, "servers"))
             + differs(facts.hosts.mapValues(\.engineVersion), "etcd binaries")
         return verdict(
             .version, complaints, good: servers.values.first { !$0.isEmpty } ?? "not known",

@@ -33,7 +33,9 @@ extension Subcommand {
         TerminalOutput.data(plan.text)
         guard !plan.isDone, !command.values.bool("dry-run") else { return 0 }
         try await session.coordinator.run(EngineMigration(to: engine, try command.overrides()))
-        session.console.log(await MigrationPlan.wayBack(from: engine, session))
+        // The members raise the cluster version a moment after the last of them has been migrated.
+        session.console.log(
+            plan.isIrreversible ? "to revert, first install etcd 3.5 or later" : await MigrationPlan.wayBack(from: engine, session))
         return 0
     }
 }
@@ -42,6 +44,7 @@ extension Subcommand {
 private struct MigrationPlan {
     private(set) var text = ""
     private(set) var isDone = false
+    private(set) var isIrreversible = false
 
     init(to engine: String, _ session: OperatorSession, _ view: ClusterView) async throws(OperationError) {
         let (coordinator, ledger) = (session.coordinator, try session.membership(view))
@@ -56,6 +59,7 @@ private struct MigrationPlan {
         try Self.requireNoOtherChange(coordinator, view)
         let fit = try await Self.fit(wanted, session, ledger)
         if let obstacle = fit.obstacle { throw OperationError(code: 3, text: "ENGINE: \(obstacle)\nNothing was changed.") }
+        isIrreversible = fit.isIrreversible
         var list = TableOutput(["HOST", "NOW", "THEN", "ACTION"])
         let hosts = session.inventory.hosts.filter(ledger.has)
         let leader = hosts.first { view.members[$0.name]?.facts?.isLeader == true }?.name
