@@ -137,6 +137,10 @@ import Testing
         }
         #expect(try upgrade().rolling == ["kv2", "kv3", "kv1"] && checksVersions() == true)
         #expect(try refusal { try upgrade([1, 3, 4]) } == "ARTIFACT")
+        let complete = view
+        view.disconnect("kv1")
+        #expect(try refusal { try upgrade([2, 3, 4]) } == "ARTIFACT", "no member runs the release yet")
+        view = complete
         // kv2 was switched but not restarted; kv3 is done.
         for host in ["kv2", "kv3"] {
             view.agents[host]?.releases = [.init(name: "new", sha256: "ab")]

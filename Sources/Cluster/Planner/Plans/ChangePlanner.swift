@@ -328,6 +328,14 @@ package struct ChangePlanner {
                 "ARTIFACT", "the plan changes the membership, but \(old.name) does not run \(release.name) yet",
                 "Upgrade first, with covey upgrade, and then change the membership.")
         }
+        // No member has proven the release, and its canary may even have failed.
+        if let release = desired.release, !joining.isEmpty, !remaining.isEmpty, !plan.hasMixedServers,
+            !remaining.contains(where: { runsRelease($0.name) })
+        {
+            throw Refusal(
+                "ARTIFACT", "\(joining[0].name) would get \(release.name), which no other member runs",
+                "Revert spec.server, change the membership, and upgrade afterwards. To fetch the inventory that is in effect", .pull)
+        }
         plan.kind = .change
         for host in joining { try admit(host, isLeaving: leaving.contains { $0.name == host.name }) }
         for host in joining { append(.prepare(host.name)) }
