@@ -180,6 +180,9 @@ package struct Coordinator: Sendable {
         if substitutes != nil {
             impact.losses.append(.bypassHosts(view.ledger?.voters.map(\.name).filter { view.agents[$0] == nil } ?? []))
         }
+        if resuming == nil, proposal.isEmergency, let open = view.record?.openOperation {
+            console.show("  - The open operation \(open.id) is ended as it stands. Afterwards, see: covey status\n")
+        }
         if !proposal.isImpactShown || impact.losses != proposal.impact.losses { console.show(impact.text) }
         try await console.confirm(impact)
         environment.runtime.deferSignals(true)

@@ -43,10 +43,11 @@ package struct HostEviction: EmergencyProcedure {
                 coordinator.console.show(
                     "The other members have no quorum without \(name). Check first whether you can repair that: covey status\n")
             }
-            // etcd checks certificates only when a connection is opened.
-            if others.contains(where: { Self.runsEtcd($0.name, current, view) }), !impact.losses.contains(.outage) {
-                impact.losses += Impact.restarting(among: others.count).losses
-            }
+        }
+        if record.activeMembership != nil, mayHaveConnections(record), others.contains(where: { Self.runsEtcd($0.name, current, view) }) {
+            let restarts = Impact.restarting(among: others.count)
+            impact.losses += restarts.losses.filter { !impact.losses.contains($0) }
+            impact.tolerance = impact.tolerance ?? restarts.tolerance
         }
         let target = try coordinator.checking {
             guard current.hosts.contains(where: { $0.name == name }) else { return record.inventory }
@@ -88,12 +89,13 @@ package struct HostEviction: EmergencyProcedure {
                 })
         }
         guard operation.record.activeMembership != nil else { return phases }
-        if member != nil || operation.isResumed { phases.append(.unlisted { try await members.restorePeerURLs() }) }
+        let hadAccess = mayHaveConnections(operation.record) || operation.isResumed
+        if hadAccess { phases.append(.unlisted { try await members.restorePeerURLs() }) }
         phases.append(
             Phase("configuration", "the hosts' files no longer list \(name)") {
                 try await HostSteps(operation).render(await HostSteps(operation).configurable(operation.voters))
             })
-        if member != nil || operation.isResumed {
+        if hadAccess {
             phases.append(
                 .unlisted {
                     let (view, done) = (await operation.observe(.hosts), operation.hosts(past: "restart"))
@@ -103,6 +105,12 @@ package struct HostEviction: EmergencyProcedure {
         }
         phases.append(Phase("verify", outcome: { outcome(operation) }) { try await verify(operation) })
         return phases
+    }
+
+    /// etcd checks certificates only when a connection is opened, so a former member or a spare may still have one.
+    private func mayHaveConnections(_ record: ClusterRecord) -> Bool {
+        record.membership?.member(named: name) != nil
+            || (record.issued + record.revoked).contains { $0.owner == name && CARole(rawValue: $0.ca) != nil }
     }
 
     /// During a migration, the inventory does not say which engine a member runs.
@@ -132,7 +140,7 @@ package struct HostEviction: EmergencyProcedure {
     private func verify(_ operation: OpenOperation) async throws(OperationError) {
         let view = await operation.observe(.hosts)
         let reachable = operation.voters.filter { view.agents[$0] != nil }
-        for name in operation.voters where !reachable.contains(name) {
+        for name in operation.voters where !reachable.contains(name) && !operation.record.evicted.contains(name) {
             operation.console.log(name, "is unreachable; it learns of the eviction from the other agents when it is back")
         }
         let hosts = operation.record.hosts.filter { reachable.contains($0.name) }

@@ -55,7 +55,8 @@ extension ClusterReport {
                 .degraded, "operation \(operation.id) of \(operation.owner) \(state)", .resume(operation: operation.id),
                 .abort(operation: operation.id))
         } else if record.membership?.isClosed == true {
-            worsen(.atRisk, "the cluster is closed to clients, because a recovery was not completed", .apply)
+            let isPlaced = record.membership?.voters.contains { view.dataOwner(on: $0.name) == .currentMember } == true
+            worsen(.atRisk, "the cluster is closed to clients, because a recovery was not completed", isPlaced ? .apply : .recover)
         }
         if record.openOperation == nil, case let others = view.membersOfOtherEngine(than: record.inventory.inventory), !others.isEmpty {
             let (wanted, other) = (record.inventory.inventory.engine.name, view.agents[others[0]]?.engine ?? "")

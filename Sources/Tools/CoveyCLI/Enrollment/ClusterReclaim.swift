@@ -162,9 +162,6 @@ struct ClusterReclaim: Sendable {
             try await session.reader.trustMajority(of: inventory)
             view = await session.reader.observe(.hosts)
         }
-        if let open = view.record?.openOperation, open.arguments != ["reclaim"] {
-            session.console.log("! this ends the open operation \(open.id); afterwards, check the cluster: covey status\(fileOption)")
-        }
         try await coordinator.run(RecordUpdate(["reclaim"], isEmergency: true) { $0.hasRecoveryKit = false }, view: view)
     }
 
