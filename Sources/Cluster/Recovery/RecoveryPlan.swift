@@ -60,11 +60,16 @@ package struct RecoveryPlan: Sendable, Equatable {
             guard let offlineState = now.ranked.first(where: { $0.name == survivor.name })?.offlineState else {
                 return "the data of \(survivor.name) cannot be read any more"
             }
-            if offlineState.end != survivor.end {
+            // An excluded member may keep the quorum, and could otherwise invalidate every plan by writing.
+            if offlineState.end < survivor.end || offlineState.end > survivor.end && excluded.isEmpty {
                 return "the log of \(survivor.name) ends at \(offlineState.end) now, not at \(survivor.end)"
             }
         }
-        return now.best?.name == best.name ? nil : "the most recent data is now on \(now.best?.name ?? "no host"), not on \(best.name)"
+        // Among running members, the last entry may arrive in any order.
+        let isBest =
+            now.best?.name == best.name
+            || !excluded.isEmpty && now.ranked.contains { $0.name == best.name && $0.offlineState?.end ?? best.end > best.end }
+        return isBest ? nil : "the most recent data is now on \(now.best?.name ?? "no host"), not on \(best.name)"
     }
 
     // MARK: JSON

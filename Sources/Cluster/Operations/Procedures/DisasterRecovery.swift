@@ -310,7 +310,11 @@ package struct DisasterRecovery: EmergencyProcedure {
         if first?.isHealthy == true, first?.isAuthenticationEnabled == false {
             operation.console.log("authentication is off, as it was in the restored data")
         }
-        let missing = operation.inventory.voters.map(\.name).filter { !operation.voters.contains($0) }
+        for name in spec.distrusted where !operation.record.evicted.contains(name) {
+            operation.console.log(
+                name, "was excluded. If it is compromised: \(Remedy.evict(host: name).command(file: operation.coordinator.file))")
+        }
+        let missing = operation.inventory.voters.map(\.name).filter { !operation.voters.contains($0) && !spec.distrusted.contains($0) }
         guard !missing.isEmpty else { return }
         operation.console.log(
             "not rejoined: \(missing.joined(separator: ", ")); when they are reachable again, with or without their old data, run: "

@@ -144,7 +144,8 @@ package struct RecoveryPlanner: Sendable {
                 code: 6,
                 text:
                     "the plan is out of date: \(objection).\nNothing was changed. "
-                    + "Create a new plan: \(Remedy.recover.command(file: coordinator.file))",
+                    + "Create a new plan: \(Remedy.recover.command(file: coordinator.file))"
+                    + plan.excluded.map { " --exclude \($0)" }.joined(),
                 remedies: [.recover])
         }
         return DisasterRecovery(try coordinator.newTimeline(on: plan.best.name, view, bump: plan.bump))

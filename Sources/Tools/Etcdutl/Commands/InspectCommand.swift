@@ -19,9 +19,11 @@ enum InspectCommand {
         let style = try invocation.style()
         guard style.format == .simple || style.format == .json else { throw CommandOutput.unsupported(style.format) }
         let wal = invocation.path("wal-dir")
+        // A running member raises its watermark after it has written its log, so the watermark must be read first.
+        let watermark = try invocation.path("ack-watermark-file").map(watermarkLines)?.first
         var remains =
             try CoveyDataDirectory.exists(path) ? inspectCovey(DataDirectory(path, wal: wal)) : inspectEtcd(DataDirectory(path, wal: wal))
-        if let file = invocation.path("ack-watermark-file") { try remains.readAckWatermark(file) }
+        if let watermark { remains.compare(withAckWatermark: watermark) }
         if style.format == .json { return invocation.console.line(remains.json.text()) }
         for line in remains.lines { invocation.console.line(line) }
     }
@@ -107,13 +109,9 @@ extension OfflineMemberState {
             })
     }
 
-    /// Reads the member's ack watermark. It is stored outside the data directory, so that restoring an older copy of the data does not roll
-    /// it back.
-    fileprivate mutating func readAckWatermark(_ file: String) throws(ToolError) {
-        guard let line = try watermarkLines(file).first, line.count == 6, line[0] == cluster.rawValue, line[1] == member.rawValue
-        else {
-            return
-        }
+    /// The watermark is stored outside the data directory, so that restoring an older copy of the data does not roll it back.
+    fileprivate mutating func compare(withAckWatermark line: [UInt64]) {
+        guard line.count == 6, line[0] == cluster.rawValue, line[1] == member.rawValue else { return }
         let own = AckWatermark(member, line[2...])
         guard own.end > end || own.term > term else { return }
         acknowledged.append(own)
