@@ -40,6 +40,10 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
             changed(h2, "mv /etc/sudoers.d/admin /root", "mv /root/admin /etc/sudoers.d"), \
             changed(h3, "systemctl stop ssh", "systemctl start ssh"):
         expect_refusal("SSH refused the login", "may not use sudo", "its SSH server cannot be reached")
+    flood = "yes | head -c 20000000 >&2; echo the reason >&2; exit 1"
+    with changed(h1, f"mv ~admin/.bashrc /root/saved; echo '{flood}' > ~admin/.bashrc", "mv /root/saved ~admin/.bashrc"):
+        output = shell.run("covey apply", status=1)
+        assert "the reason" in output and len(output) < 5000, output
     known_hosts = shell.keys / "known_hosts"
     known_hosts.write_text(shell.known_hosts[h3] + shell.known_hosts[h3].replace(h3.address, h2.address))
     old_libc = "printf '#!/bin/sh\\necho glibc 2.28\\n' > /usr/local/bin/getconf; chmod +x /usr/local/bin/getconf"
@@ -67,6 +71,13 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
     assert "FAIL ports.reach" in output and "kv3 port 2380" in output and "no cluster was created" in output, output
     h3.heal()
 
+    # The hosts of a cluster that was never created can be uninstalled, unless a server without an agent needs the files.
+    with changed(h1, "mkdir /etc/covey/own; touch /etc/covey/own/server.yaml", "rm -r /etc/covey/own"):
+        assert "a server that no agent manages" in shell.run("covey decommission --uninstall --yes", status=4)
+    assert "/usr/bin/covey" in leftovers(h1) and leftovers(h2) == leftovers(h3) == []
+
+    # A binary alone is not an installation.
+    h2.run(["cp", "/usr/bin/true", "/usr/bin/covey"])
     shell.run("covey apply")
     assert "trial  HEALTHY" in shell.run("covey status --context trial")
     shell.run("covey decommission --uninstall --yes && covey context rm trial && rm cluster.yaml")

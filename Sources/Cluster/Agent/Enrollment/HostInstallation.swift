@@ -64,12 +64,23 @@ enum HostInstallation {
 
     static func uninstall(uid: String) throws {
         let paths = AgentPaths(root: "")
-        if let host = try EnrolledHost(paths) {
+        let host = try EnrolledHost(paths)
+        let isManaged = try host?.storedRecord() != nil
+        for name in try FileSystem.namesIfExists(in: "/etc/covey") where !isManaged || name != host?.machine.cluster {
+            guard try FileSystem.isDirectory("/etc/covey/\(name)"), try FileSystem.entryExists("/etc/covey/\(name)/server.yaml") else {
+                continue
+            }
+            throw Refusal(
+                description: "/etc/covey/\(name)/server.yaml configures a server that no agent manages, and that may need the binary and "
+                    + "the units. Nothing was changed. Check the host's address, or stop that server and remove the file")
+        }
+        if let host {
             let (cluster, own) = (host.machine.cluster, host.machine.host.uid)
             guard uid.isEmpty || uid == own else {
                 throw Refusal(description: "this host belongs to cluster \(cluster) (\(own)), not to \(uid). Nothing was changed")
             }
-            try host.checkHasNoMember(to: "be uninstalled")
+            // Without a record or a server's configuration, any data here is not Covey's, and is left alone.
+            if isManaged { try host.checkHasNoMember(to: "be uninstalled") }
             // The agent stops first, because it would start the others again.
             try run("systemctl", "disable", "--now", "covey-agent.service")
             try run("systemctl", "stop", "covey-health@\(cluster).timer", "covey-backup@\(cluster).service")

@@ -23,7 +23,9 @@ extension Subcommand {
             throw OperationError(code: 2, text: "a cluster of `covey up` is not installed; to remove it, delete \(command.directory.root)")
         }
         let view = await session.reader.observe(.full)
-        if !uninstalls || view.record == nil || view.ledger != nil {
+        // A first `covey apply` may have installed the hosts and then refused to create the cluster.
+        if uninstalls, view.record == nil { try session.coordinator.checking { try view.checkRecordIsKnown() } }
+        if !uninstalls || view.ledger != nil {
             try await session.coordinator.run(ClusterDecommission(), view: view)
         }
         if uninstalls { try await command.uninstall(uid: session.agents.uid, session) }

@@ -58,21 +58,17 @@ struct SSHTransport: Sendable {
 
     /// Returns the command's output. `inputFile` is an open file to read instead of `input`.
     func run(_ host: Inventory.Host, _ words: [String], input: [UInt8] = [], inputFile: Int32? = nil) throws -> [UInt8] {
-        guard let errors = unsafe tmpfile() else { throw SystemError("create", "a temporary file") }
-        defer { unsafe fclose(errors) }
-        let descriptor = unsafe fileno(errors)
-        let result = try PipedProcess.run(
-            try command(host, words), input: input, inputFile: inputFile, errorFile: descriptor, outputLimit: Self.outputMax)
+        let (words, errors) = (try command(host, words), try ErrorOutput(waitingFor: inputFile == nil ? host.name : nil))
+        let outcome = Result {
+            try PipedProcess.run(words, input: input, inputFile: inputFile, errorFile: errors.writeEnd, outputLimit: Self.outputMax)
+        }
+        let (lines, result) = (errors.finish(), try outcome.get())
         if result.outcome == .exited(0) {
             guard runsScripts else { return result.output }
             let parts = result.output.split(separator: Array(Self.delimiter.utf8), omittingEmptySubsequences: false)
             if parts.count == 3 { return Array(parts[1]) }
             throw OperationError(code: 3, text: "\(host.name) (\(host.address)): the user's shell did not run the command")
         }
-        // The reason comes last, after whatever the login has printed.
-        var message = [UInt8](repeating: 0, count: 2_000)
-        let count = unsafe pread(descriptor, &message, message.count, max(0, lseek(descriptor, 0, SEEK_END) - message.count))
-        let lines = String(decoding: message.prefix(max(0, count)), as: UTF8.self).split(whereSeparator: \.isNewline)
         throw failure(host, result.outcome, lines.filter { !$0.hasPrefix("@") }.suffix(6).map { String($0).reported })
     }
 
@@ -110,7 +106,7 @@ struct SSHTransport: Sendable {
     private static func ssh(_ settings: SSHSettings, isInteractive: Bool) -> [String] {
         let options =
             (isInteractive ? ["StrictHostKeyChecking=ask"] : ["StrictHostKeyChecking=yes", "BatchMode=yes", "LogLevel=ERROR"])
-            + isolation + ["ConnectTimeout=15", "ServerAliveInterval=5", "ServerAliveCountMax=3"]
+            + isolation + ["RemoteCommand=none", "ConnectTimeout=15", "ServerAliveInterval=5", "ServerAliveCountMax=3"]
             + (settings.key == nil ? [] : ["IdentitiesOnly=yes"])
         let common = ["ssh"] + options.flatMap { ["-o", $0] } + (settings.key.map { ["-i", $0] } ?? [])
         // With -J, these options would not apply to the jump host.
@@ -156,6 +152,6 @@ struct SSHTransport: Sendable {
         if says("connect to host", "Could not resolve", "forwarding failed") {
             return error("its SSH server cannot be reached", "Check the address, spec.ssh.port, spec.ssh.jump and the firewall.", code: 3)
         }
-        return error("the SSH connection was lost", "Run the command again.")
+        return error("the SSH connection was lost", "Run the command again. If it fails again, check that this works: \(login)")
     }
 }

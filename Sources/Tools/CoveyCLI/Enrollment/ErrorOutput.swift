@@ -1,0 +1,59 @@
+// Collects the end of a remote command's error output, in bounded memory, and reports that the command is still running.
+
+import ClusterIO
+import Glibc
+import Linux
+import Synchronization
+
+final class ErrorOutput: Sendable {
+    /// The descriptor for the command's stderr.
+    let writeEnd: Int32
+    private let readEnd: Int32
+    private let reader: BackgroundThread
+    private let tail = Tail()
+
+    private final class Tail: Sendable { let bytes = Mutex<[UInt8]>([]) }
+
+    /// The reason for a failure comes last, after whatever the login has printed.
+    private static let tailMax = 2_000
+    private static let progressSeconds = 10
+
+    /// `host` is nil if the caller reports the progress.
+    init(waitingFor host: String?) throws(SystemError) {
+        // Unlike a pipe, a socket can be ended while a persistent SSH connection still has it open.
+        var ends: [Int32] = [-1, -1]
+        guard unsafe socketpair(AF_UNIX, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0, &ends) == 0 else {
+            throw SystemError("socketpair")
+        }
+        (readEnd, writeEnd) = (ends[0], ends[1])
+        reader = BackgroundThread(name: "errors") { [readEnd, tail] in Self.collect(from: readEnd, into: tail, host) }
+    }
+
+    private static func collect(from descriptor: Int32, into tail: Tail, _ host: String?) {
+        var buffer = [UInt8](repeating: 0, count: 65_536)
+        let start = Clock.monotonic()
+        var reported = 0
+        while true {
+            let seconds = Int((Clock.monotonic() - start) / 1_000_000_000)
+            if let host, seconds >= reported + progressSeconds {
+                reported = seconds
+                TerminalOutput.error("still waiting for \(host), after \(seconds) s\n")
+            }
+            var entry = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
+            guard unsafe poll(&entry, 1, 1_000) > 0 else { continue }
+            let count = unsafe read(descriptor, &buffer, buffer.count)
+            if count < 0, errno == EINTR { continue }
+            guard count > 0 else { return }
+            tail.bytes.withLock { $0 = Array(($0 + buffer[..<count]).suffix(tailMax)) }
+        }
+    }
+
+    /// Returns the last lines. Must be called exactly once, after the command has ended.
+    func finish() -> [Substring] {
+        shutdown(readEnd, Int32(SHUT_RD))
+        reader.join()
+        close(readEnd)
+        close(writeEnd)
+        return String(decoding: tail.bytes.withLock { $0 }, as: UTF8.self).split(whereSeparator: \.isNewline)
+    }
+}
