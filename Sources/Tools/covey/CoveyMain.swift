@@ -32,6 +32,14 @@ import Proxies
             print(Help.overview)
             return 0
         }
+        // As with kubectl, the context may also come before the command.
+        if first == "--context" || first.hasPrefix("--context="), case let count = first == "--context" ? 2 : 1, words.count > count,
+            !words[count].hasPrefix("-")
+        {
+            var moved = Array(words[count...])
+            moved.insert(contentsOf: words[..<count], at: moved.firstIndex(of: "--") ?? moved.endIndex)
+            return run(name, moved)
+        }
         if let code = ClusterCommands.run(words) { return code }
         let rest = Array(words.dropFirst())
         switch first {

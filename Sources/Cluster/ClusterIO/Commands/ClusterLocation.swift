@@ -53,7 +53,7 @@ package struct ClusterLocation: Sendable {
             throw OperationError(
                 code: 2,
                 text: "COVEY_CONTEXT selects \(found.inventory), but this directory has another \(Remedy.defaultFile).\n"
-                    + "Add --context \(name) or -f \(Remedy.defaultFile), or run: unset COVEY_CONTEXT")
+                    + "Add --context \(name), or to use this directory's cluster, run: unset COVEY_CONTEXT")
         }
         if FileSystem.isAccessible(Remedy.defaultFile) { return location(of: Remedy.defaultFile) }
         if let name = try contexts?.currentName() {

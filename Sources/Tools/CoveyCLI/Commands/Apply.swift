@@ -34,7 +34,9 @@ extension ClusterCommand {
     func apply(adding: [String] = [], removing: [String] = []) -> Int32 {
         reportingFailureSync { () throws(OperationError) in
             _ = try overrides()
-            do { if try setUpNewHosts(adding: adding) { return flag("detailed-exitcode") ? 10 : 0 } } catch { throw OperationError(error) }
+            do { if try setUpNewHosts(adding: adding, removing: removing) { return flag("detailed-exitcode") ? 10 : 0 } } catch {
+                throw OperationError(error)
+            }
             return try reloaded().run { command, session throws(OperationError) in
                 try await command.checkHostsOfNewCluster(session)
                 return try await command.apply(session, adding: adding, removing: removing)

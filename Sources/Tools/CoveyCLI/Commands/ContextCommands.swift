@@ -14,6 +14,7 @@ extension Subcommand {
         description: """
             Commands use the first of: the inventory on the command line; the context in --context or COVEY_CONTEXT; cluster.yaml in
             the working directory; the selected context; on a host, its own cluster. `covey apply` and `covey up` create a context.
+            If COVEY_CONTEXT and the directory's cluster.yaml disagree, commands refuse to guess.
             """,
         [listContexts, useContext, addContext, removeContext])
 

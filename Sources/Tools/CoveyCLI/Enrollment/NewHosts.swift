@@ -10,14 +10,16 @@ import Planner
 
 extension ClusterCommand {
     /// Returns whether a dry run has to stop because hosts are missing. `adding` are the spares that become members.
-    func setUpNewHosts(adding: [String]) throws -> Bool {
+    func setUpNewHosts(adding: [String], removing: [String]) throws -> Bool {
         // `covey up` enrolls its own hosts, and only the machine with the CA keys can enroll any.
         let isOperator = FileSystem.mayExist(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
         guard inventory.supervisor == .systemd, ClusterCAs.areOnThisMachine(directory) || !isOperator else { return false }
         try directory.checkOwner(file)
         let record = isOperator ? try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord() : nil
-        // A file that the planner refuses must not change any host.
+        // A file or a name that the planner refuses must not change any host.
         guard (try? ChangePlanner.checkInventoryIsCurrent(inventory, record?.content)) != nil else { return false }
+        let known = inventory.hosts.map(\.name) + (record?.membership?.members.map(\.name) ?? [])
+        guard (adding + removing).allSatisfy(known.contains) else { return false }
         let issued = isOperator ? try IssuedCertificateIndex(directory.pki + "/issued").all(now: 0) + (record?.issued ?? []) : []
         func isNeeded(_ host: Inventory.Host) -> Bool { host.role == .voter || adding.contains(host.name) }
         func wasEnrolled(_ host: Inventory.Host) -> Bool { issued.contains { $0.owner == host.name } }
