@@ -469,12 +469,77 @@ def test_data_comes_back_although_the_ca_keys_and_the_certificates_are_lost(env,
     laptop.covey("enroll", "--reclaim", *cluster.remote_shell)
     for host in cluster.voters:
         host.lose_data()
-    assert "so a NEW CA is created" in laptop.covey("restore", "snapshot.db", "--yes")
+    assert "creates a NEW client CA" in laptop.covey("restore", "snapshot.db", "--yes")
     laptop.wait_until_healthy()
     laptop.expect_keys()
     assert "the rotation of the peer CA is unfinished" in laptop.covey("status")
     laptop.covey("certs", "rotate-ca", "peer", "--yes")
     assert "the rotation of the peer CA" not in laptop.covey("status", code=(0, 11))
+
+
+def laptop_with_the_first_kit(cluster):
+    laptop = Machine(cluster.binary, cluster.directory / "laptop")
+    (laptop.directory / "kit.key").touch(0o600)
+    (laptop.directory / "kit.key").write_text(re.search(r"AGE-SECRET-KEY-1\w+", cluster.first_apply.output)[0] + "\n")
+    laptop.covey("kit", "import", cluster.operator.directory / "main-recovery-kit.age", "-i", "kit.key")
+    return laptop
+
+
+@pytest.mark.thorough
+def test_stolen_ca_stays_out_of_use_although_a_rotation_was_under_way_and_an_old_kit_resumes_a_recovery(env, directory):
+    cluster = Deployment(env, directory, auth="{enabled: true}", tls="{renewal: operator}").bootstrap()
+    operator, laptop = cluster.operator, laptop_with_the_first_kit(cluster)
+    stolen = [operator.client_credentials().copy(cluster.directory / "first")]
+    operator.before_step("distrust", "exit 1")
+    operator.covey("certs", "rotate-ca", "client", "--yes", code=4)
+    operator.configure(hooks=None)
+    operator.covey("op", "abort", "--yes")
+    stolen.append(operator.client_credentials().copy(cluster.directory / "second"))
+    assert all(cluster.n1.accepts("client", credentials) for credentials in stolen)
+    assert "G3 has replaced" in operator.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
+    assert not any(cluster.n1.accepts("client", credentials) for credentials in stolen)
+    current = operator.client_credentials().copy(cluster.directory / "current")
+
+    cluster.n2.lose_data()
+    cluster.n3.lose_data()
+    operator.wait_for_status("NO-QUORUM")
+    operator.covey("recover", "plan")
+    operator.before_step("start", "exit 1")
+    operator.covey("recover", "apply", "recovery-main.json", "--yes", code=4)
+    assert "creates a NEW client CA" in laptop.covey("op", "resume", code=3)
+    laptop.covey("op", "resume", "--yes")
+    laptop.wait_until_healthy()
+    laptop.expect_keys()
+    for host in cluster.voters:
+        assert host.accepts("client", current) and not any(host.accepts("client", credentials) for credentials in stolen)
+
+
+@pytest.mark.manual
+def test_old_kit_recovers_a_cluster_whose_peer_ca_it_lacks(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    laptop = laptop_with_the_first_kit(cluster)
+    cluster.operator.covey("certs", "rotate-ca", "peer", "--yes")
+    cluster.n2.kill()
+    cluster.n3.lose_data()
+    laptop.wait_for_status("NO-QUORUM")
+    laptop.covey("recover", "plan")
+    laptop.covey("recover", "apply", "recovery-main.json", "--yes")
+    laptop.expect_keys()
+    laptop.covey("member", "remove", "n2", "--accept-even", "--yes")
+    laptop.covey("certs", "rotate-ca", "peer", "--yes")
+    laptop.covey("member", "add", "n4")
+    laptop.wait_until_healthy(["n1", "n3", "n4"])
+
+
+@pytest.mark.manual
+def test_former_member_loses_its_open_connections_to_etcd_when_it_is_evicted(env, directory):
+    cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
+    cluster.operator.covey("member", "replace", "n3", "n4", "--yes")
+    members = [cluster.n1, cluster.n2, cluster.n4]
+    before = {host.server_pid() for host in members}
+    cluster.operator.covey("host", "evict", "n3", "--yes")
+    assert before.isdisjoint(host.server_pid() for host in members)
+    cluster.operator.wait_until_healthy(["n1", "n2", "n4"])
 
 
 def test_restore_from_scratch_trusts_no_former_host_and_no_agent_ca_from_the_backup(env, directory):

@@ -165,6 +165,17 @@ import Testing
         #expect(try refusal { try plan([1, 3, 4], from: view) } == "ENGINE")
     }
 
+    @Test func `one host's claim of another engine is its own fault, and not a reason to migrate`() throws {
+        var view = try Fixture.view()
+        view.agents["kv3"]?.engine = "etcd"
+        let inventory = try Fixture.document().inventory
+        let remedies = ClusterReport(inventory, view, file: "cluster.yaml", now: 0).remedies
+        #expect(remedies.contains(.rebuild(host: "kv3")) && !remedies.contains(.migrate(engine: "etcd")))
+        let refusal = #expect(throws: Refusal.self) { try view.checkEngine(of: inventory, on: ["kv3"]) }
+        #expect(refusal?.remedies == [.rebuild(host: "kv3"), .evict(host: "kv3")])
+        #expect(try plan([1, 3, 4], from: view).safetyCheckContext(inventory, isResuming: false)?.allowsMixedServers == false)
+    }
+
     @Test func `a cluster with an unhealthy member is not up to date`() throws {
         let table: [(what: String, change: Change)] = [
             ("agent is unreachable", { $0.disconnect("kv2") }), ("member is not serving", { $0.stop("kv2") }),

@@ -176,6 +176,17 @@ private func bare(_ name: String) -> VoterRecoveryState { VoterRecoveryState(nam
         #expect(objection(away("h1"), away("h2"), away("h3"))?.contains("h1 cannot be read") == true)
     }
 
+    @Test func `an excluded member cannot invalidate a plan by writing`() {
+        var plan = plan
+        plan.excluded = ["h3"]
+        func objection(_ index: LogIndex) -> String? {
+            var survivor = running("h1", offlineState(1, 3, index))
+            survivor.isCutOff = true
+            return plan.objection(RecoveryAssessment([survivor, away("h2"), away("h3")], cluster: cluster))
+        }
+        #expect(objection(11) == nil && objection(8) != nil)
+    }
+
     @Test func `plans and member states round-trip`() throws {
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text())) == plan)
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text().replacing("RecoveryPlan", with: "Other"))) == nil)
