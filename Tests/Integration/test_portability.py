@@ -64,9 +64,9 @@ def fill(node, random):
 
 
 def contents(node):
-    """What must survive a move to another platform."""
+    """What must survive a move to another platform. Leases are listed by expiry, which a restart resets."""
     pairs = node.call("KV/Range", key=b"\0", range_end=b"\0").kvs
-    return revision(node), node.hash(), [lease.ID for lease in node.call("Lease/LeaseLeases").leases], list(pairs)
+    return revision(node), node.hash(), {lease.ID for lease in node.call("Lease/LeaseLeases").leases}, list(pairs)
 
 
 def save_snapshot(env, node, path):
