@@ -514,6 +514,28 @@ def test_stolen_ca_stays_out_of_use_although_a_rotation_was_under_way_and_an_old
         assert host.accepts("client", current) and not any(host.accepts("client", credentials) for credentials in stolen)
 
 
+@pytest.mark.thorough
+def test_neither_a_spare_that_missed_a_rotation_nor_a_kit_from_its_middle_brings_the_old_ca_back(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, laptop, alice = cluster.operator, Machine(env.covey, directory + "/laptop"), cluster.add_operator("alice")
+    old = operator.client_credentials().copy(cluster.directory / "old")
+    operator.covey("ca", "distribute")
+    cluster.n4.kill()
+    alice.ctl("get", "key")
+    assert "POSTPONED" in operator.covey("certs", "rotate-ca", "client", "--yes", code=4)
+    operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "kit.age")
+    operator.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", "--yes")
+    cluster.n4.start()
+    assert "whose keys are not on this machine" in alice.covey("member", "replace", "n3", "n4", "--yes", code=3)
+
+    (laptop.directory / "kit.key").touch(0o600)
+    (laptop.directory / "kit.key").write_text(AGE_IDENTITY)
+    laptop.covey("kit", "import", "kit.age", "-i", "kit.key")
+    laptop.covey("member", "replace", "n3", "n4", "--yes")
+    laptop.wait_until_healthy(["n1", "n2", "n4"])
+    assert cluster.n4.accepts("client", operator.client_credentials()) and not cluster.n4.accepts("client", old)
+
+
 @pytest.mark.manual
 def test_old_kit_recovers_a_cluster_whose_peer_ca_it_lacks(env, directory):
     cluster = Deployment(env, directory).bootstrap()

@@ -222,6 +222,7 @@ package enum AgentPB {
         package var origin: UInt64 = 0
         package var revisionFloor: Int64 = 0
         package var caHistory: [AgentPB.CertificateFile] = []
+        package var distrusted: [String] = []
 
         package init() {}
         package init(
@@ -229,7 +230,7 @@ package enum AgentPB {
             isGenerationAutomatic: Bool = false, membership: String = "", endedTimelines: [AgentPB.Timeline] = [],
             removedMembers: [UInt64] = [], issued: [AgentPB.IssuedCertificate] = [], revoked: [AgentPB.IssuedCertificate] = [],
             evicted: [String] = [], pauseReason: String = "", hasRecoveryKit: Bool = false, operation: AgentPB.Operation? = nil,
-            origin: UInt64 = 0, revisionFloor: Int64 = 0, caHistory: [AgentPB.CertificateFile] = []
+            origin: UInt64 = 0, revisionFloor: Int64 = 0, caHistory: [AgentPB.CertificateFile] = [], distrusted: [String] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -249,6 +250,7 @@ package enum AgentPB {
             self.origin = origin
             self.revisionFloor = revisionFloor
             self.caHistory = caHistory
+            self.distrusted = distrusted
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -272,12 +274,14 @@ package enum AgentPB {
                 case 16: try reader.read(&origin)
                 case 17: try reader.read(&revisionFloor)
                 case 18: try reader.read(&caHistory)
+                case 19: try reader.read(&distrusted)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(19, distrusted)
             writer.field(18, caHistory)
             writer.field(17, revisionFloor)
             writer.field(16, origin)
@@ -319,6 +323,7 @@ package enum AgentPB {
                 FieldDescriptor(16, "origin", .uint64),
                 FieldDescriptor(17, "revision_floor", .int64),
                 FieldDescriptor(18, "ca_history", .message({ AgentPB.CertificateFile.descriptor }), .repeated),
+                FieldDescriptor(19, "distrusted", .string, .repeated),
             ])
     }
 

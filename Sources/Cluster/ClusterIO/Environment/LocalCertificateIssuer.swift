@@ -80,7 +80,16 @@ package final class LocalCertificateIssuer: CertificateIssuer {
                 try store.retireAll(for: successor, now: cas.now)
                 retired.append(role)
             }
-            if !retired.isEmpty { try reload() }
+            var hasChanged = !retired.isEmpty
+            // A kit that was written during a rotation still has the previous CA, which new hosts would be told to trust.
+            for var store in try CARole.allCases.compactMap(store) + [CAStore(cas.directory.pki, .agent)] {
+                guard let previous = store.previous, record.distrustedCAs.contains(Hexadecimal.encode(previous.fingerprint)) else {
+                    continue
+                }
+                try store.retirePrevious()
+                hasChanged = true
+            }
+            if hasChanged { try reload() }
         } catch { throw OperationError(error) }
         return retired
     }

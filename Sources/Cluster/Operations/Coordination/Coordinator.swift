@@ -285,6 +285,7 @@ package struct Coordinator: Sendable {
     package func pull(saving save: (InventoryDocument) throws -> Void = { _ in }) async throws(OperationError) -> InventoryDocument? {
         let view = await reader.observe(.hosts)
         try checking { if view.record == nil { _ = try view.activeMembership() } }
+        try retireReplacedCAs(view.record?.content)
         guard let current = view.record?.inventory,
             current.inventory.digest != inventory.digest || current.inventory.generation != inventory.generation
         else { return nil }

@@ -149,7 +149,13 @@ extension ClusterReport {
             if isMember, !isBusy, view.lacksRevocations(name) {
                 worsen(.degraded, "\(name) has not received the latest revocations yet", .apply)
             }
-            if let reason = view.invalidRecords[name] {
+            for (role, digests) in [(CARole.client, agent.clientTrustDigests), (.peer, agent.peerTrustDigests)]
+            where isMember && digests.contains(where: (view.record?.distrustedCAs ?? []).contains) {
+                worsen(.degraded, "\(name) trusts a \(role.rawValue) CA that was rotated away: covey certs rotate-ca \(role.rawValue)")
+            }
+            if let reason = view.invalidRecords[name], view.agents.count > 1, view.invalidRecords.count == view.agents.count {
+                worsen(.degraded, "\(name) has a record that cannot be verified (\(reason)); this machine's agent CA may be out of date")
+            } else if let reason = view.invalidRecords[name] {
                 worsen(
                     .degraded, "\(name) reports an invalid cluster record (\(reason)); if it was tampered with", .apply, .evict(host: name))
             }

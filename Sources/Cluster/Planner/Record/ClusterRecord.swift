@@ -34,6 +34,8 @@ package struct ClusterRecord: Sendable, Equatable {
     package var revoked: [AgentPB.IssuedCertificate] = []
     /// The members' CAs that took part in a rotation, oldest first. Of each role, only the last one may issue certificates.
     package var caHistory: [AgentPB.CertificateFile] = []
+    /// The fingerprints of the CAs, of any role, that a rotation has removed from the hosts' bundles.
+    package var distrustedCAs: [String] = []
     /// The names of hosts that are no longer trusted.
     package var evicted: [String] = []
     /// Why operations are refused; empty if they are allowed.
@@ -170,7 +172,7 @@ package struct ClusterRecord: Sendable, Equatable {
             isGenerationAutomatic: isGenerationAutomatic, membership: membership?.json.text() ?? "", endedTimelines: endedTimelines,
             removedMembers: removedMembers, issued: issued, revoked: revoked, evicted: evicted, pauseReason: pauseReason,
             hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin, revisionFloor: revisionFloor,
-            caHistory: caHistory
+            caHistory: caHistory, distrusted: distrustedCAs
         ).encoded()
     }
 
@@ -182,7 +184,7 @@ package struct ClusterRecord: Sendable, Equatable {
             (isGenerationAutomatic, endedTimelines, removedMembers) = (wire.isGenerationAutomatic, wire.endedTimelines, wire.removedMembers)
             (issued, revoked, evicted, revisionFloor) = (wire.issued, wire.revoked, wire.evicted, wire.revisionFloor)
             (pauseReason, hasRecoveryKit, operation) = (wire.pauseReason, wire.hasRecoveryKit, wire.operation)
-            caHistory = wire.caHistory
+            (caHistory, distrustedCAs) = (wire.caHistory, wire.distrusted)
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)

@@ -181,6 +181,9 @@ private struct CARotationSteps: Sendable {
             case .reissue(let names): try await reissue(names)
             case .wait(let clients): return show(clients, needing: store.names.previous ?? "")
             case .retire:
+                if let fingerprint = store.previous.map({ Hexadecimal.encode($0.fingerprint) }) {
+                    try await operation.commit { if !$0.distrustedCAs.contains(fingerprint) { $0.distrustedCAs.append(fingerprint) } }
+                }
                 try store.retirePrevious()
                 try reloadCredentials()
             case .done:
@@ -257,9 +260,12 @@ private struct CARotationSteps: Sendable {
         }
     }
 
-    /// A spare that is unreachable now gets new ones when it becomes a member.
+    /// The old ones are revoked, so that a spare that is unreachable now cannot become a member until it has new ones.
     private func replaceIntermediatesOfSpares() async throws(OperationError) {
-        let spares = try await removeIntermediates(from: operation.record.hosts.map(\.name).filter { !members.contains($0) })
+        let names = operation.record.hosts.map(\.name).filter { !members.contains($0) }
+        let old = operation.record.issued.filter { $0.ca == role.rawValue && names.contains($0.owner) }
+        if !old.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(old, now: now) } }
+        let spares = try await removeIntermediates(from: names)
         if !spares.isEmpty { try await CertificateProvisioner(operation).installIntermediates(spares) }
     }
 
