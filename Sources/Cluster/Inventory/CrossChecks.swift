@@ -206,7 +206,7 @@ extension Inventory {
     }
 
     private func listening() -> [InventoryProblem] {
-        let lists = hosts.flatMap { [("hosts.\($0.name).clientListen", $0.clientListen), ("hosts.\($0.name).peerListen", $0.peerListen)] }
+        let lists = hosts.flatMap { host in host.listenLists.map { ("hosts.\(host.name).\($0.key)", $0.addresses) } }
         return (lists + [("network.listen", listenAddress.map { [$0] } ?? [])]).flatMap { path, addresses in
             addresses.filter { !AddressText.isIP($0) }.map {
                 problem("spec." + path, "\($0) is a host name", "give an IP address to listen on")

@@ -38,6 +38,11 @@ package struct Inventory: Sendable, Equatable {
         /// The addresses to listen on; empty for the cluster's default.
         package var clientListen: [String] = []
         package var peerListen: [String] = []
+        /// The addresses for metrics, besides 127.0.0.1.
+        package var metricsListen: [String] = []
+        package var listenLists: [(key: String, addresses: [String])] {
+            [("clientListen", clientListen), ("peerListen", peerListen), ("metricsListen", metricsListen)]
+        }
         /// The systemd unit of an adopted member, as written in the file; see `adoptedUnit`.
         package var unit: String?
         package var place: SourcePosition
@@ -297,6 +302,7 @@ extension Inventory.Host {
         metricsPort = port("metrics")
         unit = member.value.textIfAny("unit")
         (clientListen, peerListen) = (member.value.texts("clientListen"), member.value.texts("peerListen"))
+        metricsListen = member.value.texts("metricsListen")
         clientsUseTLS = spec.text("tls.clientCA.mode") != "none"
         peersUseTLS = spec.text("tls.peerCA.mode") != "none"
         place = member.value.place ?? SourcePosition(line: 1, column: 1)

@@ -129,6 +129,9 @@ package enum InventorySchema {
             "peerListen", .list(.text(.address), countMax: 8), follows: "spec.network.listen", becomes: "--listen-peer-urls",
             "The IP addresses to listen on for peers. Set by `covey adopt`."),
         SettingDefinition(
+            "metricsListen", .list(.text(.address), countMax: 8), becomes: "--listen-metrics-urls",
+            "The IP addresses to serve metrics and health on without TLS, besides 127.0.0.1. Set by `covey adopt`."),
+        SettingDefinition(
             "unit", .text(service),
             """
             For an adopted member: its existing systemd service, such as etcd.service. While the engine is etcd, the member keeps \

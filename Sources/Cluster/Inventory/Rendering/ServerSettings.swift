@@ -144,7 +144,9 @@ package struct ServerSettings: Sendable, Equatable {
         set("advertise-client-urls", host.clientURL)
         set("listen-peer-urls", listenURLs(host.peerListen, host.peersUseTLS, host.peerPort))
         set("initial-advertise-peer-urls", host.peerURL)
-        set("listen-metrics-urls", "http://127.0.0.1:\(host.metricsPort)")
+        // The agent needs 127.0.0.1, which cannot be bound beside a wildcard address.
+        let coversLoopback = host.metricsListen.contains { ["0.0.0.0", "::", "127.0.0.1"].contains($0) }
+        set("listen-metrics-urls", listenURLs((coversLoopback ? [] : ["127.0.0.1"]) + host.metricsListen, false, host.metricsPort))
         set("initial-cluster", identity.initialCluster)
         set("initial-cluster-state", identity.state.rawValue)
         if !identity.token.isEmpty { set("initial-cluster-token", identity.token) }

@@ -88,6 +88,20 @@ package struct AdoptionDraft: Sendable, Equatable {
         remarks = remarks.map(QuotedScalar.printable)
     }
 
+    /// Refuses an existing inventory that lacks listen addresses of the members, because a migration would silently drop them.
+    package mutating func compare(with existing: Inventory, at path: String) {
+        // A draft that does not parse has refusals of its own.
+        guard let found = try? InventoryDocument(parsing: text).inventory else { return }
+        for host in found.hosts {
+            guard let listed = existing.hosts.first(where: { $0.name == host.name }) else { continue }
+            for (wanted, given) in zip(host.listenLists, listed.listenLists) where !wanted.addresses.isEmpty && given.addresses.isEmpty {
+                if wanted.key != "metricsListen", wanted.addresses == [existing.listenAddress] { continue }
+                let entry = "\(wanted.key): [\(wanted.addresses.map(QuotedScalar.text).joined(separator: ", "))]"
+                refusals.append("\(path) lacks addresses that \(host.name) listens on: add \(entry) to that host, or delete the file")
+            }
+        }
+    }
+
     private mutating func validated<Rule>(_ text: String, _ what: String) -> ValidatedText<Rule>? {
         let value = ValidatedText<Rule>(text)
         if value == nil { refusals.append("\(what) is \(QuotedScalar.text(text)); allowed: \(ValidatedText<Rule>.allowed)") }
@@ -294,7 +308,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         return "{mode: \(mode ?? "periodic"), retention: \(QuotedScalar.text(retention))}"
     }
 
-    /// The host's entry for the addresses that it listens on, unless that is just its own. `advertised` is the URL that others use.
+    /// The host's entry for the addresses that it listens on, unless they are the default. `advertised` has the port that is kept.
     private mutating func listenAddresses(_ member: Member, _ kind: String, _ advertised: MemberURL?) -> [String] {
         let flag = "listen-\(kind)-urls"
         var addresses: [String] = []
@@ -310,7 +324,7 @@ package struct AdoptionDraft: Sendable, Equatable {
             }
             if !addresses.contains(address) { addresses.append(address) }
         }
-        guard !addresses.isEmpty, addresses != [member.address] else { return [] }
+        guard !addresses.isEmpty, addresses != [kind == "metrics" ? "127.0.0.1" : member.address] else { return [] }
         return ["\(kind)Listen: [\(addresses.map(QuotedScalar.text).joined(separator: ", "))]"]
     }
 
@@ -333,6 +347,7 @@ package struct AdoptionDraft: Sendable, Equatable {
             if port != usual { entries.append("\(key): \(port)") }
         }
         entries += listenAddresses(member, "client", member.client) + listenAddresses(member, "peer", member.peerURLs.first.flatMap(url))
+        entries += listenAddresses(member, "metrics", metrics.first { !$0.usesTLS })
         if let text = member.unit, let unit: ValidatedUnit = validated(text, "the unit of \(name)") { entries.append("unit: \(unit.yaml)") }
         return "    \(name.yaml): {\(entries.joined(separator: ", "))}\n"
     }

@@ -84,7 +84,8 @@ private struct AdoptCommand {
         let existing = try FileSystem.exists(path) ? InventoryFile.read(path).inventory : nil
         let name = existing?.name ?? values.text("name")
         guard ValidatedName(name) != nil else { throw OperationError(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
-        let draft = AdoptionDraft(name, try members())
+        var draft = AdoptionDraft(name, try members())
+        if let existing { draft.compare(with: existing, at: path) }
         if draft.clientsUseTLS { try requireCredentials() }
         let inventory = try existing ?? writeDraft(draft)
         show(draft, inventory, isOwn: existing != nil)
@@ -135,7 +136,7 @@ private struct AdoptCommand {
                     let count = "\(processes.count) etcd servers with that name listen on port \(port) of \(address), instead of one"
                     member.problem = ([count] + (response["rejected"]?.array ?? []).compactMap(\.string)).joined(separator: "; ")
                 }
-            } catch { member.problem = (error as? OperationError)?.text ?? "\(error)" }
+            } catch { member.problem = OperationError(error).text.split(whereSeparator: \.isWhitespace).joined(separator: " ") }
             return member
         }
     }

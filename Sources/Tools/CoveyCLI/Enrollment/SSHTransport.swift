@@ -134,7 +134,10 @@ struct SSHTransport: Sendable {
             return error(
                 "the user may not use sudo without a password", "Allow that in /etc/sudoers.d, or set spec.ssh.user: root.", code: 3)
         }
-        if outcome == .exited(127) { return error("a command was not found", "If that is covey, install it there: covey apply") }
+        // sudo exits with 1 instead.
+        if outcome == .exited(127) || lines.contains(where: { $0.hasPrefix("sudo: ") && $0.hasSuffix("command not found") }) {
+            return error("a command was not found", "If that is covey, install it there: docs/how-to/installation.md")
+        }
         guard outcome == .exited(Self.sshFailure) else { return error("the command failed (\(outcome))") }
         func says(_ phrases: String...) -> Bool { lines.contains { line in phrases.contains { line.contains($0) } } }
         let options = (settings.jump.map { "-J \($0) " } ?? "") + (settings.port.map { "-p \($0) " } ?? "")
