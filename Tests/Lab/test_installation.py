@@ -64,6 +64,12 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
     assert apply.returncode == 1 and f"kv2 ({h2.address}): the SSH connection was lost" in output, output
     until(lambda: not leftovers(h2), 30, "the upload was left behind")
     h2.heal()
+    assert "add --yes" in shell.run("covey decommission --uninstall", status=3)
+    own_server = "systemd-run --unit own --collect /usr/bin/covey server --data-dir /run/own"
+    with changed(h1, own_server, "systemctl stop own; rm -rf /run/own"):
+        until(lambda: h1.text("find", "/run", "-maxdepth", "1", "-name", "own"), 30, "the server does not start")
+        assert "is a server that runs from" in shell.run("covey decommission --uninstall --yes", status=4)
+    assert "/usr/bin/covey" in leftovers(h1) and leftovers(h3) == []
 
     # The firewall blocks a member's port.
     h3.close_port(2380)

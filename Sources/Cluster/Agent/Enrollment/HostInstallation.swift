@@ -74,13 +74,17 @@ enum HostInstallation {
                 description: "/etc/covey/\(name)/server.yaml configures a server that no agent manages, and that may need the binary and "
                     + "the units. Nothing was changed. Check the host's address, or stop that server and remove the file")
         }
+        if let own = host?.machine.host, !uid.isEmpty, uid != own.uid {
+            throw Refusal(description: "this host belongs to another cluster, \(own.cluster) (\(own.uid)). Nothing was changed")
+        }
+        // Without a record or a server's configuration, any data here is not Covey's, and is left alone.
+        if let host, isManaged { try host.checkHasNoMember(to: "be uninstalled") }
+        if let process = try runningServer() {
+            throw Refusal(
+                description: "process \(process) is a server that runs from \(binary). Nothing was changed. Check the host's address")
+        }
         if let host {
-            let (cluster, own) = (host.machine.cluster, host.machine.host.uid)
-            guard uid.isEmpty || uid == own else {
-                throw Refusal(description: "this host belongs to cluster \(cluster) (\(own)), not to \(uid). Nothing was changed")
-            }
-            // Without a record or a server's configuration, any data here is not Covey's, and is left alone.
-            if isManaged { try host.checkHasNoMember(to: "be uninstalled") }
+            let cluster = host.machine.cluster
             // The agent stops first, because it would start the others again.
             try run("systemctl", "disable", "--now", "covey-agent.service")
             try run("systemctl", "stop", "covey-health@\(cluster).timer", "covey-backup@\(cluster).service")
@@ -98,6 +102,19 @@ enum HostInstallation {
         if !isPackaged { for path in supportFiles.map(\.path) + [binary] { try FileSystem.remove(path) } }
         try reloadSystemd()
         TerminalOutput.data(isPackaged ? "unenrolled; remove the package covey with the package manager\n" : "uninstalled\n")
+    }
+
+    /// The ID of a process that runs the installed binary as a server, under whichever unit.
+    private static func runningServer() throws -> String? {
+        try FileSystem.names(in: "/proc").first { name in
+            guard Int(name) != nil else { return false }
+            let words = CurrentProcess.text("/proc/\(name)/cmdline").split(separator: "\0")
+            guard words.dropFirst().first == "server" || words.first?.hasSuffix("etcd") == true else { return false }
+            // The file system helpers distrust links that another user controls, as this one is.
+            var target = [UInt8](repeating: 0, count: 256)
+            let count = unsafe readlink("/proc/\(name)/exe", &target, target.count)
+            return String(decoding: target.prefix(max(0, count)), as: UTF8.self).split(separator: " ").first == binary[...]
+        }
     }
 
     private static func reloadSystemd() throws {

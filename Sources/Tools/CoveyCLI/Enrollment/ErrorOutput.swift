@@ -16,7 +16,7 @@ final class ErrorOutput: Sendable {
 
     /// The reason for a failure comes last, after whatever the login has printed.
     private static let tailMax = 2_000
-    private static let progressSeconds = 10
+    private static let progressSeconds = 5
 
     /// `host` is nil if the caller reports the progress.
     init(waitingFor host: String?) throws(SystemError) {
