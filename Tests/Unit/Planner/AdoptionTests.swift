@@ -63,6 +63,21 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(draft.certificates["kv1"]?["client.crt"] == "/etc/etcd/server.crt")
     }
 
+    @Test func `metrics addresses are kept, and an existing inventory must not lack any address`() throws {
+        var members = Self.three
+        members[0].process?.arguments = ["--listen-metrics-urls=http://192.168.9.1:2381,http://10.0.0.1:9379"]
+        var draft = AdoptionDraft("main", members)
+        let inventory = try parsed(draft.text)
+        #expect(inventory.hosts.map(\.metricsListen) == [["192.168.9.1"], [], []])
+        #expect(draft.remarks.count == 1 && draft.remarks[0].contains("also listens on http://10.0.0.1:9379"))
+        draft.compare(with: inventory, at: "cluster.yaml")
+        #expect(draft.refusals == [])
+
+        members[2].process = nil
+        draft.compare(with: try parsed(AdoptionDraft("main", members).text), at: "cluster.yaml")
+        #expect(draft.refusals.count == 1 && draft.refusals[0].contains("kv3 listens on: add clientListen"), "\(draft.refusals)")
+    }
+
     @Test func `after migration to Covey the adopted unit is no longer used`() throws {
         let text = AdoptionDraft("main", Self.three).text
         let inventory = try InventoryDocument(parsing: text).withEngine("covey").inventory
