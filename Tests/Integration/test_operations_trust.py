@@ -536,6 +536,19 @@ def test_neither_a_spare_that_missed_a_rotation_nor_a_kit_from_its_middle_brings
     assert cluster.n4.accepts("client", operator.client_credentials()) and not cluster.n4.accepts("client", old)
 
 
+@pytest.mark.thorough
+@pytest.mark.parametrize("role", ["peer", pytest.param("client", marks=pytest.mark.manual)])
+def test_rotation_is_completed_although_the_new_key_is_lost_before_any_host_has_used_it(env, directory, role):
+    cluster = Deployment(env, directory).bootstrap()
+    laptop, old = laptop_with_the_first_kit(cluster), cluster.n2.credentials(role).copy(cluster.directory / "old")
+    cluster.operator.before_step("issue", "exit 1")
+    cluster.operator.covey("certs", "rotate-ca", role, "--yes", code=4)
+    laptop.covey("op", "resume", "--yes")
+    laptop.wait_until_healthy()
+    laptop.expect_keys()
+    assert not cluster.n1.accepts(role, old, cluster.n2)
+
+
 @pytest.mark.manual
 def test_old_kit_recovers_a_cluster_whose_peer_ca_it_lacks(env, directory):
     cluster = Deployment(env, directory).bootstrap()

@@ -3,6 +3,7 @@
 //     peer-ca.crt           issues certificates now
 //     peer-ca.next.crt      takes over once every host trusts it
 //     peer-ca.former.crt    the previous CA, trusted until no certificate depends on it
+//     peer-ca.inherited.crt older CAs that hosts may still need, because another machine left their rotation unfinished
 //     client-ca.bridge.crt  the current CA cross-signed by the previous one, for clients that trust only that one
 //     retired/              CAs that are no longer trusted, with their keys
 //
@@ -22,6 +23,7 @@ package struct CAStore: Sendable {
     package private(set) var current: Certificate
     package private(set) var next: Certificate?
     package private(set) var previous: Certificate?
+    package private(set) var inherited: [Certificate] = []
     /// Appended to the certificates that the current CA issues; empty if there is none.
     package private(set) var crossCertificate: [UInt8] = []
 
@@ -42,6 +44,7 @@ package struct CAStore: Sendable {
         current = try Self.certificate(path("", "crt"))
         next = try certificate(".next")
         previous = try certificate(".former")
+        inherited = try PKIFileSystem.exists(path(".inherited", "crt")) ? Certificate.load(path(".inherited", "crt")) : []
         crossCertificate = try PKIFileSystem.readIfExists(path(".bridge", "crt")) ?? []
     }
 
@@ -51,7 +54,9 @@ package struct CAStore: Sendable {
     // MARK: Reading
 
     package var names: CARotation.LocalCAs {
-        CARotation.LocalCAs(current: current.commonName, next: next?.commonName, former: previous?.commonName)
+        var names = CARotation.LocalCAs(current: current.commonName, next: next?.commonName, former: previous?.commonName)
+        names.inherited = inherited.map(\.commonName)
+        return names
     }
 
     /// The current CA with its key. Nil if the key was lost (`covey enroll --reclaim`); such a CA can only be rotated away.
@@ -68,7 +73,7 @@ package struct CAStore: Sendable {
         }
     }
 
-    private var all: [Certificate] { [current, next, previous].compactMap { $0 } }
+    private var all: [Certificate] { [current, next, previous].compactMap { $0 } + inherited }
 
     /// The CAs that must be trusted now.
     package var bundle: [UInt8] { all.flatMap(\.pem) }
@@ -139,12 +144,11 @@ package struct CAStore: Sendable {
     }
 
     /// Retires all CAs in favour of one that another machine has put into effect. Its key is here only if it is the next CA.
-    package mutating func retireAll(for successor: [UInt8], now: Int64) throws(PKIError) {
+    /// `older` are the CAs that hosts may still depend on.
+    package mutating func retireAll(for successor: [UInt8], inheriting older: [Certificate], now: Int64) throws(PKIError) {
         try retirePrevious()
-        if next?.pem == successor {
-            try promoteNext(isBridged: false, operators: [], now: now)
-            return try retirePrevious()
-        }
+        if next?.pem == successor { return try promoteNext(isBridged: false, operators: [], now: now) }
+        try setInherited(older)
         try PKIFileSystem.remove(path(".bridge", "crt"))
         try archive(current, from: "")
         if let next {
@@ -154,6 +158,25 @@ package struct CAStore: Sendable {
         }
         try PKIFileSystem.write(successor, to: path("", "crt"), mode: 0o644)
         try PKIFileSystem.syncParent(of: path("", "crt"))
+        try reload()
+    }
+
+    /// Stops trusting those of the previous and the inherited CAs that have these fingerprints. Returns whether there were any.
+    @discardableResult
+    package mutating func distrust(_ fingerprints: [String]) throws(PKIError) -> Bool {
+        func isListed(_ ca: Certificate) -> Bool { fingerprints.contains(Hexadecimal.encode(ca.fingerprint)) }
+        let count = all.count
+        if inherited.contains(where: isListed) { try setInherited(inherited.filter { !isListed($0) }) }
+        if previous.map(isListed) == true { try retirePrevious() }
+        return all.count < count
+    }
+
+    private mutating func setInherited(_ cas: [Certificate]) throws(PKIError) {
+        if cas.isEmpty {
+            try PKIFileSystem.remove(path(".inherited", "crt"))
+        } else {
+            try PKIFileSystem.write(cas.flatMap(\.pem), to: path(".inherited", "crt"), mode: 0o644)
+        }
         try reload()
     }
 

@@ -74,22 +74,22 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 
     package func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole] {
         var retired: [CARole] = []
-        do throws(PKIError) {
-            for role in CARole.allCases {
-                guard var store = try store(role), let successor = record.successor(of: store.current.pem, role.rawValue) else { continue }
-                try store.retireAll(for: successor, now: cas.now)
-                retired.append(role)
-            }
-            var hasChanged = !retired.isEmpty
+        do {
             // A kit that was written during a rotation still has the previous CA, which new hosts would be told to trust.
-            for var store in try CARole.allCases.compactMap(store) + [CAStore(cas.directory.pki, .agent)] {
-                guard let previous = store.previous, record.distrustedCAs.contains(Hexadecimal.encode(previous.fingerprint)) else {
-                    continue
+            var agents = try CAStore(cas.directory.pki, .agent)
+            var hasChanged = try agents.distrust(record.distrustedCAs)
+            for role in CARole.allCases {
+                guard var store = try store(role) else { continue }
+                if let successor = record.successor(of: store.current.pem, role.rawValue) {
+                    let older = try record.replacedCAs(CAKind(role)).filter {
+                        !record.distrustedCAs.contains(Hexadecimal.encode($0.fingerprint))
+                    }
+                    try store.retireAll(for: successor, inheriting: older, now: cas.now)
+                    retired.append(role)
                 }
-                try store.retirePrevious()
-                hasChanged = true
+                if try store.distrust(record.distrustedCAs) { hasChanged = true }
             }
-            if hasChanged { try reload() }
+            if hasChanged || !retired.isEmpty { try reload() }
         } catch { throw OperationError(error) }
         return retired
     }
@@ -112,5 +112,14 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         -> [String]
     {
         do throws(PKIError) { return try await RevocationCheck(cas: cas).run(revoked, hosts) } catch { throw OperationError(error) }
+    }
+}
+
+extension ClusterRecord {
+    /// The CAs of this role that no longer issue certificates.
+    package func replacedCAs(_ role: CAKind) throws -> [Certificate] {
+        try caHistory.filter { $0.name == role.rawValue }.dropLast().flatMap {
+            try Certificate.chain(pem: $0.pem, source: "the cluster record")
+        }
     }
 }

@@ -22,13 +22,15 @@ package struct CARotation: Sendable, Equatable {
         package var next: String?
         /// The previous CA.
         package var previous: String?
+        /// Still older CAs, whose rotation another machine left unfinished. They are distrusted together with the previous one.
+        package var inherited: [String] = []
 
         package init(current: String, next: String? = nil, former: String? = nil) {
             (self.current, self.next, self.previous) = (current, next, former)
         }
 
         /// The CAs that every host should trust now.
-        package var trusted: [String] { [current, next, previous].compactMap { $0 } }
+        package var trusted: [String] { [current, next, previous].compactMap { $0 } + inherited }
     }
 
     /// The CAs that one host trusts and uses for the role being rotated.
@@ -82,12 +84,12 @@ package struct CARotation: Sendable, Equatable {
             let late = behind(wanted)
             return late.isEmpty ? .activate : .trust(late, caSet: localCAs.trusted)
         }
-        guard let former = localCAs.previous else { return mayBegin ? .make : .done }
+        guard localCAs.previous != nil else { return mayBegin ? .make : .done }
         let late = hosts.filter { host in host.value.issuers.contains { !isIssuedBy(localCAs.current, $0) } }.keys.sorted()
         if !late.isEmpty {
             // A host must trust the new CA before it can be given a certificate from that CA.
             let outsiders = hosts.filter { $0.value.trusts?.contains(localCAs.current) == false }.keys.sorted()
-            return outsiders.isEmpty ? .reissue(late) : .trust(outsiders, caSet: [localCAs.current, former])
+            return outsiders.isEmpty ? .reissue(late) : .trust(outsiders, caSet: localCAs.trusted)
         }
         let trusting = behind([localCAs.current])
         if trusting.isEmpty { return .retire }

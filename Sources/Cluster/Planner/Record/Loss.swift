@@ -18,7 +18,7 @@ package enum Loss: Sendable, Hashable {
     case bypassHosts([String])
     /// A CA whose key is not on this machine is replaced without a rotation.
     case replaceCA(CARole)
-    /// The members trust a client CA that this machine does not know, and stop doing so.
+    /// The members stop trusting a client CA whose rotation another machine left unfinished.
     case distrustUnknownCA
     /// A migration raises the cluster version, which cannot be lowered to 3.4 again.
     case leaveEtcd34
@@ -51,7 +51,7 @@ package enum Loss: Sendable, Hashable {
             "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"
                 + (role == .client ? ". Clients must then trust it" : "")
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
-        case .distrustUnknownCA: "DISTRUSTS a client CA that this machine does not know: its certificates stop working"
+        case .distrustUnknownCA: "DISTRUSTS an older client CA without waiting for its clients: their certificates stop working"
         case .bypassHosts(let hosts):
             "CONTINUES without \(hosts.joined(separator: ", ")), and discards any operation or revocation that only they know of"
         }

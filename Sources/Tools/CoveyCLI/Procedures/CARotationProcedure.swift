@@ -104,9 +104,10 @@ struct CARotationProcedure: Procedure {
     private func dropsUnknownClientCA(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> Bool {
         guard role == .client, let issuer = coordinator.environment.certificates as? LocalCertificateIssuer else { return false }
         let store = try Self.store(role, in: issuer.cas.directory)
-        return (view.ledger?.voters ?? []).isMajority { voter in
-            view.agents[voter.name]?.clientTrustDigests.contains { store.name(of: $0) == $0 } == true
-        }
+        return !store.inherited.isEmpty
+            || (view.ledger?.voters ?? []).isMajority { voter in
+                view.agents[voter.name]?.clientTrustDigests.contains { store.name(of: $0) == $0 } == true
+            }
     }
 
     func phases(_ operation: OpenOperation) throws(OperationError) -> [Phase] {
@@ -181,10 +182,10 @@ private struct CARotationSteps: Sendable {
             case .reissue(let names): try await reissue(names)
             case .wait(let clients): return show(clients, needing: store.names.previous ?? "")
             case .retire:
-                if let fingerprint = store.previous.map({ Hexadecimal.encode($0.fingerprint) }) {
-                    try await operation.commit { if !$0.distrustedCAs.contains(fingerprint) { $0.distrustedCAs.append(fingerprint) } }
-                }
-                try store.retirePrevious()
+                let old = try operation.record.replacedCAs(role) + store.inherited + [store.previous].compactMap(\.self)
+                let fingerprints = Set(old.map { Hexadecimal.encode($0.fingerprint) })
+                try await operation.commit { $0.distrustedCAs += fingerprints.subtracting($0.distrustedCAs).sorted() }
+                try store.distrust(Array(fingerprints))
                 try reloadCredentials()
             case .done:
                 // A spare's intermediate CA was installed together with a bundle that still had the old CA.
