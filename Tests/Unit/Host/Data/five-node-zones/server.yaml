@@ -1,4 +1,4 @@
-# Rendered from the inventory of cluster prod-eu, digest ec25bf5e56f6. Changes here are lost.
+# Rendered from the inventory of cluster prod-eu, digest 28575ec7cae7. Changes here are lost.
 name: "kv1"
 data-dir: "/srv/kv/data"
 wal-dir: "/srv/kv-wal/prod-eu"
