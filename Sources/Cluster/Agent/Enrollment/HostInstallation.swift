@@ -110,10 +110,7 @@ enum HostInstallation {
             guard Int(name) != nil else { return false }
             let words = CurrentProcess.text("/proc/\(name)/cmdline").split(separator: "\0")
             guard words.dropFirst().first == "server" || words.first?.hasSuffix("etcd") == true else { return false }
-            // The file system helpers distrust links that another user controls, as this one is.
-            var target = [UInt8](repeating: 0, count: 256)
-            let count = unsafe readlink("/proc/\(name)/exe", &target, target.count)
-            return String(decoding: target.prefix(max(0, count)), as: UTF8.self).split(separator: " ").first == binary[...]
+            return CurrentProcess.text("/proc/\(name)/maps").split(whereSeparator: \.isWhitespace).contains(binary[...])
         }
     }
 

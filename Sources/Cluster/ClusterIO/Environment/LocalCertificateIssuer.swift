@@ -75,7 +75,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
     package func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole] {
         var retired: [CARole] = []
         do {
-            // A kit that was written during a rotation still has the previous CA, which new hosts would be told to trust.
+            // A kit that was written during a rotation still has the previous CA, which would end up in the bundles of new hosts.
             var agents = try CAStore(cas.directory.pki, .agent)
             var hasChanged = try agents.distrust(record.distrustedCAs)
             for role in CARole.allCases {

@@ -3,7 +3,6 @@
 import ClusterIO
 import Glibc
 import Linux
-import Synchronization
 
 final class ErrorOutput: Sendable {
     /// The descriptor for the command's stderr.
