@@ -118,8 +118,25 @@ struct CARotationProcedure: Procedure {
                 for other in try steps.prerequisites() { try await other.advance(through: .trust) }
             },
             Phase("issue", "every host has certificates from the new CA") { try await steps.advance(through: .issue) },
-            Phase("distrust", outcome: { steps.outcome }) { try await steps.advance(through: .distrust) },
+            Phase("distrust", outcome: { steps.outcome }) {
+                try await steps.advance(through: .distrust)
+                if role == .peer { await waitForReconnection(operation) }
+            },
         ]
+    }
+
+    /// Members end the connections that a distrusted CA had certified, and the next command would find them disconnected.
+    private func waitForReconnection(_ operation: OpenOperation) async {
+        let ids = operation.record.membership?.voters.map(\.memberID) ?? []
+        do throws(OperationError) {
+            try await operation.wait(seconds: 10, "not all members have reconnected to each other") {
+                let view = await operation.probeMembers(isDetailed: true)
+                return view.workingGroup(among: ids).count == operation.voters.count { view.members[$0]?.isReachable == true }
+            }
+        } catch {
+            // The rotation is complete, and the members may have been cut off before it began.
+            operation.console.log("! \(error.text); see: covey status")
+        }
     }
 }
 
