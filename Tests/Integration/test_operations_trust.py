@@ -543,7 +543,9 @@ def test_rotation_is_completed_although_the_new_key_is_lost_before_any_host_has_
     laptop, old = laptop_with_the_first_kit(cluster), cluster.n2.credentials(role).copy(cluster.directory / "old")
     cluster.operator.before_step("issue", "exit 1")
     cluster.operator.covey("certs", "rotate-ca", role, "--yes", code=4)
-    laptop.covey("op", "resume", "--yes")
+    assert ("POSTPONED" in laptop.covey("op", "resume", "--yes")) == (role == "client")
+    if role == "client":
+        laptop.covey("certs", "rotate-ca", role, "--quiet-period", "0s", "--yes")
     laptop.wait_until_healthy()
     laptop.expect_keys()
     assert not cluster.n1.accepts(role, old, cluster.n2)
