@@ -90,8 +90,11 @@ package struct AdoptionDraft: Sendable, Equatable {
 
     /// Refuses an existing inventory that lacks listen addresses of the members, because a migration would silently drop them.
     package mutating func compare(with existing: Inventory, at path: String) {
-        // A draft that does not parse has refusals of its own.
-        guard let found = try? InventoryDocument(parsing: text).inventory else { return }
+        let found: Inventory
+        do throws(InventoryDocument.Failure) { found = try InventoryDocument(parsing: text).inventory } catch {
+            refusals += error.lines.map { QuotedScalar.printable("the members' settings cannot be compared with \(path): \($0)") }
+            return
+        }
         for host in found.hosts {
             guard let listed = existing.hosts.first(where: { $0.name == host.name }) else { continue }
             for (wanted, given) in zip(host.listenLists, listed.listenLists) where !wanted.addresses.isEmpty && given.addresses.isEmpty {
