@@ -41,7 +41,8 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
             changed(h3, "systemctl stop ssh", "systemctl start ssh"):
         expect_refusal("SSH refused the login", "may not use sudo", "its SSH server cannot be reached")
     flood = "yes | head -c 20000000 >&2; echo the reason >&2; exit 1"
-    with changed(h1, f"mv ~admin/.bashrc /root/saved; echo '{flood}' > ~admin/.bashrc", "mv /root/saved ~admin/.bashrc"):
+    with changed(h1, f"mv ~admin/.bashrc ~admin/.bashrc.saved; echo '{flood}' > ~admin/.bashrc",
+                 "mv ~admin/.bashrc.saved ~admin/.bashrc"):
         output = shell.run("covey apply", status=1)
         assert "the reason" in output and len(output) < 5000, output
     known_hosts = shell.keys / "known_hosts"
