@@ -30,10 +30,17 @@ def test_cluster_survives_kills_and_restarts_with_its_data(env, directory):
     up.wait_for("its agent ended with signal 9")
     laptop.wait_until_healthy(["m1", "m2", "m3"])
 
+    # A member that is slow to stop keeps `covey up` from ending, and the next one from starting.
+    member = int(laptop.run("pgrep", "-f", "%s/.*/m1/.*server.yaml" % laptop.state).stdout)
+    os.kill(member, signal.SIGSTOP)
     up.send(signal.SIGINT)
-    up.wait(0)
+    up.wait_for("still stopping")
+    up.kill()
     assert "`covey up` is not running" in laptop.covey("status", code=14)
-    laptop.up()
+    up = laptop.start("up", "--timeout", "5m")
+    up.wait_for("still stopping")
+    os.kill(member, signal.SIGCONT)
+    up.wait_for("  ready: ")
     assert laptop.run("covey", "ctl", "get", "greeting").stdout == "greeting\nhello\n"
 
 

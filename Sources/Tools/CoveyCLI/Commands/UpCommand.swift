@@ -88,7 +88,7 @@ private struct UpCommand {
             }
         }
         let agents = LocalAgents(command)
-        try agents.checkPorts()
+        try agents.prepare()
         defer { agents.stop() }
         try agents.start()
         try agents.waitUntilListening()

@@ -13,6 +13,7 @@ import Planner
 final class LocalAgents {
     private var command: ClusterCommand
     private var processes: [String: SupervisedProcess] = [:]
+    private var treeLock: ProcessTreeLock?
     private var lastProblem = ""
 
     private var events: ProgressLog { ProgressLog(command.inventory) }
@@ -20,26 +21,34 @@ final class LocalAgents {
 
     init(_ command: ClusterCommand) { self.command = command }
 
-    /// The processes of a run that was just killed may still be stopping, so they get a moment.
-    func checkPorts() throws {
-        let end = Clock.monotonic() + 5 * Self.second
+    /// Waits for the agents and members of an earlier run, which may still be stopping, and checks that the ports are free.
+    func prepare() throws {
+        treeLock = try waitForProcesses()
         for host in command.inventory.hosts {
             let ports = [
                 ("agent", host.address, HostRecord.defaultPort), ("client", host.address, host.clientPort),
                 ("peer", host.address, host.peerPort), ("metrics", "127.0.0.1", host.metricsPort),
             ]
             for (kind, address, port) in ports {
-                while let reason = try Self.obstacle(address, port) {
-                    guard Clock.monotonic() < end else {
-                        throw OperationError(
-                            code: 3,
-                            text: "\(host.name) cannot listen on \(kind) port \(port) of \(address): \(reason). Is another local cluster "
-                                + "running? Otherwise choose another address or port in \(command.file.path):\(host.place.line)")
-                    }
-                    usleep(20_000)
-                }
+                guard let reason = try Self.obstacle(address, port) else { continue }
+                throw OperationError(
+                    code: 3,
+                    text: "\(host.name) cannot listen on \(kind) port \(port) of \(address): \(reason). Is another local cluster "
+                        + "running? Otherwise choose another address or port in \(command.file.path):\(host.place.line)")
             }
         }
+    }
+
+    private func waitForProcesses() throws -> ProcessTreeLock {
+        let path = command.directory.root + "/processes.lock"
+        var reporter = WaitReporter(since: Clock.monotonic())
+        let lock = try ProcessTreeLock.acquire(path, timeout: 90 * Self.second) {
+            if let line = reporter.line("agents or members are still stopping", at: Clock.monotonic()) { events.log(line) }
+        }
+        guard let lock else {
+            throw OperationError(code: 5, text: "processes that `covey up` started do not end; list them with: fuser -v \(path)")
+        }
+        return lock
     }
 
     private static func obstacle(_ address: String, _ port: Int) throws -> String? {
@@ -96,6 +105,7 @@ final class LocalAgents {
         }
     }
 
+    /// Returns when the members have ended too.
     func stop() {
         for process in processes.values { process.send(SIGTERM) }
         let end = Clock.monotonic() + 20 * Self.second
@@ -104,5 +114,7 @@ final class LocalAgents {
             usleep(10_000)
         }
         for process in processes.values { process.send(SIGKILL) }
+        treeLock = nil
+        do { _ = try waitForProcesses() } catch { events.log("! \(OperationError(error).text)") }
     }
 }
