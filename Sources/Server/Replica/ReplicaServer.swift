@@ -600,6 +600,8 @@ package final class ReplicaServer {
         func poll() {
             // Waits until the next leader is known, so that requests that arrive meanwhile can be forwarded.
             guard raft.isLeader || raft.leader == .none, !isStopped, loop.now < deadline else { return done() }
+            // When the whole cluster stops at once, no member is left to take over.
+            guard successor(of: identity.member) != nil else { return done() }
             loop.schedule(after: settings.heartbeat / 2, poll)
         }
         poll()
