@@ -77,7 +77,7 @@ def help_text(binary, *path):
 def problems(binary, arguments):
     path, usage = [], help_text(binary)
     for word in arguments:
-        has_subcommands = not path or re.search(r"^(COMMANDS|Available Commands):", usage, re.M)
+        has_subcommands = not path or re.search(r"^(COMMANDS|Commands|Available Commands):", usage, re.M)
         if not has_subcommands or not re.fullmatch(r"[a-z][-a-z]*", word):
             break
         parent, usage = usage, help_text(binary, *path, word)
@@ -102,13 +102,16 @@ def test_help_lists_every_command_with_examples_that_exist(binary):
     overview = help_text(binary)
     assert commands <= set(re.findall(r"^  ([a-z]+)  ", overview, re.M))
     assert max(map(len, overview.splitlines())) <= 80
-    # These have etcd's help texts.
-    for command in sorted(commands - {"ctl", "util", "server"}):
-        listed = help_text(binary, command).partition("\nCOMMANDS:\n")[2].partition("\n\n")[0]
-        for path in [[command, name] for name in re.findall(r"^\s+(\S+)", listed, re.M)] or [[command]]:
-            examples = re.findall(r"^\s+covey (%s.*)" % " ".join(path), help_text(binary, *path).partition("Examples:")[2], re.M)
+    for command in re.findall(r"^  ([a-z]+)  ", overview, re.M):
+        listed = help_text(binary, command).partition("\nCommands:\n")[2].partition("\n\n")[0]
+        for path in [[command]] + [[command, name] for name in re.findall(r"^  (\S+)", listed, re.M)]:
+            text = help_text(binary, *path)
+            examples = re.findall(r"^\s+covey (%s.*)" % " ".join(path), text.partition("Examples:")[2], re.M)
             assert examples, "covey %s has no example" % " ".join(path)
-            assert [problem for example in examples for problem in problems(binary, example.partition(" > ")[0].split())] == []
+            assert [problem for example in examples for problem in problems(binary, re.split(r" [>|] ", example)[0].split())] == []
+            # These have etcd's layouts.
+            if command not in ("ctl", "du", "quota", "util", "server"):
+                assert max(map(len, text.splitlines())) <= 80, text
 
 
 @pytest.mark.parametrize("line", [

@@ -42,6 +42,8 @@ import Proxies
         }
         if let code = ClusterCommands.run(words) { return code }
         let rest = Array(words.dropFirst())
+        // The cluster commands have their examples in their descriptions.
+        defer { if rest == ["--help"] || rest == ["-h"] { Help.printExamples(of: first) } }
         switch first {
         case "server":
             // Suggest a proxy command for a likely typo. Any other stray argument gets etcd's error.
@@ -101,7 +103,7 @@ import Proxies
             print(
                 "{\"schemaVersion\":1,\"version\":\"\(ReleaseVersion.covey)\",\"etcdAPI\":\"\(ReleaseVersion.etcd)\","
                     + "\"commit\":\"\(BuildCommit.hash)\",\"levels\":[\(levels)],\"platform\":\"linux/\(ReleaseVersion.architecture)\"}")
-        case ["--help"], ["-h"]: print("covey version [-o table|json]: print the version")
+        case ["--help"], ["-h"]: return ManualAndCompletion.help("version")
         default:
             ServerCommand.printError("covey version: only -o table and -o json are supported, not: \(words.joined(separator: " "))")
             return 2

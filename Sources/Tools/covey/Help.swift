@@ -83,6 +83,11 @@ enum Help {
         like that tool.
         """
 
+    static func printExamples(of command: String) {
+        let lines = examples.filter { $0.split(separator: " ").first == command[...] }
+        if !lines.isEmpty { print("\nExamples:" + lines.map { "\n  covey " + $0 }.joined()) }
+    }
+
     static let examples = """
         up
         up cluster.yaml --status-page off
@@ -91,7 +96,7 @@ enum Help {
         apply
         apply --dry-run
         apply --context staging --yes
-        adopt https://10.0.0.11:2379 --cacert ca.crt --cert root.crt --key root.key
+        adopt https://10.0.0.11:2379 --cacert ca.crt --cert me.crt --key me.key
         migrate --to covey --dry-run
         context ls
         context use staging
@@ -173,7 +178,20 @@ enum Help {
         agent --inventory off
         agent install
         agent uninstall
-        agent join --server 10.0.0.1:2376 --host kv1 --token - --ca-pin sha256:...
+        agent join --server ops:2376 --host kv1 --token - --ca-pin sha256:...
         agent release
+        ctl put greeting hello
+        ctl get --prefix /app/
+        ctl --context staging endpoint health
+        du /registry/ --depth 3
+        quota set /app/ 1GiB
+        quota ls
+        util snapshot status snapshot.db
+        util snapshot restore snapshot.db --data-dir restored
+        server --data-dir data
+        server --config-file etcd.yaml
+        man covey-apply | man -l -
+        completion bash > ~/.local/share/bash-completion/completions/covey
+        version -o json
         """.split(separator: "\n").map(String.init)
 }

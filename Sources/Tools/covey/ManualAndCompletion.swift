@@ -2,7 +2,6 @@
 // print help. The package contains the results; `covey man` lists the pages.
 
 import CLI
-import Compatibility
 import Daemon
 import Etcdctl
 import Etcdutl
@@ -32,11 +31,10 @@ enum ManualAndCompletion {
         return 0
     }
 
-    /// Prints the help of `covey man` or `covey completion`.
+    /// Prints the help of `covey man`, `covey completion` or `covey version`.
     static func help(_ name: String) -> Int32 {
         guard let command = everything.find([name]) else { unreachable("no command is called \(name)") }
-        let usage = LegacyEtcdctlHelpFormatter(root: everything, version: ReleaseVersion.covey, apiVersion: ReleaseVersion.etcd)
-        print(usage.text([name], command), terminator: "")
+        print(WrappedHelpFormatter(root: everything).text([name], command), terminator: "")
         return 0
     }
 
@@ -117,7 +115,7 @@ enum ManualAndCompletion {
             Command("completion", "bash|zsh|fish", "print completion for a shell"),
             Command(
                 "version", "", "print the version",
-                options: [Option("output", .text, default: "table", shorthand: "o", "table or json.", choices: ["table", "json"])]),
+                options: [Option("output", .text, default: "table", shorthand: "o", "Output format.", choices: ["table", "json"])]),
         ]
         return root
     }

@@ -60,7 +60,10 @@ package struct Subcommand: Sendable {
     private mutating func add(_ examples: [[String]], depth: Int) {
         let below = examples.filter { $0.dropFirst(depth).first == name }
         for index in subcommands.indices { subcommands[index].add(below, depth: depth + 1) }
-        let own = below.filter { words in !subcommands.contains { $0.name == words.dropFirst(depth + 1).first } }
+        // A group shows its own examples, and the first one of each subcommand.
+        let own =
+            below.filter { words in !subcommands.contains { $0.name == words.dropFirst(depth + 1).first } }
+            + subcommands.compactMap { subcommand in below.first { $0.dropFirst(depth + 1).first == subcommand.name } }
         guard !own.isEmpty else { return }
         definition.description +=
             (definition.description.isEmpty ? "" : "\n\n") + "Examples:" + own.map { "\n  covey " + $0.joined(separator: " ") }.joined()

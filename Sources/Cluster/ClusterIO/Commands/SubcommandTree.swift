@@ -1,7 +1,6 @@
 // Parses a command line and runs the matching command.
 
 import CLI
-import Compatibility
 import Operations
 
 package struct SubcommandTree: Sendable {
@@ -28,8 +27,7 @@ package struct SubcommandTree: Sendable {
                 if let code { TerminalOutput.end(typed.name, code) }
                 return code
             case .help(let path, let command):
-                let usage = LegacyEtcdctlHelpFormatter(root: self.command, version: ReleaseVersion.covey, apiVersion: ReleaseVersion.etcd)
-                TerminalOutput.data(usage.text(path, command))
+                TerminalOutput.data(WrappedHelpFormatter(root: self.command).text(path, command))
                 return 0
             case .unknownHelpTopic: return nil
             }
