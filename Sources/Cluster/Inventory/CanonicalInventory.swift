@@ -1,6 +1,7 @@
-// The canonical form of an inventory: JSON with every default written out, hosts sorted by name, sizes in bytes and durations in
-// nanoseconds. Two files with the same meaning therefore have the same digest. The digest excludes the uid and the generation, which only
-// identify the cluster and the version, and the hooks and SSH settings, which belong to one operator's file.
+// The canonical form of an inventory: JSON without the settings that have their defaults, with hosts sorted by name, sizes in bytes and
+// durations in nanoseconds. Two files with the same meaning therefore have the same digest, also in a release that has more settings. The
+// digest excludes the uid and the generation, which only identify the cluster and the version, and the hooks and SSH settings, which belong
+// to one operator's file.
 
 import Digest
 import Formats
@@ -23,10 +24,12 @@ package enum CanonicalInventory {
         case .integer(let value), .size(let value), .duration(let value): .number(value)
         case .fraction(let value): .number(String(value))
         case .list(let values): .array(values.map { node($0, at: path) })
-        case .table(let members), .record(let members):
+        case .table(let members): .object(members.map { JSONValue.Member($0.name, node($0.value, at: path + [$0.name])) })
+        case .record(let members):
             .object(
-                members.filter { !$0.value.isAbsent && !excluded.contains(path + [$0.name]) }
-                    .map { JSONValue.Member($0.name, node($0.value, at: path + [$0.name])) })
+                members.filter { !$0.value.isDefault && !excluded.contains(path + [$0.name]) }.sorted { $0.name < $1.name }
+                    .map { JSONValue.Member($0.name, node($0.value, at: path + [$0.name])) }
+                    .filter { $0.value.members?.isEmpty != true })
         }
     }
 }

@@ -1,4 +1,4 @@
-// Every key of an inventory. The canonical form and all listings use the order given here.
+// Every key of an inventory. All listings use the order given here.
 
 import BackupModel
 import CLI
@@ -70,7 +70,6 @@ package enum InventorySchema {
         SettingDefinition(
             "channel", .choice(["stable", "testing"]), default: "stable", pending: true, "Where new versions come from."
         ),
-        // These settings have no defaults, so that the digest of an inventory that omits them does not change.
         SettingDefinition(
             "accessLog", .choice(["writes", "reads", "all"]), becomes: "--access-log-calls",
             "Which requests the access log records: the client and the keys, never the values. Off if unset. See: covey who."),

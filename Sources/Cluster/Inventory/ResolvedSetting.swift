@@ -31,6 +31,8 @@ package struct ResolvedSetting: Sendable, Equatable {
 
     package var content: Content
     package var origin: SettingOrigin
+    /// The value is the setting's default, whether or not the file spells it out.
+    package var isDefault = false
 
     package init(_ content: Content, _ origin: SettingOrigin) {
         self.content = content

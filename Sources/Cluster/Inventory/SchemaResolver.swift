@@ -55,7 +55,14 @@ struct SchemaResolver {
             problems.append(
                 InventoryProblem(.warning, at: node?.place ?? place, path, "has no effect in this version"))
         }
-        if isGiven || setting.shape.settings != nil { return resolve(node, setting.shape, at: path, place: place) }
+        if setting.shape.settings != nil { return resolve(node, setting.shape, at: path, place: place) }
+        let fallback = defaultValue(of: setting, path, place)
+        var value = isGiven ? resolve(node, setting.shape, at: path, place: place) : fallback
+        value.isDefault = value.content == fallback.content
+        return value
+    }
+
+    private mutating func defaultValue(of setting: SettingDefinition, _ path: String, _ place: SourcePosition) -> ResolvedSetting {
         if case .table = setting.shape { return ResolvedSetting(.table([]), .defaults) }
         if case .list = setting.shape { return ResolvedSetting(.list([]), .defaults) }
         guard let text = setting.defaultText else { return ResolvedSetting(.absent, .defaults) }

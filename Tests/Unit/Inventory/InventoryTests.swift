@@ -243,6 +243,8 @@ import Testing
             metadata: {generation: 7, name: main}
             """)
         #expect(first.digest == other.digest)
+        // Clusters store digests, so no release may change this one.
+        #expect(first.digest.hex == "9e0f8687b8696bbf04e5306214f9288fc479d6e2844a4f1e16c81799cda4e259")
         #expect(other.generation == 7)
         #expect(try inventory(threeHosts("storage: {quota: 4GiB}")).digest != first.digest)
     }
