@@ -16,6 +16,7 @@ enum ClusterCommands {
     static func run(_ words: [String]) -> Int32? {
         // Internal commands, which only Covey itself invokes.
         if words.first == MemberProcess.subcommandName { return MemberProcess.execServer(Array(words.dropFirst())) }
+        if words.first == DependentCommand.name { return DependentCommand.attach(Array(words.dropFirst())).flatMap(tree.run) ?? 1 }
         return AgentSubcommands.runInternalCommand(words) ?? tree.run(words)
     }
 }

@@ -110,8 +110,7 @@ private struct UpCommand {
         else { return }
         func run(_ words: String...) throws -> ChildProcess.Outcome {
             let options = ["-f", command.file.path, "--state-dir", command.values.text("state-dir"), "--soak", "0s"]
-            // Its progress goes to standard error. The plan is of no interest here.
-            return try PipedProcess.run([FileSystem.linkTarget("/proc/self/exe")] + words + options, input: []).outcome
+            return try DependentCommand.run(words + options)
         }
         var outcome = try run("apply")
         // An earlier run was killed during the bootstrap.
