@@ -11,7 +11,7 @@ import Testing
 
     @Test func `the reason is printed after three seconds, when it changes, and every half minute`() {
         var waiting = WaitReporter(since: seconds(0))
-        #expect(waiting.line("a", at: seconds(2)) == nil)
+        #expect(waiting.line("a", at: seconds(1)) == nil)
         #expect(waiting.line("a", at: seconds(3)) == "waiting (3 s): a")
         #expect(waiting.line("b", at: seconds(4)) == nil, "a reason that keeps changing is rate-limited")
         #expect(waiting.line("b", at: seconds(13)) == "waiting (13 s): b")

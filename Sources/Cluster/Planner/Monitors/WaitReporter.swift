@@ -1,4 +1,4 @@
-// Reports why a command is waiting: after three seconds, again when the reason changes, and otherwise every 30 seconds. It also detects
+// Reports why a command is waiting: after two seconds, again when the reason changes, and otherwise every 30 seconds. It also detects
 // that waiting is pointless because a server is in a crash loop.
 
 import AgentProtocol
@@ -6,7 +6,7 @@ import Protobuf
 
 /// Decides when to print a line. Times are monotonic nanoseconds.
 package struct WaitReporter: Sendable {
-    package static let initialDelay: UInt64 = 3_000_000_000
+    package static let initialDelay: UInt64 = 2_000_000_000
     /// The minimum time before a changed reason is printed. Without it, every change of a number in the reason would print a line.
     private static let changed: UInt64 = 10_000_000_000
     private static let unchanged: UInt64 = 30_000_000_000

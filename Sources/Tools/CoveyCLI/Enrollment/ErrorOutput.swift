@@ -3,6 +3,7 @@
 import ClusterIO
 import Glibc
 import Linux
+import Planner
 
 final class ErrorOutput: Sendable {
     /// The descriptor for the command's stderr.
@@ -15,7 +16,6 @@ final class ErrorOutput: Sendable {
 
     /// The reason for a failure comes last, after whatever the login has printed.
     private static let tailMax = 2_000
-    private static let progressSeconds = 5
 
     /// `host` is nil if the caller reports the progress.
     init(waitingFor host: String?) throws(SystemError) {
@@ -30,16 +30,11 @@ final class ErrorOutput: Sendable {
 
     private static func collect(from descriptor: Int32, into tail: Tail, _ host: String?) {
         var buffer = [UInt8](repeating: 0, count: 65_536)
-        let start = Clock.monotonic()
-        var reported = 0
+        var reporter = WaitReporter(since: Clock.monotonic())
         while true {
-            let seconds = Int((Clock.monotonic() - start) / 1_000_000_000)
-            if let host, seconds >= reported + progressSeconds {
-                reported = seconds
-                TerminalOutput.error("still waiting for \(host), after \(seconds) s\n")
-            }
+            if let host, let line = reporter.line("a command on \(host)", at: Clock.monotonic()) { TerminalOutput.error(line + "\n") }
             var entry = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
-            guard unsafe poll(&entry, 1, 1_000) > 0 else { continue }
+            guard unsafe poll(&entry, 1, 250) > 0 else { continue }
             let count = unsafe read(descriptor, &buffer, buffer.count)
             if count < 0, errno == EINTR { continue }
             guard count > 0 else { return }
