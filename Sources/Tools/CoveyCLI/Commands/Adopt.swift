@@ -36,6 +36,9 @@ extension Subcommand {
                 Option("cacert", .text, "CA bundle that verifies the members' server certificates."),
                 Option("cert", .text, "Client certificate. If authentication is enabled, it must be root's."),
                 Option("key", .text, "Private key of the client certificate."),
+                Option("ssh-user", .text, "The SSH user: root, or one who may use sudo without a password."),
+                Option("ssh-port", .text, "The SSH port."), Option("ssh-key", .text, "The SSH private key."),
+                Option("ssh-jump", .text, "The SSH jump host, as USER@HOST:PORT."),
                 Option(
                     "remote-shell", .text, "Command to use instead of ssh to reach a host. HOST in it is replaced by the member's name."),
                 Option("yes", .bool, "Adopt the cluster instead of only showing what would be done."),
@@ -84,7 +87,9 @@ private struct AdoptCommand {
         let existing = try FileSystem.exists(path) ? InventoryFile.read(path).inventory : nil
         let name = existing?.name ?? values.text("name")
         guard ValidatedName(name) != nil else { throw OperationError(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
-        var draft = AdoptionDraft(name, try members())
+        let (settings, sshLine) = try sshSettings(existing)
+        let ssh = SSHTransport(settings, inventoryPath: path, remoteShell: values.text("remote-shell"))
+        var draft = AdoptionDraft(name, try members(ssh), ssh: sshLine)
         if let existing { draft.compare(with: existing, at: path) }
         if draft.clientsUseTLS { try requireCredentials() }
         let inventory = try existing ?? writeDraft(draft)
@@ -102,7 +107,28 @@ private struct AdoptCommand {
 
     // MARK: Inspecting
 
-    private func members() throws -> [AdoptionDraft.Member] {
+    /// The settings from the options or the existing inventory, and the line that a new inventory needs for them.
+    private func sshSettings(_ existing: Inventory?) throws -> (SSHSettings, line: String) {
+        let given = ["user", "port", "key", "jump"].filter { values.isSet("ssh-" + $0) }.map { key in
+            let value = values.text("ssh-" + key)
+            return (key, key == "key" && !value.hasPrefix("~") ? StateDirectory.absolute(value) : value)
+        }
+        guard !given.isEmpty else { return (existing?.ssh ?? SSHSettings(), "") }
+        // The options are validated like the settings that they become.
+        let sample = StarterInventory(name: "main", addresses: ["192.0.2.1"], uid: ClusterCommand.newUID(), ssh: given)
+        let settings: SSHSettings
+        do throws(InventoryFile.Failure) { settings = try InventoryFile.parse(Array(sample.text.utf8), "SSH options").inventory.ssh } catch
+        {
+            throw OperationError(code: 2, text: error.description)
+        }
+        guard existing == nil || existing?.ssh == settings else {
+            throw OperationError(
+                code: 2, text: "the SSH options differ from spec.ssh in \(path). Omit them, or set there:\n\(sample.sshLine)")
+        }
+        return (settings, sample.sshLine)
+    }
+
+    private func members(_ ssh: SSHTransport) throws -> [AdoptionDraft.Member] {
         let responses = BlockingQueue<Result<[ClusterMember], ClientError>>()
         var configuration = ClientConfiguration(endpoints: endpoints, timeout: .seconds(10))
         configuration.tls = credentials.tls
@@ -112,7 +138,6 @@ private struct AdoptCommand {
         }
         let found = try responses.takeAll()?.first?.get() ?? []
         client.close()
-        let ssh = SSHTransport(remoteShell: values.text("remote-shell"))
         let members = found.map {
             AdoptionDraft.Member(name: $0.name, peerURLs: $0.peerURLs, clientURLs: $0.clientURLs, isLearner: $0.isLearner)
         }

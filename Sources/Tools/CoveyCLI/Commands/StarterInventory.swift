@@ -26,12 +26,16 @@ struct StarterInventory {
     /// The kernel gives ports from 32768 up to outgoing connections.
     private static func localPortBase(_ number: Int) -> Int { number == 4 ? 20_010 : number * 10_000 }
 
+    /// A line below `spec`, or nothing.
+    var sshLine: String {
+        ssh.isEmpty ? "" : "  ssh: {\(ssh.map { "\($0.key): \(Self.quoted($0.value))" }.joined(separator: ", "))}\n"
+    }
+
     var text: String {
         var out = "# covey schema prints all keys; covey plan --explain KEY describes one.\n"
         out += "metadata: {name: \(Self.quoted(name)), uid: '\(uid)'}\nspec:\n"
         guard addresses.isEmpty else {
-            if !ssh.isEmpty { out += "  ssh: {\(ssh.map { "\($0.key): \(Self.quoted($0.value))" }.joined(separator: ", "))}\n" }
-            return out + "  hosts:\n" + addresses.enumerated().map { "    kv\($0 + 1): \(Self.quoted($1))\n" }.joined()
+            return out + sshLine + "  hosts:\n" + addresses.enumerated().map { "    kv\($0 + 1): \(Self.quoted($1))\n" }.joined()
         }
         out += "  supervisor: processes\n  hosts:\n"
         for number in 1...4 {

@@ -19,7 +19,7 @@ struct SSHTransport: Sendable {
         case local(StateDirectory)
     }
 
-    private let route: Route
+    private var route: Route
 
     /// The exit codes of ssh itself, and of `asRoot` when sudo refuses.
     private static let (sshFailure, sudoFailure): (Int32, Int32) = (255, 77)
@@ -32,16 +32,18 @@ struct SSHTransport: Sendable {
     /// A compromised host must not be able to exhaust this machine's memory.
     private static let outputMax = 4 << 20
 
-    /// For hosts that no inventory describes yet.
-    init(remoteShell: String) { route = remoteShell.isEmpty ? .ssh(SSHSettings()) : .remoteShell(remoteShell) }
+    /// A relative path of the key starts at the inventory's directory.
+    init(_ settings: SSHSettings, inventoryPath: String, remoteShell: String) {
+        var settings = settings
+        if let key = settings.key, !key.hasPrefix("/"), !key.hasPrefix("~"), inventoryPath.contains("/") {
+            settings.key = FileSystem.parent(of: inventoryPath) + "/" + key
+        }
+        route = remoteShell.isEmpty ? .ssh(settings) : .remoteShell(remoteShell)
+    }
 
     init(_ file: InventoryFile, _ directory: StateDirectory, remoteShell: String) {
-        var settings = file.inventory.ssh
-        if let key = settings.key, !key.hasPrefix("/"), !key.hasPrefix("~"), file.path.contains("/") {
-            settings.key = FileSystem.parent(of: file.path) + "/" + key
-        }
-        route =
-            !remoteShell.isEmpty ? .remoteShell(remoteShell) : file.inventory.supervisor == .processes ? .local(directory) : .ssh(settings)
+        self.init(file.inventory.ssh, inventoryPath: file.path, remoteShell: remoteShell)
+        if remoteShell.isEmpty, file.inventory.supervisor == .processes { route = .local(directory) }
     }
 
     /// Only ssh can run scripts, because nothing is known about how another remote shell treats its arguments.
@@ -150,7 +152,8 @@ struct SSHTransport: Sendable {
             return error(Self.unknownHostKey, "Log in once, and compare the fingerprint: \(login)", code: 3)
         }
         if says("Permission denied", "Too many authentication") {
-            return error("SSH refused the login", "Check spec.ssh.user and spec.ssh.key, or add the key to your SSH agent.", code: 3)
+            let names = settings.jump == nil ? "spec.ssh.user" : "spec.ssh.user, the user in spec.ssh.jump,"
+            return error("SSH refused the login", "Check \(names) and spec.ssh.key, or add the key to your SSH agent.", code: 3)
         }
         if says("connect to host", "Could not resolve", "forwarding failed") {
             return error("its SSH server cannot be reached", "Check the address, spec.ssh.port, spec.ssh.jump and the firewall.", code: 3)
