@@ -88,6 +88,8 @@ def test_contexts_terminals_and_client_certificates(env, directory):
     assert has_keys(elsewhere) and not has_keys(staging.operator)
     assert not has_keys(elsewhere, COVEY_CONTEXT=second["name"]) and has_keys(operator, COVEY_CONTEXT="main")
     assert "another cluster.yaml" in staging.operator.run("covey", "apply", variables={"COVEY_CONTEXT": "main"}, code=2)
+    both = {**operator.client_variables(), "COVEY_CONTEXT": second["name"]}
+    assert "names other servers" in elsewhere.run("covey", "ctl", "del", "data/00", variables=both, code=2)
     assert has_keys(staging.operator, "--context", "main", COVEY_CONTEXT=second["name"])
     assert "commands still use cluster.yaml" in operator.covey("context", "use", second["name"])
     assert not has_keys(elsewhere) and has_keys(operator)

@@ -85,6 +85,13 @@ package struct ClientEnvironment {
             }
             return words
         }
+        if context == nil, value(of: "--endpoints") == nil, let name = ProcessEnvironment["COVEY_CONTEXT"], let found = try find(),
+            !Set(given.split(separator: ",")).isSubset(of: found.endpoints.split(separator: ","))
+        {
+            throw OperationError(
+                code: 2,
+                text: "COVEY_CONTEXT selects \(name), but ETCDCTL_ENDPOINTS names other servers. Unset one, or add --context \(name)")
+        }
         // These endpoints may have nothing to do with the cluster, so its problems matter only if it was named.
         guard !hasTLS, let found = context == nil ? bestEffort(find) ?? nil : try find(),
             Set(given.split(separator: ",")).isSubset(of: found.endpoints.split(separator: ","))
