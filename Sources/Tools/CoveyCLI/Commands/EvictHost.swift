@@ -31,10 +31,12 @@ extension ClusterCommand {
             throw OperationError(code: 3, text: "--rotate-cas needs the CA keys. Nothing was changed. To evict \(name) from here, omit it")
         }
         try await HostEviction.run(name, session.coordinator)
+        let roles = [CARole.peer, .client].filter { rotates && CARotationProcedure.obstacle(CAKind($0), inventory) == nil }
         var rotated: [CARole] = []
-        defer { TerminalOutput.data(EvictionChecklist(session).text(name, rotated: rotated)) }
-        guard rotates else { return 0 }
-        for role in [CARole.peer, .client] where CARotationProcedure.obstacle(CAKind(role), inventory) == nil {
+        defer {
+            TerminalOutput.data(EvictionChecklist(session).text(name, rotated: rotated, skipped: Array(roles.dropFirst(rotated.count))))
+        }
+        for role in roles {
             let rotation = try CARotationProcedure(CAKind(role), in: directory, quietPeriod: 0, waived: [], isCompromised: true)
             try await session.coordinator.run(rotation)
             rotated.append(role)
@@ -57,7 +59,7 @@ struct EvictionChecklist {
         TerminalOutput.data("No CA was rotated. To do that: \(Remedy.evict(host: name).command(file: file)) --rotate-cas\n")
     }
 
-    fileprivate func text(_ name: String, rotated: [CARole]) -> String {
+    fileprivate func text(_ name: String, rotated: [CARole], skipped: [CARole] = []) -> String {
         let inventory = session.reader.record?.inventory.inventory ?? session.inventory
         let option = file == Remedy.defaultFile ? "" : " -f \(file)"
         var items = [
@@ -78,6 +80,9 @@ struct EvictionChecklist {
                 items.append("The \(role.rawValue) certificates of \(name) are from an external CA, and still work. Revoke them there.")
             } else if rotated.contains(role) {
                 if role == .client { items.append("Clients: the old CA is no longer trusted. Give each the new CA and a new certificate.") }
+            } else if skipped.contains(role) {
+                items.append(
+                    "The rotation of the \(role.rawValue) CA is not done: covey certs rotate-ca \(role.rawValue) --compromised\(option)")
             } else if role == .client {
                 let action = settings.files == nil ? "covey certs rotate-ca client\(option)" : "replace the CA in spec.tls.clientCA"
                 items.append(

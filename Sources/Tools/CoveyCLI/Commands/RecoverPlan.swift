@@ -99,7 +99,7 @@ private struct RecoverPlanCommand {
         var plan = try planner.plan(assessment, view)
         plan.excluded = command.values.list("exclude")
         guard case .lacks(let count, let names) = assessment.verdict else { return try show(plan, waitingFor: [], 0) }
-        let awaited = names.filter { !plan.excluded.contains($0) }
+        let awaited = names.filter { !plan.excluded.contains($0) && view.record?.evicted.contains($0) != true }
         return try show(plan, waitingFor: awaited.count < count ? [] : awaited, count)
     }
 
