@@ -51,7 +51,7 @@ package struct Coordinator: Sendable {
     }
 
     /// A CA that was rotated away may have been stolen. A machine that still has it is treated like one that has lost the key.
-    func retireReplacedCAs(_ record: ClusterRecord?) throws(OperationError) {
+    package func retireReplacedCAs(_ record: ClusterRecord?) throws(OperationError) {
         guard let record, let certificates = environment.certificates else { return }
         for role in try certificates.retireReplacedCAs(record) {
             console.log("! another machine has rotated the \(role.rawValue) CA, so this machine's copy is no longer used")

@@ -79,7 +79,7 @@ extension ClusterCommand {
         return run { command, session in
             do throws(OperationError) { return try await Self.recordKit(session) } catch {
                 let confirm = Remedy.exportRecoveryKit.command(file: command.file.path) + " --stored"
-                session.console.log("! the kit is complete, but the cluster has not recorded that. Run later: \(confirm)\n\(error.text)")
+                session.console.log("! the kit was written, but the cluster has not recorded that. Run later: \(confirm)\n\(error.text)")
                 return 0
             }
         }
@@ -89,6 +89,14 @@ extension ClusterCommand {
         let view = await session.reader.observe(.hosts)
         _ = try session.coordinator.checking { try view.activeMembership() }
         if view.record?.hasRecoveryKit != true {
+            try session.coordinator.retireReplacedCAs(view.record?.content)
+            let lost = (session.coordinator.environment.certificates?.lostCAs ?? []).map(\.rawValue)
+            guard lost.isEmpty else {
+                throw OperationError(
+                    code: 3,
+                    text: "the current \(lost.joined(separator: " and ")) CA's key is not on this machine, so no kit from here has it. "
+                        + "Export the kit where the key is, or replace the CA: covey certs rotate-ca \(lost[0])")
+            }
             try await session.coordinator.run(RecordUpdate(["kit", "stored"]) { $0.hasRecoveryKit = true }, view: view)
         }
         session.console.log("the cluster records that its recovery kit is stored")
