@@ -81,28 +81,23 @@ package final class DiskLog {
     package static func create(_ directory: String, firstSegment: Bytes, _ options: LogOptions = LogOptions())
         throws(LogError)
     {
-        if try disk({ () throws(SystemError) in try FileSystem.entryExists(directory) }) {
-            let names = try disk { () throws(SystemError) in try FileSystem.names(in: directory) }
-            guard names.isEmpty else { throw .exists(directory) }
-        }
+        // The segment is written under another name and then renamed, so that a crash never leaves a partial log. That happens inside
+        // the directory, which may be a mount point or the only place that the server may write to.
+        let temporaryName = "first.tmp"
+        let names = try disk { () throws(SystemError) in try FileSystem.namesIfExists(in: directory) }
+        guard names.allSatisfy([temporaryName, "lost+found"].contains) else { throw .exists(directory) }
         try disk { () throws(SystemError) in
-            // Build the log in a temporary directory and rename it, so that a crash never leaves a partial log.
-            let building = directory + ".tmp"
-            if try !FileSystem.makeDirectory(building) {
-                for name in try FileSystem.names(in: building) { try FileSystem.remove(building + "/" + name) }
-            }
-            let name = WALSegmentName(sequence: 0, firstIndex: 0)
+            let path = directory + "/" + temporaryName
+            if try FileSystem.makeDirectory(directory) { try FileSystem.syncDirectory(FileSystem.parent(of: directory)) }
+            try FileSystem.remove(path)
             do {
-                let path = building + "/" + name.description
                 try prepare(path, options)
                 var segment = try SegmentFile(DiskFile(opening: path, O_RDWR), at: 0, bypassingCache: options.bypassesCache)
                 try segment.append(firstSegment, firstSegment.indices, .logWrite)
                 try segment.sync(.logSync)
             }
-            try FileSystem.syncDirectory(building)
-            try FileSystem.removeEmptyDirectory(directory)
-            try FileSystem.rename(building, to: directory)
-            try FileSystem.syncDirectory(FileSystem.parent(of: directory))
+            try FileSystem.rename(path, to: directory + "/" + WALSegmentName(sequence: 0, firstIndex: 0).description)
+            try FileSystem.syncDirectory(directory)
         }
     }
 

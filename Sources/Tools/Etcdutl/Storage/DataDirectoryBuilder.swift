@@ -31,7 +31,7 @@ final class DataDirectoryBuilder {
     private static let partName = ".part"
     private static let ownNames: Set<String> = ["member"]
     private static let ownMemberNames: Set<String> = [
-        "wal", "wal.tmp", "snap", "store", "store.tmp", "covey.json", "covey.json.tmp", "lock",
+        "wal", "snap", "store", "store.tmp", "covey.json", "covey.json.tmp", "lock",
     ]
 
     /// Prepares a temporary directory for `directory`. `isOurs`: true for a Covey data directory, false for an etcd one.
