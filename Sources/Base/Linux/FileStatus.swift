@@ -15,6 +15,7 @@ package struct FileStatus: Sendable {
     /// Differs whenever the file was written or replaced, or its mode or owner has changed.
     package let stamp: [Int64]
 
+    package var device: Int64 { stamp[0] }
     package var isDirectory: Bool { mode & S_IFMT == S_IFDIR }
     package var isRegularFile: Bool { mode & S_IFMT == S_IFREG }
 

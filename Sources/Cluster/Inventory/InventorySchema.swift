@@ -160,9 +160,10 @@ package enum InventorySchema {
     private static let storage: [SettingDefinition] = [
         SettingDefinition(
             "dataDir", .text(.path), follows: "/var/lib/covey/NAME", becomes: "--data-dir, RequiresMountsFor=",
-            "The member's data directory. Local clusters keep their data in their state directory."),
+            "The member's data directory, which may be a mount point. Local clusters keep their data in their state directory."),
         SettingDefinition(
-            "walDir", .text(.path), becomes: "--wal-dir", "The WAL directory, if it is on a separate disk."),
+            "walDir", .text(.path), becomes: "--wal-dir",
+            "The WAL directory, if it is on a separate disk: a directory below the mount point."),
         SettingDefinition(
             "quota", .size(16 << 20...1 << 40), default: "8GiB", becomes: "--quota-backend-bytes",
             "Database size at which writes are refused."),

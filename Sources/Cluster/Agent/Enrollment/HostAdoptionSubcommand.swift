@@ -145,10 +145,8 @@ struct HostAdoptionSubcommand {
     // MARK: Preparing
 
     func prepare(_ input: JSONValue) throws {
-        guard let cluster = input["cluster"]?.string, ValidatedName(cluster) != nil, let files = input["files"]?.members,
-            let data = input["data"]?.array
+        guard let cluster = input["cluster"]?.string, ValidatedName(cluster) != nil, let files = input["files"]?.members
         else { throw Refusal(description: "the prepare request is incomplete") }
-        let dataPaths = try data.map(path)
         let users = files.isEmpty ? [] : try servers(input).accepted.map(\.user)
         let links = try files.map { file in
             guard isPlainName(file.name) else { throw Refusal(description: "\(QuotedScalar.text(file.name)) is not a file name") }
@@ -162,7 +160,6 @@ struct HostAdoptionSubcommand {
             try FileSystem.remove("\(directory)/\(link.name)")
             try FileSystem.makeSymbolicLink("\(directory)/\(link.name)", to: directories.root + link.target)
         }
-        try allowDataAccess(cluster, dataPaths)
     }
 
     private func path(_ value: JSONValue) throws -> String {
@@ -189,17 +186,5 @@ struct HostAdoptionSubcommand {
                     + "does not follow; give etcd the path of the file itself, or let root own that directory")
         }
         return target
-    }
-
-    /// Adds data directories outside the usual ones to the agent's writable paths. This takes effect when enrollment restarts the agent.
-    private func allowDataAccess(_ cluster: String, _ data: [String]) throws {
-        let usual = ["/var/lib/covey/", "/var/lib/etcd/"]
-        let others = data.filter { path in !usual.contains { (path + "/").hasPrefix($0) } }
-        let path = "\(directories.root)/etc/systemd/system/covey-agent.service.d/40-data-\(cluster).conf"
-        guard !others.isEmpty else { return }
-        try FileSystem.makeDirectories(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]), mode: 0o755)
-        let text =
-            "# Data of the adopted member of cluster \(cluster).\n[Service]\nReadWritePaths=-\(others.joined(separator: " -"))\n"
-        try FileSystem.write(Array(text.utf8), to: path, mode: 0o644)
     }
 }

@@ -85,5 +85,8 @@ package struct ClusterPaths: Sendable, Equatable {
 
     package func data(_ inventory: Inventory?) -> String { agent.root + (inventory?.dataDirectory ?? "/var/lib/covey/" + cluster) }
     /// Nil if the write-ahead log is inside the data directory.
+    /// Only then is the directory above the data Covey's, too.
+    package func hasDefaultData(_ inventory: Inventory?) -> Bool { data(inventory) == data(nil) }
+
     package func separateLog(_ inventory: Inventory?) -> String? { inventory?.walDirectory.map { agent.root + $0 } }
 }

@@ -13,9 +13,9 @@ package struct MemberData {
 
     package init(_ machine: Machine) { self.machine = machine }
 
-    /// The label is beside the data, except for an adopted member, whose directories are not Covey's.
+    /// The label is beside the data if that directory is Covey's.
     func labelFile(_ inventory: Inventory?) -> String {
-        inventory?.adoptedUnit(of: machine.name) == nil
+        machine.paths.hasDefaultData(inventory)
             ? machine.paths.data(inventory) + ".identity.json" : machine.paths.records + "/identity.json"
     }
 

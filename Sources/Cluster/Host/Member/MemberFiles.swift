@@ -82,16 +82,29 @@ package struct MemberFiles {
 
     /// Directories that the unit does not create must exist and belong to the server before it starts.
     package func createDataDirectories(_ inventory: Inventory) throws(AgentError) {
+        if let log = machine.paths.separateLog(inventory), inventory.adoptedUnit(of: machine.name) == nil { try checkCanMove(log) }
         let data = machine.paths.data(inventory)
-        let isOwn = inventory.dataDirectory != "/var/lib/covey/\(inventory.name)" || machine.backend.name == "processes"
+        let isOwn = !machine.paths.hasDefaultData(inventory) || machine.backend.name == "processes"
         let watermarkDirectories = machine.backend.name == "processes" ? [machine.paths.ackWatermarkDirectory] : []
         let all = (isOwn ? [data] : []) + watermarkDirectories + (inventory.walDirectory.map { [machine.paths.root + $0] } ?? [])
-        for directory in all where try !machine.exists(directory) {
+        for directory in all {
+            // An administrator may have created the directory, or mounted a new disk there.
+            let isEmpty = try machine.perform { try FileSystem.namesIfExists(in: directory).allSatisfy { $0 == "lost+found" } }
+            guard try !machine.exists(directory) || isEmpty && inventory.adoptedUnit(of: machine.name) == nil else { continue }
             try machine.perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o755) }
             try machine.perform { try FileSystem.setMode(directory, 0o700) }
             try machine.chownToServer(directory)
             try machine.makeParentTraversable(of: directory)
         }
+    }
+
+    /// The quarantine and recoveries rename the directory of a separate log.
+    private func checkCanMove(_ log: String) throws(AgentError) {
+        let isMountPoint = try machine.perform {
+            try FileSystem.exists(log) && FileSystem.status(log).device != FileSystem.status(FileSystem.parent(of: log)).device
+        }
+        guard isMountPoint else { return }
+        throw AgentError(.refused, "\(log) on \(machine.name) is a mount point; set spec.storage.walDir to a directory below it")
     }
 
     /// Written beside the rendered files, for `covey status` on the host.

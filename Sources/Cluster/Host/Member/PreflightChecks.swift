@@ -119,9 +119,19 @@ package struct PreflightChecks {
             "disk.filesystem", name == "nfs" ? .fail : .warn, name, "use a local file system for the data: ext4 or xfs")
     }
 
+    /// The data directory is given to the server's user and closed to others, so it must not be shared.
+    private func foreignFilesCheck(_ path: String) -> AgentPB.Check {
+        let names: [String]
+        do throws(SystemError) { names = try FileSystem.namesIfExists(in: path) } catch { return check("data.empty", .fail, "\(error)") }
+        guard let foreign = names.first(where: { name in !["lost+found", "quarantine", "member.", "."].contains(where: name.hasPrefix) })
+        else { return check("data.empty", .pass, path) }
+        return check(
+            "data.empty", .fail, "\(path) contains other files, such as \(foreign)", "set spec.storage.dataDir to a directory of its own")
+    }
+
     /// The advice never touches data that a server is using.
     private func emptyDataCheck(_ path: String, isInUse: Bool) -> AgentPB.Check {
-        guard FileSystem.mayExist(path + "/member") else { return check("data.empty", .pass, path) }
+        guard FileSystem.mayExist(path + "/member") else { return foreignFilesCheck(path) }
         let owner: String
         do throws(SystemError) { owner = try WALMemberIdentity(log: path + "/member/wal").map { "the data of \($0)" } ?? "data" } catch {
             return check("data.empty", .fail, "\(error)")

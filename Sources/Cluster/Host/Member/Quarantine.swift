@@ -1,6 +1,6 @@
 // Data that was moved aside. The agent never deletes it.
 //
-//     /var/lib/covey/quarantine/TIME-REASON/{member,manifest.json}     or below the data directory, if that is a mount point
+//     /var/lib/covey/quarantine/TIME-REASON/{member,manifest.json}     or below the data directory, if that is a mount point or elsewhere
 //     WAL.quarantine-TIME-REASON                                       the entry's write-ahead log, if that has its own directory
 
 import AgentCore
@@ -18,7 +18,10 @@ package struct Quarantine {
     package init(_ machine: Machine) { self.machine = machine }
 
     private var data: String { machine.paths.data(machine.inventory) }
-    private var directories: [String] { [FileSystem.parent(of: data), data].map { $0 + "/quarantine" } }
+    /// In the order of preference.
+    private var directories: [String] {
+        (machine.paths.hasDefaultData(machine.inventory) ? [FileSystem.parent(of: data), data] : [data]).map { $0 + "/quarantine" }
+    }
     private func separateLog(of name: String) -> String? { machine.paths.separateLog(machine.inventory).map { "\($0).quarantine-\(name)" } }
 
     /// Moves the member's data into a new entry, and returns the entry's path.
@@ -33,7 +36,7 @@ package struct Quarantine {
         ])
         let path = try machine.perform {
             do { return try move(to: "\(directories[0])/\(name)", manifest) } catch let error as SystemError
-                where [EXDEV, EROFS].contains(error.code)
+                where error.code == EXDEV && directories.count > 1
             {
                 return try move(to: "\(directories[1])/\(name)", manifest)
             }

@@ -92,9 +92,6 @@ package enum UnitFiles {
         StateDirectory=covey-agent
         StateDirectoryMode=0700
         UMask=0022
-        ReadWritePaths=/etc/covey /var/lib/covey -/var/lib/covey-backup -/etc/systemd/system -/etc/tmpfiles.d -/etc/kubernetes
-        # The usual data directory of members adopted with `covey adopt`.
-        ReadWritePaths=-/var/lib/etcd
         WatchdogSec=60
         Restart=on-failure
         RestartSec=5
@@ -109,6 +106,9 @@ package enum UnitFiles {
         Environment=LIBDISPATCH_LOG=NO
 
         \(hardening)
+        # The inventory may put the data anywhere, and the agent creates, quarantines and restores it there.
+        ProtectSystem=full
+        ReadWritePaths=/etc/covey -/etc/systemd/system -/etc/tmpfiles.d -/etc/kubernetes
         CapabilityBoundingSet=CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER
         RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
         SystemCallFilter=@system-service

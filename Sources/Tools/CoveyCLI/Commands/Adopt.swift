@@ -222,7 +222,6 @@ private struct AdoptCommand {
         try command.directory.create()
         if !inventory.clientCA.isNone { try saveCredentials(command.directory) }
         let ssh = SSHTransport(command.file, command.directory, remoteShell: values.text("remote-shell"))
-        let data = [inventory.dataDirectory] + (inventory.walDirectory.map { [$0] } ?? [])
         for host in inventory.voters {
             let files = (draft.certificates[host.name] ?? [:]).sorted { $0.key < $1.key }
             _ = try ssh.run(
@@ -230,7 +229,6 @@ private struct AdoptCommand {
                 .object([
                     .init("cluster", .string(inventory.name)), .init("peerPort", .number(host.peerPort)),
                     .init("files", .object(files.map { .init($0.key, .string($0.value)) })),
-                    .init("data", .array(data.map { .string($0) })),
                 ]))
         }
         let enrolled = try EnrollCommand(
