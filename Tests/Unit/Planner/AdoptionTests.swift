@@ -75,7 +75,12 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
 
         members[2].process = nil
         draft.compare(with: try parsed(AdoptionDraft("main", members).text), at: "cluster.yaml")
-        #expect(draft.refusals.count == 1 && draft.refusals[0].contains("kv3 listens on: add clientListen"), "\(draft.refusals)")
+        #expect(draft.refusals.count == 1 && draft.refusals[0].contains("kv3 as it runs: set clientListen"), "\(draft.refusals)")
+
+        members[0].process?.arguments = ["--listen-metrics-urls=http://127.0.0.1:9379"]
+        draft = AdoptionDraft("main", members)
+        draft.compare(with: inventory, at: "cluster.yaml")
+        #expect(draft.refusals.count == 1 && draft.refusals[0].contains("kv1 as it runs: set metrics: 9379"), "\(draft.refusals)")
     }
 
     @Test func `after migration to Covey the adopted unit is no longer used`() throws {

@@ -89,20 +89,30 @@ package struct AdoptionDraft: Sendable, Equatable {
         remarks = remarks.map(QuotedScalar.printable)
     }
 
-    /// Refuses an existing inventory that lacks listen addresses of the members, because a migration would silently drop them.
+    /// Refuses an existing inventory that lacks addresses or ports of the members, because a migration would silently drop them.
     package mutating func compare(with existing: Inventory, at path: String) {
         let found: Inventory
         do throws(InventoryDocument.Failure) { found = try InventoryDocument(parsing: text).inventory } catch {
             refusals += error.lines.map { QuotedScalar.printable("the members' settings cannot be compared with \(path): \($0)") }
             return
         }
-        for host in found.hosts {
+        // The draft has only defaults for a member whose host could not be inspected.
+        for host in found.hosts where members.contains(where: { $0.name == host.name && $0.process != nil }) {
             guard let listed = existing.hosts.first(where: { $0.name == host.name }) else { continue }
-            for (wanted, given) in zip(host.listenLists, listed.listenLists) where !wanted.addresses.isEmpty && given.addresses.isEmpty {
-                if wanted.key != "metricsListen", wanted.addresses == [existing.listenAddress] { continue }
-                let entry = "\(wanted.key): [\(wanted.addresses.map(QuotedScalar.text).joined(separator: ", "))]"
-                refusals.append("\(path) lacks addresses that \(host.name) listens on: add \(entry) to that host, or delete the file")
+            var entries: [String] = []
+            for (wanted, given) in zip(host.listenLists, listed.listenLists) {
+                let isMetrics = wanted.key == "metricsListen"
+                let effective = isMetrics || !given.addresses.isEmpty ? given.addresses : [existing.listenAddress ?? listed.address]
+                guard !Set(wanted.addresses).isSubset(of: effective) else { continue }
+                entries.append("\(wanted.key): [\(wanted.addresses.map(QuotedScalar.text).joined(separator: ", "))]")
             }
+            let hasMetrics = members.contains { $0.name == host.name && $0.settings["listen-metrics-urls"]?.contains("http://") == true }
+            if hasMetrics, host.metricsPort != listed.metricsPort { entries.append("metrics: \(host.metricsPort)") }
+            if host.clientPort != listed.clientPort { entries.append("client: \(host.clientPort)") }
+            if host.peerPort != listed.peerPort { entries.append("peer: \(host.peerPort)") }
+            if let unit = host.unit, listed.unit == nil, existing.engine.binary != nil { entries.append("unit: \(unit)") }
+            guard !entries.isEmpty else { continue }
+            refusals.append("\(path) does not describe \(host.name) as it runs: set \(entries.joined(separator: ", ")) for that host")
         }
     }
 
