@@ -25,6 +25,7 @@ package struct IntermediateCAs {
     private func problem(_ ca: CertificateAuthority, _ role: CARole, _ inventory: Inventory?) throws(PKIError) -> String? {
         let certificate = ca.certificate
         if certificate.notAfter <= machine.now { return "has expired" }
+        if certificate.notBefore > machine.now { return "is not valid yet" }
         if machine.knownRecord?.revoked.contains(where: { $0.serial == Hexadecimal.encode(certificate.serial) }) == true {
             return "was revoked"
         }

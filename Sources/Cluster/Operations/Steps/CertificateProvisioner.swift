@@ -123,6 +123,15 @@ package struct CertificateProvisioner: Sendable {
                     "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Run the command on the machine "
                     + "that has them, or restore them here: covey kit import FILE")
         }
+        let offsets = view.agents.values.map { environment.runtime.now - $0.wallClock / 1_000_000_000 }
+        if offsets.isMajority({ $0 > RenewalRules.clockOffsetMax }), let offset = offsets.filter({ $0 > RenewalRules.clockOffsetMax }).min()
+        {
+            throw OperationError(
+                code: 3,
+                text:
+                    "CLOCK: this machine's clock is at least \(offset) s ahead of most hosts', which would reject its certificates as not "
+                    + "yet valid. Synchronize the clocks: timedatectl set-ntp true")
+        }
         // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.
         if view.ledger?.isClosed == true, view.record?.openOperation?.kind == DisasterRecovery.kind { return issuer }
         let members = (view.record?.activeMembership?.voters ?? []).compactMap { view.agents[$0.name] }

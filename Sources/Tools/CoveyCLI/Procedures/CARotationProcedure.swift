@@ -282,8 +282,10 @@ private struct CARotationSteps: Sendable {
     private func replaceIntermediatesOfSpares() async throws(OperationError) {
         let names = operation.record.hosts.map(\.name).filter { !members.contains($0) }
         let old = operation.record.issued.filter { $0.ca == role.rawValue && names.contains($0.owner) }
+        // A former member has no valid ones to replace. A spare that gets none now gets them when it becomes a member.
+        let canIssue = operation.environment.certificates?.lostCAs.isEmpty == true
         if !old.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(old, now: now) } }
-        let spares = try await removeIntermediates(from: names)
+        let spares = try await removeIntermediates(from: names).filter { name in canIssue && old.contains { $0.owner == name } }
         if !spares.isEmpty { try await CertificateProvisioner(operation).installIntermediates(spares) }
     }
 
