@@ -143,7 +143,12 @@ package struct HostEviction: EmergencyProcedure {
         for name in operation.voters where !reachable.contains(name) && !operation.record.evicted.contains(name) {
             operation.console.log(name, "is unreachable; it learns of the eviction from the other agents when it is back")
         }
-        let hosts = operation.record.hosts.filter { reachable.contains($0.name) }
+        let hosts = operation.record.hosts.filter { reachable.contains($0.name) }.map { host in
+            // A host may have been enrolled at a new address since.
+            var current = host
+            current.address = operation.agents.address(of: host.name) ?? host.address
+            return current
+        }
         let accepting = try await operation.environment.certificates?.checkRejection(of: testable(operation), by: hosts) ?? []
         guard accepting.isEmpty else {
             throw OperationError(code: 4, text: "the credentials of \(name) may still work: \(accepting.joined(separator: "; "))")
