@@ -104,6 +104,10 @@ def test_the_ansible_role_is_idempotent_and_has_a_check_mode(testbed, shell):
         output = shell.run(f"LC_ALL=C.UTF-8 ansible-playbook -i hosts -e covey_inventory=$PWD/cluster.yaml {options} covey-v*/ansible/site.yml")
         return sum(map(int, re.findall(r"changed=(\d+)", output)))
 
+    def refusal(options=""):
+        return shell.run(f"LC_ALL=C.UTF-8 ansible-playbook -i hosts -e covey_inventory=$PWD/cluster.yaml {options} covey-v*/ansible/site.yml", 2)
+
+    assert "without --limit" in refusal("--limit h1")
     assert play("--check") > 0
     assert not fleet.inventory.exists() and [leftovers(host) for host in fleet.hosts] == [[]] * 3
     assert play() > 0
@@ -114,3 +118,5 @@ def test_the_ansible_role_is_idempotent_and_has_a_check_mode(testbed, shell):
     assert play("--check") == 1 and play() == 1
     until(lambda: fleet.hosts[1].property(AGENT, "ActiveState") == "active", 30, "the agent does not run")
     assert play() == 0
+    shell.edit_inventory(f"    kv3: {fleet.hosts[2].address}\n", "")
+    assert f"Add {fleet.hosts[2].address} to spec.hosts" in refusal("--check")

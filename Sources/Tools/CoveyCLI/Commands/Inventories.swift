@@ -16,6 +16,7 @@ extension Subcommand {
             TerminalOutput.json([
                 "file": .string(file.path), "cluster": .string(inventory.name), "voters": .number(inventory.voters.count),
                 "tolerance": .number(inventory.tolerance), "digest": .string(inventory.digest.hex),
+                "addresses": .array(inventory.hosts.map { .string($0.address) }),
                 "warnings": .array(file.warnings.map { .string($0.line(file: file.path)) }),
             ])
             return 0

@@ -1,3 +1,10 @@
+- name: Refuse to create a cluster from some of its hosts
+  ansible.builtin.assert:
+    that: ansible_limit is not defined or covey_inventory is exists
+    fail_msg: The first run creates the cluster from the hosts of the play. Run it without --limit.
+    quiet: true
+  run_once: true
+
 - name: Create the directory for the binary
   ansible.builtin.file:
     path: /usr/local/lib/covey
@@ -53,6 +60,25 @@
         dest: "{{ covey_inventory }}"
         mode: "0644"
       when: covey_draft is not skipped
+
+    - name: Read the inventory
+      ansible.builtin.command:
+        argv: ["{{ covey_binary }}", validate, "{{ covey_inventory }}", --output, json]
+      check_mode: false
+      changed_when: false
+      when: covey_inventory is exists
+      register: covey_listed
+
+    - name: Check that it lists every host of the play
+      vars:
+        covey_missing: >-
+          {{ ansible_play_hosts_all | map('extract', hostvars, 'covey_resolved_address')
+             | difference((covey_listed.stdout | from_json).addresses) }}
+      ansible.builtin.assert:
+        that: covey_missing | length == 0
+        fail_msg: "Add {{ covey_missing | join(', ') }} to spec.hosts in {{ covey_inventory }}, as a voter or a spare."
+        quiet: true
+      when: covey_listed is not skipped
 
     - name: Plan the changes
       ansible.builtin.command:
