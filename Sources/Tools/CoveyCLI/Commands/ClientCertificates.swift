@@ -22,7 +22,7 @@ extension Subcommand {
                 """,
             options: CommonOptions.standard + [
                 Option("output-dir", .text, "The directory to write to. Default: NAME."),
-                Option("lifetime", .duration, default: "8760h0m0s", "How long the certificate is valid."),
+                Option("lifetime", .duration, default: "8760h0m0s", "How long the certificate is valid, in hours: 720h."),
                 Option("overwrite", .bool, "Replace the files of an earlier certificate in that directory."),
             ])
     ) { command, session throws(OperationError) in
@@ -41,7 +41,7 @@ extension Subcommand {
 }
 
 extension ClusterCommand {
-    fileprivate static let applicationPrefix = "client "
+    static let applicationPrefix = "client "
 
     fileprivate func applicationName() throws(OperationError) -> String {
         guard let name = words.first, isPlainName(name) else {
@@ -64,7 +64,11 @@ extension ClusterCommand {
         var template = CertificateTemplate(
             commonName: name, organizations: [inventory.name], usages: [.client], now: caSet.now, validitySeconds: seconds)
         template.setUnits(uid: inventory.uid)
-        let leaf = try caSet.issuer(.client).issue(template, for: key)
+        let issuer = try caSet.issuer(.client)
+        guard !values.isSet("lifetime") || seconds <= issuer.certificate.notAfter - caSet.now else {
+            throw OperationError(code: 2, text: "--lifetime ends after the CA, which expires \(UTCTime.text(issuer.certificate.notAfter))")
+        }
+        let leaf = try issuer.issue(template, for: key)
         try caSet.recordIssued(leaf, .client, Self.applicationPrefix + name)
         // No certificate leaves this machine before any other operator's machine could revoke it.
         try await session.coordinator.run(RecordUpdate(["certs", "issue", name]) { _ in }, view: view)

@@ -82,12 +82,19 @@ extension ClusterCommand {
                 session.identity.caSet == nil ? OperatorCertificateGrant.renewalAdvice : "automatically, after two thirds of its lifetime",
             ])
         }
+        let applications = (view.record?.issued ?? []).filter { $0.owner.hasPrefix(Self.applicationPrefix) }
+        rows += applications.map {
+            [
+                "application", String($0.owner.dropFirst(Self.applicationPrefix.count)), UTCTime.text($0.notAfter),
+                CertificateTimeFormat.left($0.notAfter), "-", String($0.serial.prefix(16)), "manual",
+            ]
+        }
         let revoked = view.record?.revoked ?? []
         let caSet = caRows(session, view)
         if values.asJSON {
             TerminalOutput.json([
                 "certificates": .array(certificateFacts(seen)), "cas": caSet.json,
-                "revoked": revokedFacts(revoked),
+                "applications": revokedFacts(applications), "revoked": revokedFacts(revoked),
                 "problems": .array(problems.map { .string($0) }),
             ])
             return 0
