@@ -85,8 +85,16 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
 
     # A binary alone is not an installation.
     h2.run(["cp", "/usr/bin/true", "/usr/bin/covey"])
+    shell.edit_inventory("storage: {", "storage: {dataDir: /srv/trial, walDir: /srv/trial-wal, ")
     shell.run("covey apply")
     assert "trial  HEALTHY" in shell.run("covey status --context trial")
+
+    # A host misses the end of the cluster.
+    with changed(h3, f"systemctl stop ssh {AGENT} covey-server@trial", f"systemctl start ssh {AGENT}"):
+        shell.run("covey decommission --uninstall --yes", status=4)
+    assert "--abandon-member" in shell.run("covey decommission --uninstall --yes", status=4)
+    h3.run(["covey", "agent", "uninstall", "--abandon-member"])
+    assert h3.text("ls", "/srv/trial") == "member"
     shell.run("covey decommission --uninstall --yes && covey context rm trial && rm cluster.yaml")
     assert [leftovers(host) for host in fleet.all_hosts] == [[]] * 4
 

@@ -76,8 +76,16 @@ package enum AgentSubcommands {
         Command(
             "uninstall", "", "remove Covey and its keys from a host that has no member (as root)",
             description: "Quarantined data, backups and audit logs are kept. A package is left for the package manager to remove.",
-            options: [Option("uid", .text, "Refuse if the host belongs to another cluster than the one with this UID.")])
-    ) { typed in HostInstallation.reporting(typed.name) { try HostInstallation.uninstall(uid: typed.values.text("uid")) } }
+            options: [
+                Option("uid", .text, "Refuse if the host belongs to another cluster than the one with this UID."),
+                Option(
+                    "abandon-member", .bool, "For a host that missed its member's removal: stop its server, and leave its data in place."),
+            ])
+    ) { typed in
+        HostInstallation.reporting(typed.name) {
+            try HostInstallation.uninstall(uid: typed.values.text("uid"), abandonsMember: typed.values.bool("abandon-member"))
+        }
+    }
 
     private static let join = Subcommand(
         Command(

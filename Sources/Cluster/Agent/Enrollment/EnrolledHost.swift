@@ -25,7 +25,7 @@ struct EnrolledHost {
     }
 
     /// Throws unless the host is known to have neither member data nor a running server.
-    func checkHasNoMember(to action: String = "be released to another cluster") throws {
+    func checkHasNoMember(to action: String = "be released to another cluster", otherwise advice: String = "") throws {
         machine.recordState = .success(machine.renderedInventory == nil ? try storedRecord() : nil)
         let (data, state) = (MemberData(machine).read(), try machine.unit().active)
         guard data.state != .absent || !["inactive", "failed"].contains(state) else { return }
@@ -34,7 +34,7 @@ struct EnrolledHost {
             ? "member data" : data.state == .absent ? "a running server" : "data that cannot be read (\(data.reason))"
         throw JoinCommand.Refusal(
             description: "this host has \(what) of cluster \(machine.cluster) (\(machine.host.uid)), so it cannot \(action). "
-                + "Nothing was changed. Check the host's address in the inventory")
+                + "Nothing was changed. Check the host's address in the inventory\(advice)")
     }
 
     /// The CA bundle that the member trusts; nil if it has none.

@@ -62,7 +62,7 @@ enum HostInstallation {
         if !isFirst { try run("systemctl", "try-restart", "covey-agent.service") }
     }
 
-    static func uninstall(uid: String) throws {
+    static func uninstall(uid: String, abandonsMember: Bool) throws {
         let paths = AgentPaths(root: "")
         let host = try EnrolledHost(paths)
         let isManaged = try host?.storedRecord() != nil
@@ -78,8 +78,14 @@ enum HostInstallation {
             throw Refusal(description: "this host belongs to another cluster, \(own.cluster) (\(own.uid)). Nothing was changed")
         }
         // Without a record or a server's configuration, any data here is not Covey's, and is left alone.
-        if let host, isManaged { try host.checkHasNoMember(to: "be uninstalled") }
-        if let process = try runningServer() {
+        if let host, isManaged, !abandonsMember {
+            try host.checkHasNoMember(
+                to: "be uninstalled",
+                otherwise: ". If the host was down when its member was removed or the cluster was decommissioned, run on it: "
+                    + "sudo covey agent uninstall --abandon-member")
+        }
+        let member = abandonsMember ? try host?.machine.unit().mainProcess : nil
+        if let process = try runningServer(except: member) {
             throw Refusal(
                 description: "process \(process) is a server that runs from \(binary). Nothing was changed. Check the host's address")
         }
@@ -88,6 +94,10 @@ enum HostInstallation {
             // The agent stops first, because it would start the others again.
             try run("systemctl", "disable", "--now", "covey-agent.service")
             try run("systemctl", "stop", "covey-health@\(cluster).timer", "covey-backup@\(cluster).service")
+            if abandonsMember {
+                try run("systemctl", "stop", "covey-server@\(cluster).service")
+                try FileSystem.remove("/etc/systemd/system/multi-user.target.wants/covey-server@\(cluster).service")
+            }
             let units = "/etc/systemd/system"
             let generated = [
                 "\(units)/covey-server@\(cluster).service", "\(units)/timers.target.wants/covey-health@\(cluster).timer",
@@ -105,9 +115,9 @@ enum HostInstallation {
     }
 
     /// The ID of a process that runs the installed binary as a server, under whichever unit.
-    private static func runningServer() throws -> String? {
+    private static func runningServer(except member: Int32?) throws -> String? {
         try FileSystem.names(in: "/proc").first { name in
-            guard Int(name) != nil else { return false }
+            guard let process = Int32(name), process != member else { return false }
             let words = CurrentProcess.text("/proc/\(name)/cmdline").split(separator: "\0")
             guard words.dropFirst().first == "server" || words.first?.hasSuffix("etcd") == true else { return false }
             return CurrentProcess.text("/proc/\(name)/maps").split(whereSeparator: \.isWhitespace).contains(binary[...])
