@@ -55,7 +55,9 @@ struct TokenJoinCommand: Sendable {
             TerminalOutput.data("\(host) joined; its agent \(started ? "runs" : "starts with: covey agent")\n")
             return nil
         } catch let error as ClientError {
-            return error.message
+            guard [.deadlineExceeded, .unavailable].contains(error.code) else { return error.message }
+            let state = FileSystem.mayExist(directories.hostFile) ? " This host is already enrolled, and was not changed." : ""
+            return "\(server) does not respond (\(error.message)). Check that `covey enroll --token` still runs there.\(state)"
         } catch { return "\(error)" }
     }
 

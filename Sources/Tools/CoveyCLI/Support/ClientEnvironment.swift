@@ -25,12 +25,11 @@ package struct ClientEnvironment {
         ClusterCAs.renewOperator(directory, file.inventory)
         let credentials = ClusterObserver(file, directory).credentials
         guard credentials.isPlaintext || FileSystem.isAccessible(credentials.certificate) else {
+            let advice =
+                ClusterCAs.areOnThisMachine(directory)
+                ? "If the key of the client CA was lost, replace that CA: covey certs rotate-ca client" : ClusterCAs.noAccessAdvice
             throw OperationError(
-                code: 3,
-                text:
-                    "this machine has no certificate for cluster \(file.inventory.name) (\(directory.client)).\n"
-                    + ClusterCAs.noAccessAdvice
-            )
+                code: 3, text: "this machine has no certificate for cluster \(file.inventory.name) (\(directory.client)).\n\(advice)")
         }
         self.init(file.inventory, credentials, members)
     }
