@@ -9,7 +9,8 @@ from .upstream import Upstream
 
 ETCD = "etcd.service"
 ETCD_CONFIG = "/etc/etcd"
-ETCD_DATA = "/var/lib/etcd/default"
+# As with kubespray and kubeadm. The directory above it is not etcd's.
+ETCD_DATA = "/var/lib/etcd"
 # The unit of Debian's package.
 SERVICE = """[Unit]
 Description=etcd - highly-available key value store
@@ -80,7 +81,7 @@ class Adopted(Upstream):
             f"ETCD_CERT_FILE={ETCD_CONFIG}/server.crt", f"ETCD_KEY_FILE={ETCD_CONFIG}/server.key", "ETCD_CLIENT_CERT_AUTH=true",
             f"ETCD_TRUSTED_CA_FILE={ETCD_CONFIG}/clients.crt", f"ETCD_PEER_CERT_FILE={ETCD_CONFIG}/peer.crt",
             f"ETCD_PEER_KEY_FILE={ETCD_CONFIG}/peer.key", "ETCD_PEER_CLIENT_CERT_AUTH=true",
-            f"ETCD_PEER_TRUSTED_CA_FILE={ETCD_CONFIG}/peers.crt", "ETCD_QUOTA_BACKEND_BYTES=268435456", ""])
+            f"ETCD_PEER_TRUSTED_CA_FILE={ETCD_CONFIG}/peers.crt", "ETCD_QUOTA_BACKEND_BYTES=268435456", f"ETCD_DATA_DIR={ETCD_DATA}", ""])
 
     def bootstrap(self):
         """Sets up etcd manually, following the package's documentation."""

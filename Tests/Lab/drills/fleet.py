@@ -30,6 +30,8 @@ class Fleet(Cluster):
     settings = ()
     engine = None
     data = DATA
+    # The lab's disk is slower than a server's, and these drills do not test disk latency.
+    storage = "maxFsyncP99: 1s, quota: 256MiB"
     enables_authentication = False
 
     def __init__(self, lab, hosts, package, binary):
@@ -54,8 +56,7 @@ class Fleet(Cluster):
 
     def write_inventory(self):
         members = {host.name for host in self.hosts}
-        # The lab's disk is slower than a server's, and these drills do not test disk latency.
-        lines = [self.metadata(), "spec:", "  storage: {maxFsyncP99: 1s, quota: 256MiB}"]
+        lines = [self.metadata(), "spec:", f"  storage: {{{self.storage}}}"]
         lines += ["  auth: {enabled: true}"] if self.enables_authentication else []
         lines += [f"  server: {{engine: etcd, binary: {self.engine}}}"] if self.engine else []
         # Shorten the 30 s wait after an election, unless a drill sets its own policy.

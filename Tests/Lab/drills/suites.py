@@ -39,6 +39,8 @@ TUTORIAL = Suite("tutorial", 4, lab=README.lab)
 ANSIBLE = Suite("ansible", 3, is_long=True, lab=dict(README.lab, packages=("python3",)))
 # An existing etcd cluster that agents adopt.
 ADOPTED = Suite("adopted", 4, Adopted, etcd="etcd35", is_long=True)
+# The data and the log are on disks of their own.
+DISKS = Suite("disks", 4, is_long=True)
 # Everything but a backup is lost. Each drill creates its own cluster.
 TOTAL_LOSS = Suite("total-loss", 3, Authenticated, is_long=True, lab=dict(data_megabytes=1024))
 # A cluster that the release in the directory --previous-release has created.
@@ -46,7 +48,7 @@ PREVIOUS = Suite("previous-release", 4, Authenticated, is_long=True)
 # Writes docs/transcripts.
 TRANSCRIPTS = Suite("transcripts", 4)
 
-SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, ANSIBLE, ADOPTED, TOTAL_LOSS, PREVIOUS, TRANSCRIPTS]
+SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, ANSIBLE, ADOPTED, DISKS, TOTAL_LOSS, PREVIOUS, TRANSCRIPTS]
 
 under_load = pytest.mark.usefixtures("load")
 
