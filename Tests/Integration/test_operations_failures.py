@@ -115,6 +115,16 @@ def test_status_is_true_and_its_advice_recovers_from_quorum_loss(env, directory)
     operator.expect_keys()
 
 
+def test_nothing_is_issued_with_a_clock_that_is_ahead(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, ahead = cluster.operator, {"LD_PRELOAD": str(clock_library(cluster.directory, 25 * 86400))}
+    for command in ("member replace n3 n4 --yes", "certs rotate-ca peer", "certs rotate-ca agent --compromised"):
+        assert "this machine's clock is 2" in operator.run("covey", *command.split(), variables=ahead, code=3)
+    cluster.n3.start(variables=ahead)
+    until(lambda: "the clock of n3" in (status := operator.covey("status", code=(0, 11, 12))) and "certs renew" not in status, "bad advice")
+    assert "n3 cannot issue certificates" in operator.covey("certs", "renew", "n3", code=3)
+
+
 def test_clock_that_is_an_hour_behind_is_not_mistaken_for_quorum_loss(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, behind = cluster.operator, {"LD_PRELOAD": str(clock_library(cluster.directory, -3630))}

@@ -124,6 +124,12 @@ package struct CertificateRenewal: Procedure {
 
     package init(recorded arguments: [String]) { self.arguments = arguments }
 
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        let inventory = view.record?.inventory.inventory ?? coordinator.inventory
+        try CertificateProvisioner.checkCanProvision(arguments.words, inventory, view, coordinator.environment)
+        return Proposal()
+    }
+
     package func phases(_ operation: OpenOperation) -> [Phase] {
         let provisioner = CertificateProvisioner(operation)
         return arguments.words.map { host in

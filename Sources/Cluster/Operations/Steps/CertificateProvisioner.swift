@@ -17,6 +17,7 @@ package struct CertificateProvisioner: Sendable {
         throws(OperationError)
     {
         guard !CARole.issuedByCovey(inventory).isEmpty else { return }
+        if inventory.renewsOnHosts, let refusal = hosts.lazy.compactMap({ clockRefusal(of: $0, view, environment) }).first { throw refusal }
         let revoked = (view.record?.revoked ?? []) + (try environment.certificates?.revoked() ?? [])
         let missing = missingIntermediates(hosts, inventory, view, revoked: revoked, environment)
         guard let host = inventory.renewsOnHosts ? missing.first?.host : hosts.first else { return }
@@ -45,7 +46,13 @@ package struct CertificateProvisioner: Sendable {
         guard !CARole.inUse(inventory).isEmpty else { return }
         guard inventory.renewsOnHosts || CARole.issuedByCovey(inventory).isEmpty else { return try await issueLeaves(hosts) }
         let renewed = try await installIntermediates(hosts)
+        let view = await operation.observe(.hosts)
         try await hosts.concurrently { host in
+            if let refusal = Self.clockRefusal(of: host, view, operation.environment) {
+                let held = view.agents[host]?.certificates ?? []
+                guard !isForced, !renewed.contains(host), !held.isEmpty, held.allSatisfy(\.problem.isEmpty) else { throw refusal }
+                return
+            }
             try await operation.step("certificates", on: host, RPC.Agent.obtainCertificates, seconds: 30) {
                 AgentPB.ObtainCertificatesRequest(header: $0, isForced: isForced || renewed.contains(host))
             }
@@ -112,6 +119,28 @@ package struct CertificateProvisioner: Sendable {
         }
     }
 
+    /// The hosts would reject what this machine issues as not yet valid, until its clock's time has come.
+    package static func checkOwnClock(_ view: ClusterView, _ environment: Environment) throws(OperationError) {
+        let ahead = view.agents.values.map { environment.runtime.now - $0.wallClock / 1_000_000_000 }
+            .filter { $0 > RenewalRules.clockOffsetMax }
+        guard ahead.count * 2 > view.agents.count, let offset = ahead.min() else { return }
+        throw OperationError(
+            code: 3,
+            text: "CLOCK: this machine's clock is \(CertificateExpiryWarning.span(offset)) ahead of most hosts', so it cannot issue "
+                + "certificates. Synchronize the clocks: timedatectl set-ntp true")
+    }
+
+    /// Why a host must not issue its own certificates: the rule of automatic renewals, with this machine as one more witness.
+    private static func clockRefusal(of host: String, _ view: ClusterView, _ environment: Environment) -> OperationError? {
+        let clocks = view.agents.mapValues { $0.wallClock / 1_000_000_000 }
+        guard let own = clocks[host] else { return nil }
+        let others = clocks.filter { $0.key != host }.map(\.value) + [environment.runtime.now]
+        guard let problem = RenewalRules.clockProblem(others.map { own - $0 }) else { return nil }
+        let remedy = Remedy.synchronizeClock(host: host)
+        return OperationError(
+            code: 3, text: "CLOCK: \(host) cannot issue certificates, because \(problem): \(remedy.command(file: ""))", remedies: [remedy])
+    }
+
     /// The CAs of this machine, provided that most members trust them. A host with certificates from other CAs would be isolated.
     package static func issuer(for host: String, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment)
         throws(OperationError) -> any CertificateIssuer
@@ -123,15 +152,7 @@ package struct CertificateProvisioner: Sendable {
                     "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Run the command on the machine "
                     + "that has them, or restore them here: covey kit import FILE")
         }
-        let offsets = view.agents.values.map { environment.runtime.now - $0.wallClock / 1_000_000_000 }
-        if offsets.isMajority({ $0 > RenewalRules.clockOffsetMax }), let offset = offsets.filter({ $0 > RenewalRules.clockOffsetMax }).min()
-        {
-            throw OperationError(
-                code: 3,
-                text:
-                    "CLOCK: this machine's clock is at least \(offset) s ahead of most hosts', which would reject its certificates as not "
-                    + "yet valid. Synchronize the clocks: timedatectl set-ntp true")
-        }
+        try checkOwnClock(view, environment)
         // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.
         if view.ledger?.isClosed == true, view.record?.openOperation?.kind == DisasterRecovery.kind { return issuer }
         let members = (view.record?.activeMembership?.voters ?? []).compactMap { view.agents[$0.name] }

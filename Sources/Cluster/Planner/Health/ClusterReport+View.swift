@@ -170,7 +170,12 @@ extension ClusterReport {
                 drift.append("\(name) still runs with its previous settings: \(remedy.command(file: file))")
             }
             if isMember, agent.isRenewalFailing {
-                worsen(.degraded, "\(name): certificate renewal \(agent.renewal)", .renewCertificates(host: name))
+                let isClockWrong = abs(agent.wallClock / 1_000_000_000 - time) > RenewalRules.clockOffsetMax
+                let remedy = isClockWrong ? Remedy.synchronizeClock(host: name) : .renewCertificates(host: name)
+                worsen(.degraded, "\(name): certificate renewal \(agent.renewal)", remedy)
+            }
+            if let serial = agent.agentCertificate?.serial, !isBusy, view.record?.revoked.contains(where: { $0.serial == serial }) == true {
+                worsen(.degraded, "the agent on \(name) has a revoked certificate, so other agents reject it", .enroll(host: name))
             }
             if let file = agent.file, !file.problem.isEmpty || !file.isSettled && !file.message.isEmpty {
                 notes.append("\(name): \(file.path) \(file.problem.isEmpty ? file.message : "ignored: \(file.problem)")")

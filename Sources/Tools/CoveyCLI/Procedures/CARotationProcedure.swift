@@ -81,6 +81,7 @@ struct CARotationProcedure: Procedure {
                 text: "the agents on \(unreachable.joined(separator: ", ")) are unreachable, but every host must receive the new CA. "
                     + "Nothing was changed.\nStart the agents. If the hosts are lost: \(removal)")
         }
+        try CertificateProvisioner.checkOwnClock(view, coordinator.environment)
         if role != .agent {
             try coordinator.checking { try view.checkEngine(of: inventory, on: membership.members.map(\.name)) }
             _ = try CertificateProvisioner.issuer(for: "the rotation", inventory, view, coordinator.environment)
