@@ -64,6 +64,7 @@ struct TrustAnchorPin {
                 was changed.
                 To manage its cluster from another machine, run there: covey operator request
                 To enroll it again, run on the machine that has this CA: covey enroll
+                If the host missed a rotation of that CA, run on this host: covey agent release
                 If that CA is lost: covey kit import FILE, or covey enroll --reclaim, or on this host: covey agent release
                 """)
     }
