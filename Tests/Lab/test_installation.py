@@ -89,8 +89,9 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
     shell.run("covey apply")
     assert "trial  HEALTHY" in shell.run("covey status --context trial")
 
-    # A host misses the end of the cluster.
+    # A host misses its removal, and the end of the cluster.
     with changed(h3, f"systemctl stop ssh {AGENT} covey-server@trial", f"systemctl start ssh {AGENT}"):
+        shell.run("covey member remove kv3 --accept-even --yes")
         shell.run("covey decommission --uninstall --yes", status=4)
     assert "--abandon-member" in shell.run("covey decommission --uninstall --yes", status=4)
     h3.run(["covey", "agent", "uninstall", "--abandon-member"])
