@@ -182,7 +182,7 @@ enum Help {
         agent release
         ctl put greeting hello
         ctl get --prefix /app/
-        ctl --context staging endpoint health
+        ctl endpoint health
         du /registry/ --depth 3
         quota set /app/ 1GiB
         quota ls
