@@ -536,6 +536,25 @@ def test_neither_a_spare_that_missed_a_rotation_nor_a_kit_from_its_middle_brings
     assert cluster.n4.accepts("client", operator.client_credentials()) and not cluster.n4.accepts("client", old)
 
 
+def test_kit_from_the_middle_of_a_rotation_does_not_enroll_hosts_with_the_old_agent_ca(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, laptop, spare = cluster.operator, Machine(env.covey, directory + "/laptop"), cluster.hosts[-1]
+    old = Credentials.at(operator.state / "main/operator/agent").copy(cluster.directory / "old")
+    cluster.add_operator("alice")
+    assert "POSTPONED" in operator.covey("certs", "rotate-ca", "agent", "--yes", code=4)
+    operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "kit.age")
+    operator.covey("certs", "rotate-ca", "agent", "--waive", "alice", "--yes")
+
+    (laptop.directory / "kit.key").touch(0o600)
+    (laptop.directory / "kit.key").write_text(AGE_IDENTITY)
+    laptop.covey("kit", "import", "kit.age", "-i", "kit.key")
+    spare.kill()
+    shutil.rmtree(spare.root)
+    laptop.covey("enroll", spare.name, *cluster.remote_shell)
+    spare.start()
+    assert spare.accepts("agent", Credentials.at(laptop.state / "main/operator/agent")) and not spare.accepts("agent", old)
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize("role", ["peer", pytest.param("client", marks=pytest.mark.manual)])
 def test_rotation_is_completed_although_the_new_key_is_lost_before_any_host_has_used_it(env, directory, role):

@@ -42,7 +42,8 @@ extension Subcommand {
     ) { typed in
         do {
             try KitImport(values: typed.values).run(typed.arguments)
-            return 0
+            let file = try InventoryFile.read(typed.values.text("file"))
+            return try KitImport.finishAgentRotation(ClusterCommand(name: typed.name, words: [], values: typed.values, file: file))
         } catch {
             let failure = OperationError(error)
             TerminalOutput.problem(failure.text, of: typed.name)
@@ -133,6 +134,18 @@ private struct KitImport {
         // Loading the CAs issues this machine's certificates, which read-only commands only renew.
         do { for event in try ClusterCAs(directory, document.inventory).events { TerminalOutput.error("\(event)\n") } } catch {
             throw OperationError(text: "cannot issue certificates for this machine: \(error)")
+        }
+    }
+
+    /// A kit from the middle of a rotation has the previous agent CA too. Enrollment, which reads no record, would pass it on to hosts.
+    static func finishAgentRotation(_ command: ClusterCommand) throws -> Int32 {
+        guard try CAStore(command.directory.pki, .agent).previous != nil else { return 0 }
+        return command.run { command, session throws(OperationError) in
+            let record = await session.reader.observe(.hosts, policy: .probe).record
+            try session.coordinator.retireReplacedCAs(record?.content)
+            let pull = Remedy.pull.command(file: command.file.path)
+            if record == nil { session.console.log("! the kit has two agent CAs. If the cluster still runs, first run: \(pull)") }
+            return 0
         }
     }
 
