@@ -376,7 +376,7 @@ def test_etcd_migrates_to_covey_and_back_although_an_agent_crashes(env, director
     def engines():
         return ["covey" if (host.data / "member/covey.json").exists() else "etcd" for host in cluster.voters]
     shown = operator.covey("migrate", "--to", "covey", "--dry-run")
-    assert "etcd " + version in shown and "so you can migrate back" in shown
+    assert "etcd " + version in shown and "Afterwards, to revert: covey migrate --to etcd" in shown
     operator.covey("migrate", code=2)
     assert engines() == ["etcd"] * 3
 

@@ -65,6 +65,6 @@ struct EngineTests {
 
     @Test func `migrating from etcd 3.4 warns that there is no way back`() {
         #expect(EngineMigrationCheck.toCovey("3.4.0").notes.first?.contains("not to 3.4") == true)
-        #expect(EngineMigrationCheck.toCovey("3.6.0").notes.first?.contains("so you can migrate back") == true)
+        #expect(EngineMigrationCheck.toCovey("3.6.0").notes.first?.contains("the cluster version stays 3.6") == true)
     }
 }

@@ -45,7 +45,7 @@ package struct EngineMigrationCheck: Sendable, Equatable {
         let back =
             level.minor < 5
             ? "the cluster version is 3.5: you can migrate back to etcd 3.5 or later, but not to 3.4"
-            : "the cluster version stays 3.\(level.minor), so you can migrate back: covey migrate --to etcd"
+            : "the cluster version stays 3.\(level.minor)"
         var check = EngineMigrationCheck(notes: [back])
         check.isIrreversible = level.minor < 5
         return check

@@ -77,6 +77,7 @@ private struct MigrationPlan {
             text += "The cluster needs both of its members for quorum, so writes are unavailable while each one is converted.\n"
         }
         for note in fit.notes { text += "After the migration, \(note)\n" }
+        if engine == "covey", !isIrreversible { text += "Afterwards, \(await Self.wayBack(from: engine, session))\n" }
     }
 
     /// Runs the checks of the opposite migration, so that it is offered only if it would work.
