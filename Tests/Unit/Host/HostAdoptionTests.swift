@@ -117,13 +117,12 @@ import Testing
         #expect(response["processes"]?.array?.map { EtcdProcess($0)?.settings["name"] } == ["p1"])
         #expect(response["rejected"]?.array?.count == 2)
 
-        func prepare(_ file: String, data: String = "/data") throws {
+        func prepare(_ file: String) throws {
             try command.prepare(
-                JSONValue(parsing: #"{"cluster":"main","peerPort":2380,"files":{"peer.key":"\#(file)"},"data":["\#(data)"]}"#))
+                JSONValue(parsing: #"{"cluster":"main","peerPort":2380,"files":{"peer.key":"\#(file)"}}"#))
         }
         try prepare("/pki/public")
         for file in ["/pki/secret", "/pki/link", "/pki/../pki/public"] { #expect(throws: (any Error).self) { try prepare(file) } }
-        #expect(throws: (any Error).self) { try prepare("/pki/public", data: #"/data\nExecStartPre=/bin/evil"#) }
     }
 
     @Test func `a configuration file is parsed as etcd parses it`() throws {

@@ -1,4 +1,4 @@
-# Rendered from the inventory of cluster prod-eu, digest 28575ec7cae7. Changes here are lost.
+# Rendered from the inventory of cluster prod-eu, digest 2b106ebc6454. Changes here are lost.
 name: "kv1"
 data-dir: "/srv/kv/data"
 wal-dir: "/srv/kv-wal/prod-eu"

@@ -1,4 +1,4 @@
-# Rendered from the inventory of cluster main, digest 5536558f0d62. Changes here are lost.
+# Rendered from the inventory of cluster main, digest 7a3921ba4808. Changes here are lost.
 name: "kv1"
 data-dir: "/var/lib/covey/main"
 ack-watermark-file: "/var/lib/covey-watermarks/main/watermark"
