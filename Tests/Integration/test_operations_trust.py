@@ -552,6 +552,7 @@ def test_kit_from_the_middle_of_a_rotation_does_not_enroll_hosts_with_the_old_ag
     shutil.rmtree(spare.root)
     laptop.covey("enroll", spare.name, *cluster.remote_shell)
     spare.start()
+    laptop.covey("ca", "distribute")
     assert spare.accepts("agent", Credentials.at(laptop.state / "main/operator/agent")) and not spare.accepts("agent", old)
 
 
