@@ -303,7 +303,7 @@ def test_adoption_takes_no_ssh_options_and_no_yaml_from_a_member(env, directory)
     assert "/var/lib/etcd" in operator.file.read_text()
     operator.file.unlink()
     write_script(operator.directory / "bin/ssh", "exec yes")
-    assert "signal: 9" in adopt("m1", "/var/lib/etcd", code=0)
+    assert "signal: 9" in adopt("m1", "/var/lib/etcd", code=3) and not operator.file.exists()
 
 
 # Operators

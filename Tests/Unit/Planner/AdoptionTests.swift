@@ -77,10 +77,20 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         draft.compare(with: try parsed(AdoptionDraft("main", members).text), at: "cluster.yaml")
         #expect(draft.refusals.count == 1 && draft.refusals[0].contains("kv3 as it runs: set clientListen"), "\(draft.refusals)")
 
+        members = Self.three
         members[0].process?.arguments = ["--listen-metrics-urls=http://127.0.0.1:9379"]
         draft = AdoptionDraft("main", members)
         draft.compare(with: inventory, at: "cluster.yaml")
         #expect(draft.refusals.count == 1 && draft.refusals[0].contains("kv1 as it runs: set metrics: 9379"), "\(draft.refusals)")
+    }
+
+    @Test func `cluster-wide settings are compared with an existing inventory`() throws {
+        var members = Self.three
+        for index in members.indices { members[index].process?.arguments += ["--wal-dir=/srv/wal", "--max-txn-ops=1024"] }
+        var draft = AdoptionDraft("main", members)
+        draft.compare(with: try parsed(AdoptionDraft("main", Self.three).text), at: "f")
+        #expect(draft.refusals == ["f does not describe the members: set spec.storage.walDir: /srv/wal"])
+        #expect(draft.remarks.last == "spec.tuning.transactionMax is 128 in f, which replaces the members' 1024 when they are migrated")
     }
 
     @Test func `after migration to Covey the adopted unit is no longer used`() throws {
@@ -182,7 +192,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         mixed[1].clientURLs = ["http://10.0.0.2:2379"]
         #expect(AdoptionDraft("main", mixed).refusals.first?.hasPrefix("TLS for clients is off on kv2 and on for kv1") == true)
         let unreachable = AdoptionDraft("main", [Self.member("kv1", "10.0.0.1", nil, problem: "ssh: no route to host")])
-        #expect(unreachable.unknown.first?.hasPrefix("kv1: ssh: no route to host.") == true)
+        #expect(unreachable.refusals.first == "the settings of kv1 cannot be discovered: ssh: no route to host")
     }
 
     @Test(arguments: ["1}\n  hooks: {beforeStep: [/bin/evil]}\n#", "1, evil: 1", "-oProxyCommand=evil", "/a/../evil", "\u{1b}[2Jevil"])

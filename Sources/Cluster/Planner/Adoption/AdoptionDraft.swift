@@ -96,6 +96,7 @@ package struct AdoptionDraft: Sendable, Equatable {
             refusals += error.lines.map { QuotedScalar.printable("the members' settings cannot be compared with \(path): \($0)") }
             return
         }
+        if members.allSatisfy({ $0.process != nil }) { compareSettings(found, existing, at: path) }
         // The draft has only defaults for a member whose host could not be inspected.
         for host in found.hosts where members.contains(where: { $0.name == host.name && $0.process != nil }) {
             guard let listed = existing.hosts.first(where: { $0.name == host.name }) else { continue }
@@ -113,6 +114,24 @@ package struct AdoptionDraft: Sendable, Equatable {
             if let unit = host.unit, listed.unit == nil, existing.engine.binary != nil { entries.append("unit: \(unit)") }
             guard !entries.isEmpty else { continue }
             refusals.append("\(path) does not describe \(host.name) as it runs: set \(entries.joined(separator: ", ")) for that host")
+        }
+    }
+
+    private mutating func compareSettings(_ found: Inventory, _ existing: Inventory, at path: String) {
+        let places = [
+            ("server.binary", found.engine.binary, existing.engine.binary),
+            ("storage.dataDir", found.dataDirectory, existing.dataDirectory),
+            ("storage.walDir", found.walDirectory, existing.walDirectory),
+        ]
+        for (key, actual, listed) in places where actual != listed {
+            refusals.append("\(path) does not describe the members: " + (actual.map { "set spec.\(key): \($0)" } ?? "remove spec.\(key)"))
+        }
+        // The operator may want other values.
+        for key in ["storage.quota"] + (found.resolved.find("spec.tuning")?.members ?? []).map({ "tuning." + $0.name }) {
+            guard let actual = found.resolved.find("spec." + key), actual.place != nil, let listed = existing.resolved.find("spec." + key),
+                actual.shown != listed.shown
+            else { continue }
+            remarks.append("spec.\(key) is \(listed.shown) in \(path), which replaces the members' \(actual.shown) when they are migrated")
         }
     }
 
@@ -142,10 +161,8 @@ package struct AdoptionDraft: Sendable, Equatable {
         if member.isLearner { refusals.append("\(name) is a learner: promote or remove it first (etcdctl member promote)") }
         addresses(member)
         guard let process = member.process else {
-            unknown.append(
-                "\(name): \(member.problem). Its unit, data directory and certificates cannot be discovered without access to the "
-                    + "host: see --remote-shell"
-            )
+            // Defaults in place of its settings would take effect at the migration.
+            refusals.append("the settings of \(name) cannot be discovered: \(member.problem)")
             return
         }
         if !process.problem.isEmpty { unknown.append("\(name): \(process.problem)") }

@@ -89,13 +89,16 @@ private struct AdoptCommand {
         guard ValidatedName(name) != nil else { throw OperationError(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
         let (settings, sshLine) = try sshSettings(existing)
         let ssh = SSHTransport(settings, inventoryPath: path, remoteShell: values.text("remote-shell"))
-        var draft = AdoptionDraft(name, try members(ssh), ssh: sshLine)
+        let members = try members(ssh)
+        let isInspected = members.allSatisfy { $0.process != nil }
+        var draft = AdoptionDraft(name, members, ssh: sshLine)
         if let existing { draft.compare(with: existing, at: path) }
         if draft.clientsUseTLS { try requireCredentials() }
         let inventory = try existing ?? writeDraft(draft)
         show(draft, inventory, isOwn: existing != nil)
         guard draft.refusals.isEmpty else {
-            TerminalOutput.problem("the cluster cannot be adopted in its current state. Nothing was changed on any host.", of: "adopt")
+            let access = isInspected ? "" : "\nEvery host needs Covey installed, and SSH with sudo: see --ssh-user and --ssh-key."
+            TerminalOutput.problem("the cluster cannot be adopted in its current state. Nothing was changed.\(access)", of: "adopt")
             return 3
         }
         guard values.bool("yes") else {
@@ -196,7 +199,9 @@ private struct AdoptCommand {
                 "remarks": list(draft.remarks),
             ])
         }
-        TerminalOutput.data(isOwn ? "using the existing inventory \(path)\n" : "\(path):\n\n\(draft.text)\n")
+        if isOwn || draft.refusals.isEmpty {
+            TerminalOutput.data(isOwn ? "using the existing inventory \(path)\n" : "\(path):\n\n\(draft.text)\n")
+        }
         let rows = inventory.hosts.map { host in
             host.role == .spare
                 ? [host.name, host.clientURL, "-", "enroll an agent (spare host, no member)"]
