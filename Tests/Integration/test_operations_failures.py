@@ -124,6 +124,14 @@ def test_nothing_is_issued_with_a_clock_that_is_ahead(env, directory):
     until(lambda: "the clock of n3" in (status := operator.covey("status", code=(0, 11, 12))) and "certs renew" not in status, "bad advice")
     assert "n3 cannot issue certificates" in operator.covey("certs", "renew", "n3", code=3)
 
+    # A survivor that has its certificates recovers, whatever this machine's clock says.
+    cluster.n2.kill()
+    cluster.n3.kill()
+    operator.wait_for_status("NO-QUORUM")
+    operator.variables["LD_PRELOAD"] = str(clock_library(cluster.directory, 900))
+    operator.follow(re.search(r"covey recover apply .*", operator.covey("recover", "plan").output)[0])
+    operator.expect_keys()
+
 
 def test_clock_that_is_an_hour_behind_is_not_mistaken_for_quorum_loss(env, directory):
     cluster = Deployment(env, directory).bootstrap()

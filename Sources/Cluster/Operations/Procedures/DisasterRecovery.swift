@@ -60,7 +60,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         try await checkServerCanStart(coordinator, view, hosts)
         try checkLostHostsAreOff(view)
         try coordinator.inventory.refuseToStop(hosts)
-        try CertificateProvisioner.checkCanProvision([spec.host], coordinator.inventory, view, coordinator.environment)
+        try CertificateProvisioner.checkCanProvision([spec.host], isForced: false, coordinator.inventory, view, coordinator.environment)
         coordinator.agents.exclude(spec.lost)
         var proposal = Proposal(impact: .endingTimelines(view, clearing: hosts), target: coordinator.document)
         if !spec.ended.isEmpty, spec.ended != view.ledger?.token, view.record?.content.hasEnded(spec.ended) != true {

@@ -151,6 +151,8 @@ package struct HostEviction: EmergencyProcedure {
         }
         let accepting = try await operation.environment.certificates?.checkRejection(of: testable(operation), by: hosts) ?? []
         guard accepting.isEmpty else {
+            // The test needs certificates that the hosts consider valid.
+            try CertificateProvisioner.checkOwnClock(view, operation.environment)
             throw OperationError(code: 4, text: "the credentials of \(name) may still work: \(accepting.joined(separator: "; "))")
         }
     }

@@ -13,11 +13,13 @@ package struct CertificateProvisioner: Sendable {
     package init(_ operation: OpenOperation) { self.operation = operation }
 
     /// Refuses in advance what `provision` would refuse in the middle of an operation.
-    static func checkCanProvision(_ hosts: [String], _ inventory: Inventory, _ view: ClusterView, _ environment: Environment)
-        throws(OperationError)
-    {
+    package static func checkCanProvision(
+        _ hosts: [String], isForced: Bool = true, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment
+    ) throws(OperationError) {
         guard !CARole.issuedByCovey(inventory).isEmpty else { return }
-        if inventory.renewsOnHosts, let refusal = hosts.lazy.compactMap({ clockRefusal(of: $0, view, environment) }).first { throw refusal }
+        for host in hosts where inventory.renewsOnHosts && (isForced || !hasValidCertificates(host, view)) {
+            if let refusal = clockRefusal(of: host, view, environment) { throw refusal }
+        }
         let revoked = (view.record?.revoked ?? []) + (try environment.certificates?.revoked() ?? [])
         let missing = missingIntermediates(hosts, inventory, view, revoked: revoked, environment)
         guard let host = inventory.renewsOnHosts ? missing.first?.host : hosts.first else { return }
@@ -49,8 +51,7 @@ package struct CertificateProvisioner: Sendable {
         let view = await operation.observe(.hosts)
         try await hosts.concurrently { host in
             if let refusal = Self.clockRefusal(of: host, view, operation.environment) {
-                let held = view.agents[host]?.certificates ?? []
-                guard !isForced, !renewed.contains(host), !held.isEmpty, held.allSatisfy(\.problem.isEmpty) else { throw refusal }
+                guard !isForced, !renewed.contains(host), Self.hasValidCertificates(host, view) else { throw refusal }
                 return
             }
             try await operation.step("certificates", on: host, RPC.Agent.obtainCertificates, seconds: 30) {
@@ -130,6 +131,11 @@ package struct CertificateProvisioner: Sendable {
                 + "certificates. Synchronize the clocks: timedatectl set-ntp true")
     }
 
+    private static func hasValidCertificates(_ host: String, _ view: ClusterView) -> Bool {
+        let held = view.agents[host]?.certificates ?? []
+        return !held.isEmpty && held.allSatisfy(\.problem.isEmpty)
+    }
+
     /// Why a host must not issue its own certificates: the rule of automatic renewals, with this machine as one more witness.
     private static func clockRefusal(of host: String, _ view: ClusterView, _ environment: Environment) -> OperationError? {
         let clocks = view.agents.mapValues { $0.wallClock / 1_000_000_000 }
@@ -137,6 +143,13 @@ package struct CertificateProvisioner: Sendable {
         let others = clocks.filter { $0.key != host }.map(\.value) + [environment.runtime.now]
         guard let problem = RenewalRules.clockProblem(others.map { own - $0 }) else { return nil }
         let remedy = Remedy.synchronizeClock(host: host)
+        guard clocks.count > 1 else {
+            return OperationError(
+                code: 3,
+                text:
+                    "CLOCK: the clocks of \(host) and of this machine differ by \(CertificateExpiryWarning.span(abs(own - others[0]))), so "
+                    + "no certificate can be issued. Synchronize the one that is wrong: timedatectl set-ntp true", remedies: [remedy])
+        }
         return OperationError(
             code: 3, text: "CLOCK: \(host) cannot issue certificates, because \(problem): \(remedy.command(file: ""))", remedies: [remedy])
     }

@@ -193,7 +193,8 @@ extension ClusterReport {
         let own = Int64((observed ?? 0) / 1_000_000_000)
         for (name, clock) in clocks {
             // The majority may be the ones that are wrong.
-            let (skew, other) = abs(clock - time) > Self.clockSkewMax ? (clock - time, "") : (clock - own, " compared with this machine's")
+            let isOutvoted = clocks.count > 1 && abs(clock - time) > Self.clockSkewMax
+            let (skew, other) = isOutvoted ? (clock - time, "") : (clock - own, " compared with this machine's")
             guard abs(skew) > Self.clockSkewMax else { continue }
             let text = "the clock of \(name) is \(Self.age(abs(skew))) \(skew > 0 ? "ahead" : "behind")\(other)"
             worsen(.degraded, text, .synchronizeClock(host: name))

@@ -85,6 +85,7 @@ struct CARotationProcedure: Procedure {
         if role != .agent {
             try coordinator.checking { try view.checkEngine(of: inventory, on: membership.members.map(\.name)) }
             _ = try CertificateProvisioner.issuer(for: "the rotation", inventory, view, coordinator.environment)
+            try CertificateProvisioner.checkCanProvision(membership.members.map(\.name), inventory, view, coordinator.environment)
         }
         let restartsMembers = role != .agent && inventory.engine.binary != nil
         if restartsMembers { try inventory.refuseToStop(membership.voters.map(\.name)) }
