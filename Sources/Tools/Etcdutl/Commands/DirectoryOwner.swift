@@ -19,6 +19,8 @@ enum DirectoryOwner {
         // The command reports a path that cannot be read.
         guard bestEffort({ try FileSystem.status(path) })?.isDirectory == true else { return nil }
         let entries = [path, path + "/member"].compactMap { name in bestEffort { try FileSystem.status(name, followingLinks: false) } }
+        // The service's user could replace whatever is checked below before it is opened.
+        if let directory = entries.first, directory.user != 0, directory.user == SystemAccount.ids("covey")?.user { return directory }
         // A server that runs as root, as under kubeadm, may have its data in a volume of another user.
         if entries.count == 2, entries.allSatisfy(\.isDirectory), entries[1].user == 0, FileSystem.isAccessible(path + "/member/snap") {
             return nil
