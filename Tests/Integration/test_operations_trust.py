@@ -588,6 +588,20 @@ def test_old_kit_recovers_a_cluster_whose_peer_ca_it_lacks(env, directory):
     laptop.wait_until_healthy(["n1", "n3", "n4"])
 
 
+@pytest.mark.thorough
+def test_host_that_a_recovery_excluded_is_not_added_again_unnoticed(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator = cluster.operator
+    cluster.n2.lose_data()
+    operator.covey("recover", "plan", "--exclude", "n3")
+    operator.covey("recover", "apply", "recovery-main.json", "--yes")
+    operator.expect_keys()
+    assert any("excluded n3" in reason and "covey host evict n3" in reason for reason in operator.status()["reasons"])
+    operator.follow("covey host evict n3")
+    operator.covey("member", "add", "n4")
+    operator.wait_until_healthy(["n1", "n2", "n4"])
+
+
 @pytest.mark.manual
 def test_former_member_loses_its_open_connections_to_etcd_when_it_is_evicted(env, directory):
     cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()

@@ -100,13 +100,3 @@ extension OpenOperation {
         do throws(OperationError) { try await console.runHook(event, context) } catch { console.log(error.text) }
     }
 }
-
-extension [String] {
-    /// The recorded arguments without the options.
-    package var words: [String] { filter { !$0.hasPrefix("--") } }
-
-    /// The values of the recorded option `--NAME=VALUE`.
-    package func values(of name: String) -> [String] {
-        filter { $0.hasPrefix("--\(name)=") }.map { String($0.dropFirst(name.count + 3)) }
-    }
-}

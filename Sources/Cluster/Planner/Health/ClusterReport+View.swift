@@ -67,6 +67,11 @@ extension ClusterReport {
                 worsen(.degraded, "\(what), although no migration was started", .rebuild(host: others[0]), .evict(host: others[0]))
             }
         }
+        for name in record.distrustedByLastRecovery {
+            reasons.append(
+                "the recovery excluded \(name), and covey apply would add it again. If it is compromised, first run: "
+                    + Remedy.evict(host: name).command(file: file))
+        }
         for fork in view.forks {
             worsen(.atRisk, "some hosts run timeline \(fork.token), which a second recovery started", .apply)
         }
