@@ -107,7 +107,7 @@ def test_contexts_terminals_and_client_certificates(env, directory):
     assert "full, because authentication is off" in operator.covey("certs", "issue", "patroni")
     assert "--overwrite" in operator.covey("certs", "issue", "patroni", code=3)
     assert re.search(r"application +patroni ", operator.covey("certs", "ls").stdout)
-    assert "ends after the CA" in operator.covey("certs", "issue", "other", "--lifetime", "200000h", code=2)
+    assert "ends after the CA" in operator.covey("certs", "issue", "other", "--lifetime", "20y", code=2)
     script = ". %s/patroni/env; covey ctl --command-timeout=20s get data/00" % operator.directory
     assert "value-0" in elsewhere.run("sh", "-c", script)
     operator.covey("certs", "revoke", "patroni")

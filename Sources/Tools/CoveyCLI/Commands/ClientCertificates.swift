@@ -22,7 +22,7 @@ extension Subcommand {
                 """,
             options: CommonOptions.standard + [
                 Option("output-dir", .text, "The directory to write to. Default: NAME."),
-                Option("lifetime", .duration, default: "8760h0m0s", "How long the certificate is valid, in hours: 720h."),
+                CommonOptions.lifetime,
                 Option("overwrite", .bool, "Replace the files of an earlier certificate in that directory."),
             ])
     ) { command, session throws(OperationError) in
@@ -51,9 +51,8 @@ extension ClusterCommand {
     }
 
     fileprivate func issueCertificate(_ session: OperatorSession) async throws -> Int32 {
-        let (name, seconds) = (try applicationName(), values.duration("lifetime") / GoDuration.second)
+        let (name, seconds) = (try applicationName(), try lifetimeSeconds())
         let output = StateDirectory.absolute(values.isSet("output-dir") ? values.text("output-dir") : name)
-        guard seconds > 0 else { throw OperationError(code: 2, text: "--lifetime must be at least a second") }
         guard try flag("overwrite") || !FileSystem.exists(output + "/client.key") else {
             throw OperationError(code: 3, text: "\(output)/client.key exists. Choose another --output-dir, or add --overwrite")
         }

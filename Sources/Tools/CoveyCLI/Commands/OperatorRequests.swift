@@ -22,9 +22,9 @@ extension Subcommand {
     static let addOperator = withOneArgument(
         Command(
             "add", "FILE", "on the machine with the CAs: sign a new operator's request and print their certificates",
-            options: CommonOptions.standard + [Option("lifetime", .duration, default: "8760h0m0s", "How long the certificate is valid.")]),
+            options: CommonOptions.standard + [CommonOptions.lifetime]),
         "specify one file"
-    ) { command, path in try command.add(path, command.values.duration("lifetime") / GoDuration.second) }
+    ) { command, path in try command.add(path, try command.lifetimeSeconds()) }
 
     static let acceptOperator = withOneArgument(
         Command(

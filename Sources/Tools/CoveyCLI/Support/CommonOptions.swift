@@ -12,6 +12,7 @@ enum CommonOptions {
     static let standard = [file, state]
 
     static let soak = Option("soak", .duration, default: "30s", "How long to wait after each member.")
+    static let lifetime = Option("lifetime", .text, default: "1y", "How long the certificate is valid, such as 12h, 30d or 1y.")
     static let yes = Option("yes", .bool, "Accept the losses that the plan shows, without a prompt.")
     static let exclude = Option("exclude", .list, "Hosts that are neither contacted nor believed, such as a compromised one.")
     static let overrides = [
