@@ -51,7 +51,7 @@ extension ClusterCommand {
     }
 
     fileprivate func issueCertificate(_ session: OperatorSession) async throws -> Int32 {
-        let (name, seconds) = (try applicationName(), try lifetimeSeconds())
+        let (name, seconds) = (try applicationName(), try CommonOptions.lifetimeSeconds(values.text("lifetime")))
         let output = StateDirectory.absolute(values.isSet("output-dir") ? values.text("output-dir") : name)
         guard try flag("overwrite") || !FileSystem.exists(output + "/client.key") else {
             throw OperationError(code: 3, text: "\(output)/client.key exists. Choose another --output-dir, or add --overwrite")

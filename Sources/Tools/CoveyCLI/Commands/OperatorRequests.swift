@@ -24,7 +24,7 @@ extension Subcommand {
             "add", "FILE", "on the machine with the CAs: sign a new operator's request and print their certificates",
             options: CommonOptions.standard + [CommonOptions.lifetime]),
         "specify one file"
-    ) { command, path in try command.add(path, try command.lifetimeSeconds()) }
+    ) { command, path in try command.add(path, try CommonOptions.lifetimeSeconds(command.values.text("lifetime"))) }
 
     static let acceptOperator = withOneArgument(
         Command(

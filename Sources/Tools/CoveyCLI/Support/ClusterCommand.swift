@@ -36,13 +36,6 @@ struct ClusterCommand: Sendable {
         } catch { throw OperationError(code: 2, text: error.text) }
     }
 
-    func lifetimeSeconds() throws(OperationError) -> Int64 {
-        guard let lifetime = DurationText.parse(values.text("lifetime")), lifetime >= GoDuration.second else {
-            throw OperationError(code: 2, text: "--lifetime must be a duration of at least a second, such as 12h, 30d or 1y")
-        }
-        return lifetime / GoDuration.second
-    }
-
     /// The same command with the inventory file as it is now.
     func reloaded() throws(OperationError) -> ClusterCommand {
         let current: InventoryFile

@@ -2,6 +2,7 @@
 
 import CLI
 import ClusterIO
+import Inventory
 import Operations
 
 enum CommonOptions {
@@ -37,4 +38,11 @@ enum CommonOptions {
     static let stateDirectory = ".covey"
     /// For commands whose first argument is the inventory, which may also be given with `--file`.
     static let inventory = "[INVENTORY]"
+
+    static func lifetimeSeconds(_ text: String) throws(OperationError) -> Int64 {
+        guard let lifetime = DurationText.parse(text), lifetime >= GoDuration.second else {
+            throw OperationError(code: 2, text: "--lifetime must be a duration of at least a second, such as 12h, 30d or 1y")
+        }
+        return lifetime / GoDuration.second
+    }
 }
