@@ -133,6 +133,19 @@ def test_nothing_is_issued_with_a_clock_that_is_ahead(env, directory):
     operator.expect_keys()
 
 
+def test_cas_that_were_created_with_a_wrong_clock_work_once_it_is_corrected(env, directory):
+    cluster = Deployment(env, directory)
+    cluster.operator.variables["LD_PRELOAD"] = str(clock_library(cluster.directory, 7200))
+    cluster.enroll()
+    del cluster.operator.variables["LD_PRELOAD"]
+    cluster.operator.covey("apply", "--soak", "0s")
+    cluster.operator.put_keys()
+
+    # A host whose clock was reset is still reached, so the cause can be named.
+    cluster.n3.start(variables={"LD_PRELOAD": str(clock_library(cluster.directory, -4000 * 86400))})
+    until(lambda: "the clock of n3" in cluster.operator.covey("status", code=(0, 11, 12)), "the clock is not named")
+
+
 def test_clock_that_is_an_hour_behind_is_not_mistaken_for_quorum_loss(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, behind = cluster.operator, {"LD_PRELOAD": str(clock_library(cluster.directory, -3630))}

@@ -18,9 +18,10 @@ extension CertificateTemplate {
         units = [uid.map { Certificate.clusterUnitPrefix + $0 }, host.map { Certificate.hostUnitPrefix + $0 }].compactMap { $0 }
     }
 
-    /// The agent CA and its certificates are backdated by a year, so that a host with a wrong clock can still be managed.
+    /// CAs and the agent CA's certificates are valid from 1970. A clock that is ahead when they are created then does no lasting harm, and
+    /// a host whose clock was reset can still be managed.
     package mutating func backdate(for ca: CAKind) {
-        if ca == .agent { notBefore -= 365 * 86_400 }
+        if isCA || ca == .agent { notBefore = 86_400 }
     }
 }
 

@@ -91,15 +91,9 @@ package struct ClusterCAs: Sendable {
         if let uid, let owner = ca.clusterUID, owner != uid {
             throw .library(what: path, reason: "belongs to cluster \(owner), not to \(uid); check metadata.uid and --state-dir")
         }
-        guard ca.notBefore < now + 86_400 else {
-            throw .library(
-                what: path,
-                reason: "the CA is not valid yet; check this machine's clock. If the CA was created with a wrong clock, and no host has "
-                    + "accepted it, delete its directory")
-        }
         guard ca.secondsLeft(now: now) > 0 else {
-            let remedy = kind == .agent ? "; move it and its key aside, then run: covey enroll --reclaim" : ""
-            throw .library(what: path, reason: "the CA has expired\(remedy)")
+            let remedy = kind == .agent ? ". If that is right, move the CA and its key aside, then run: covey enroll --reclaim" : ""
+            throw .library(what: path, reason: "the CA has expired according to this machine's clock\(remedy)")
         }
     }
 
