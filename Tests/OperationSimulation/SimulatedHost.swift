@@ -92,8 +92,9 @@ final class SimulatedHost: HostSystem {
         else { return }
         let others = world.hosts.filter { $0 !== self }
         let offsets = others.map { $0.isResponsive ? (clockOffset - $0.clockOffset) / 1_000_000_000 : nil }
-        guard RenewalRules.clockProblem(offsets) == nil || world.defect == .renewalTrustsClock else { return }
-        if clockOffset > 0, others.allSatisfy({ $0.isResponsive && $0.clockOffset == 0 }) {
+        let hasPeers = record.activeMembership?.voters.count ?? 0 > 1
+        guard RenewalRules.clockProblem(offsets, hasPeers: hasPeers) == nil || world.defect == .renewalTrustsClock else { return }
+        if clockOffset > 0, hasPeers, others.allSatisfy({ $0.clockOffset == 0 }) {
             world.violation("\(name) renewed its certificates only because its clock is wrong")
         }
         certificateExpiry = now + rules.lifetime

@@ -130,9 +130,9 @@ import Testing
 
     @Test(
         arguments: [
-            ([900, 901], true), ([-900, -901], true), ([0, 900], false), ([900, nil], false), ([900, 901, nil], true), ([], false),
+            ([900, 901], true), ([-900, -901], true), ([0, 900], false), ([900, nil], true), ([0, nil], false), ([nil, nil], true),
         ] as [([Int64?], Bool)])
-    func `renewal stops only if most hosts respond and disagree with this clock`(_ offsets: [Int64?], _ isStopped: Bool) {
+    func `renewal stops unless the hosts that respond confirm this clock`(_ offsets: [Int64?], _ isStopped: Bool) {
         #expect((RenewalRules.clockProblem(offsets) != nil) == isStopped)
     }
 

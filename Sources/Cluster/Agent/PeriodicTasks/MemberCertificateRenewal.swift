@@ -30,7 +30,8 @@ struct MemberCertificateRenewal: Sendable {
         // A crash may have come between a switch and its verification.
         if let pending = await agent.run({ $0.certificates.pendingRenewal() }) { return try await verify(pending) }
         guard await !agent.run({ $0.certificates.dueKinds().isEmpty }) else { return }
-        if let problem = RenewalRules.clockProblem(await clockOffsets()) { throw AgentError(.refused, problem) }
+        let hasPeers = await agent.run { $0.machine.knownRecord?.activeMembership?.voters.count ?? 0 > 1 }
+        if let problem = RenewalRules.clockProblem(await clockOffsets(), hasPeers: hasPeers) { throw AgentError(.refused, problem) }
         if let pending = try await agent.run({ host throws(AgentError) in try host.certificates.renewIfDue() }) {
             try await verify(pending)
         }

@@ -61,9 +61,10 @@ package struct RenewalRules: Sendable, Equatable {
     /// A wrong clock would issue certificates that the other members reject. Of two medians the smaller counts, so that one host with a
     /// wrong clock cannot stop the renewals of two others.
     /// `offsets` has the seconds by which this host's clock is ahead of each other host's; nil for a host that does not respond.
-    package static func clockProblem(_ offsets: [Int64?]) -> String? {
-        guard offsets.isMajority({ $0 != nil }) else { return nil }
+    /// Only a host that `hasPeers` needs a response.
+    package static func clockProblem(_ offsets: [Int64?], hasPeers: Bool = true) -> String? {
         let sorted = offsets.compactMap(\.self).sorted()
+        guard !sorted.isEmpty else { return hasPeers ? "no other agent responds, so this host's clock cannot be checked" : nil }
         let (low, high) = (sorted[(sorted.count - 1) / 2], sorted[sorted.count / 2])
         guard low > clockOffsetMax || high < -clockOffsetMax else { return nil }
         let offset = low > 0 ? "\(CertificateExpiryWarning.span(low)) ahead of" : "\(CertificateExpiryWarning.span(-high)) behind"

@@ -194,8 +194,11 @@ extension ClusterReport {
 
     private mutating func assessClocks(_ view: ClusterView, time: Int64) {
         let clocks = view.agents.mapValues { $0.wallClock / 1_000_000_000 }.sorted { $0.key < $1.key }
-        guard clocks.contains(where: { abs($0.value - time) > Self.clockSkewMax }) else { return }
         let own = Int64((observed ?? 0) / 1_000_000_000)
+        if !clocks.isEmpty, clocks.allSatisfy({ abs($0.value - own) > RenewalRules.clockOffsetMax }) {
+            notes.append("this machine's clock differs from every host's, so its certificates may be rejected; synchronize the clocks")
+        }
+        guard clocks.contains(where: { abs($0.value - time) > Self.clockSkewMax }) else { return }
         for (name, clock) in clocks {
             // The majority may be the ones that are wrong.
             let isOutvoted = clocks.count > 1 && abs(clock - time) > Self.clockSkewMax
