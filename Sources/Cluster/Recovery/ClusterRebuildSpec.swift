@@ -17,6 +17,9 @@ package struct ClusterRebuildSpec: Sendable, Equatable {
             self.sha256 = sha256
             self.bytes = bytes
         }
+
+        /// The disk space for the file, the store made from it, and a log.
+        package var bytesToRestore: UInt64 { 2 * bytes + 128 << 20 }
     }
 
     /// The host that starts the new timeline.

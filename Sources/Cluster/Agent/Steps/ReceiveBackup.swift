@@ -40,8 +40,7 @@ struct ReceiveBackupStep: JSONCommandStep, SynchronousStep {
         let file = places.received(backup.sha256)
         received = try machine.size(of: file) ?? 0
         let free = try machine.perform { try FileSystem.volume(of: places.data).freeBytes }
-        // Space for the file, the store made from it, and a log.
-        let needed = 2 * backup.bytes + Self.logBytes - min(received, backup.bytes)
+        let needed = backup.bytesToRestore - min(received, backup.bytes)
         guard free >= needed else {
             throw AgentError(
                 .refused, "\(machine.name): \(places.data) has \(free >> 20) MiB free, \(needed >> 20) MiB are needed")
@@ -50,8 +49,6 @@ struct ReceiveBackupStep: JSONCommandStep, SynchronousStep {
         try machine.chownToServer(file)
         return "\(received) of \(backup.bytes) bytes received"
     }
-
-    private static let logBytes: UInt64 = 128 << 20
 }
 
 extension Machine {

@@ -95,6 +95,11 @@ package struct DisasterRecovery: EmergencyProcedure {
         let inventory = coordinator.inventory
         try coordinator.checking {
             try view.checkDirectories(of: inventory, on: hosts)
+            if let needed = spec.backup?.bytesToRestore, let disk = view.agents[spec.host], disk.diskSize > 0, disk.diskFree < needed {
+                throw Refusal(
+                    "DISK", "\(spec.host) has \(disk.diskFree >> 20) MiB free, and the backup needs \(needed >> 20) MiB",
+                    "Free some space there")
+            }
             guard let engine = view.record?.inventory.inventory.engine.name, engine != inventory.engine.name,
                 hosts.contains(where: { view.agents[$0]?.inventoryDigest.isEmpty == false })
             else { return }
