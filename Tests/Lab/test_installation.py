@@ -89,13 +89,19 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
     shell.run("covey apply")
     assert "trial  HEALTHY" in shell.run("covey status --context trial")
 
+    # The documented undo of an uninstallation finds data that is not in the default directory.
+    shell.run("covey ctl put kept yes && covey decommission --uninstall --yes && covey enroll")
+    entry = re.search(r"^kv1 +(\d+-retired)", shell.run("covey quarantine ls"), re.M)[1]
+    shell.run(f"covey quarantine restore kv1 {entry} --yes")
+    assert "yes" in shell.run("covey ctl get kept")
+
     # A host misses its removal, and the end of the cluster.
     with changed(h3, f"systemctl stop ssh {AGENT} covey-server@trial", f"systemctl start ssh {AGENT}"):
         shell.run("covey member remove kv3 --accept-even --yes")
         shell.run("covey decommission --uninstall --yes", status=4)
     assert "--abandon-member" in shell.run("covey decommission --uninstall --yes", status=4)
     h3.run(["covey", "agent", "uninstall", "--abandon-member"])
-    assert h3.text("ls", "/srv/trial") == "member"
+    assert "member" in h3.text("ls", "/srv/trial").split()
     shell.run("covey decommission --uninstall --yes && covey context rm trial && rm cluster.yaml")
     assert [leftovers(host) for host in fleet.all_hosts] == [[]] * 4
 

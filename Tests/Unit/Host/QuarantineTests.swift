@@ -53,6 +53,17 @@ import Testing
         #expect(try WALMemberIdentity(log: moved)?.member == MemberID(0x77) && FileSystem.names(in: log).isEmpty)
     }
 
+    @Test func `entries are found after the inventory has lost their directories`() throws {
+        let storage = "  storage: {dataDir: /srv/data, walDir: /wal/main}\n"
+        try host.begin(threeVoters + storage, membership: .active(), losses: [.quarantine(host: "kv1")])
+        try FileSystem.makeDirectories(host.paths.root + "/srv/data/member")
+        try host.putLog(member: 0x77, in: host.paths.root + "/wal/main")
+        let path = try quarantine().evidence
+        try host.begin(membership: .active())
+        let name = try #require(try Quarantine(host.machine).entries().first).name
+        #expect(try Quarantine(host.machine).open(name) == (path, host.paths.root + "/wal/main.quarantine-" + name))
+    }
+
     @Test func `data is staged only if the plan ends the current timeline`() throws {
         let spec = ClusterRebuildSpec(
             host: "kv1", peerURL: "https://10.0.0.1:2380", token: "main-2", member: MemberID(1), cluster: ClusterID(2), ended: "main-1",

@@ -2,6 +2,9 @@
 //
 //     /var/lib/covey/quarantine/TIME-REASON/{member,manifest.json}     or below the data directory, if that is a mount point or elsewhere
 //     WAL.quarantine-TIME-REASON                                       the entry's write-ahead log, if that has its own directory
+//     /var/lib/covey/NAME.quarantine-index                             the data and log directories that have had entries, a line each
+//
+// The index outlives the agent's own state, so entries are found after an uninstallation, and whatever the inventory says by then.
 
 import AgentCore
 import AgentProtocol
@@ -17,16 +20,42 @@ package struct Quarantine {
 
     package init(_ machine: Machine) { self.machine = machine }
 
-    private var data: String { machine.paths.data(machine.inventory) }
-    /// In the order of preference.
-    private var directories: [String] {
-        (machine.paths.hasDefaultData(machine.inventory) ? [FileSystem.parent(of: data), data] : [data]).map { $0 + "/quarantine" }
+    private struct Location: Hashable {
+        let data: String
+        let log: String?
+        var line: String { [data, log].compactMap(\.self).joined(separator: " ") + "\n" }
+
+        func log(of name: String) -> String? { log.map { "\($0).quarantine-\(name)" } }
     }
-    private func separateLog(of name: String) -> String? { machine.paths.separateLog(machine.inventory).map { "\($0).quarantine-\(name)" } }
+
+    private var current: Location {
+        Location(data: machine.paths.data(machine.inventory), log: machine.paths.separateLog(machine.inventory))
+    }
+    private var index: String { machine.paths.data(nil) + ".quarantine-index" }
+
+    /// In the order of preference. Only above the default data directory is there a directory of Covey's.
+    private func directories(_ data: String) -> [String] {
+        (data == machine.paths.data(nil) ? [FileSystem.parent(of: data), data] : [data]).map { $0 + "/quarantine" }
+    }
+
+    private func indexedLocations() throws -> [Location] {
+        String(decoding: try FileSystem.readIfExists(index) ?? [], as: UTF8.self).split(separator: "\n").compactMap { line in
+            let paths = line.split(separator: " ").map(String.init)
+            return paths.first.map { Location(data: $0, log: paths.dropFirst().first) }
+        }
+    }
+
+    private func indexCurrentLocation() throws {
+        guard case let known = try indexedLocations(), !known.contains(current) else { return }
+        try FileSystem.makeDirectories(FileSystem.parent(of: index), mode: 0o711)
+        try FileSystem.write(Array((known + [current]).map(\.line).joined().utf8), to: index, mode: 0o600)
+        try FileSystem.syncParent(of: index)
+    }
 
     /// Moves the member's data into a new entry, and returns the entry's path.
     func add(reason: String, operation: String) throws(AgentError) -> String {
-        let owner = MemberData(machine).read()
+        try machine.perform { try indexCurrentLocation() }
+        let (owner, directories) = (MemberData(machine).read(), directories(current.data))
         let time = FileSystem.unusedTimestamp(machine.now) { time in directories.map { "\($0)/\(time)-\(reason)" } }
         let name = "\(time)-\(reason)"
         let manifest = JSONValue.object([
@@ -50,42 +79,54 @@ package struct Quarantine {
     private func move(to path: String, _ manifest: JSONValue) throws -> String {
         try FileSystem.makeDirectories(path, mode: 0o755)
         try FileSystem.write(Array(PrettyJSON.text(manifest).utf8), to: path + "/manifest.json", mode: 0o600)
-        do { try FileSystem.rename(data + "/member", to: path + "/member") } catch {
+        do { try FileSystem.rename(current.data + "/member", to: path + "/member") } catch {
             bestEffort { try FileSystem.removeFlatDirectory(path) }
             throw error
         }
-        for directory in [path, FileSystem.parent(of: path), data] { try FileSystem.syncDirectory(directory) }
+        for directory in [path, FileSystem.parent(of: path), current.data] { try FileSystem.syncDirectory(directory) }
         return path
     }
 
     private func moveSeparateLog(to name: String) throws(AgentError) {
-        guard let log = machine.paths.separateLog(machine.inventory), let target = separateLog(of: name), try machine.exists(log) else {
-            return
-        }
+        guard let log = current.log, let target = current.log(of: name), try machine.exists(log) else { return }
         try machine.move(log, to: target)
     }
 
     /// Moves a separate write-ahead log aside that has no data any more, because the data was lost or a quarantine was interrupted. A new
     /// member must not start on it.
     package func moveOrphanedLog() throws(AgentError) {
-        guard let log = machine.paths.separateLog(machine.inventory), MemberData(machine).read().state == .absent,
+        guard let log = current.log, MemberData(machine).read().state == .absent,
             try machine.perform({ try WALMemberIdentity(log: log) }) != nil, try machine.unit().mainProcess == 0
         else { return }
-        let interrupted = try entries().last.flatMap { separateLog(of: $0.name).map(FileSystem.mayExist) == false ? $0.name : nil }
+        let last = try machine.perform { try entries(at: [current]) }.last
+        let interrupted = last.flatMap { $0.log == nil ? $0.entry.name : nil }
         try moveSeparateLog(to: interrupted ?? "\(machine.now)-orphaned")
         try machine.makeDataDirectory(log)
     }
 
     /// The entries of this cluster, oldest first.
-    package func entries() throws(AgentError) -> [AgentPB.QuarantinedData] {
-        try machine.perform {
-            try directories.flatMap { directory in
-                try FileSystem.namesIfExists(in: directory).filter(isPlainName).compactMap { try entry($0, at: "\(directory)/\($0)") }
+    package func entries() throws(AgentError) -> [AgentPB.QuarantinedData] { try allEntries().map(\.entry) }
+
+    private typealias Found = (entry: AgentPB.QuarantinedData, log: String?)
+
+    private func allEntries() throws(AgentError) -> [Found] { try machine.perform { try entries(at: [current] + indexedLocations()) } }
+
+    private func entries(at locations: [Location]) throws -> [Found] {
+        var found: [String: Found] = [:]
+        for location in locations {
+            for directory in directories(location.data) {
+                for name in try FileSystem.namesIfExists(in: directory).filter(isPlainName) {
+                    // A data directory may have been used with several log directories.
+                    guard case let path = "\(directory)/\(name)", found[path]?.log == nil else { continue }
+                    let log = try location.log(of: name).flatMap { try FileSystem.exists($0) ? $0 : nil }
+                    found[path] = try entry(name, at: path, log: log).map { ($0, log) }
+                }
             }
-        }.sorted { ($0.time, $0.name) < ($1.time, $1.name) }
+        }
+        return found.values.sorted { ($0.entry.time, $0.entry.path) < ($1.entry.time, $1.entry.path) }
     }
 
-    private func entry(_ name: String, at path: String) throws -> AgentPB.QuarantinedData? {
+    private func entry(_ name: String, at path: String, log: String?) throws -> AgentPB.QuarantinedData? {
         guard try FileSystem.exists(path + "/member") else { return nil }
         // Data with a damaged manifest is still listed, because it may be the only copy.
         let manifest = try FileSystem.readIfExists(path + "/manifest.json").flatMap { try? JSONValue(parsing: $0) }
@@ -95,7 +136,7 @@ package struct Quarantine {
             name: name, path: path, time: manifest?["time"]?.int64 ?? 0, reason: manifest?["reason"]?.string ?? "",
             operation: manifest?["operation"]?.string ?? "",
             data: .init(state: .present, token: manifest?["token"]?.string ?? "", clusterId: id("clusterID"), memberId: id("memberID")),
-            bytes: try size(path + "/member") + (separateLog(of: name).map { try size($0) } ?? 0))
+            bytes: try size(path + "/member") + (log.map { try size($0) } ?? 0))
     }
 
     private func size(_ path: String, depth: Int = 0) throws -> UInt64 {
@@ -106,10 +147,9 @@ package struct Quarantine {
 
     /// Makes an entry readable for the offline tool, which runs as the server's user, and returns its directories.
     func open(_ name: String) throws(AgentError) -> (data: String, wal: String?) {
-        guard let entry = try entries().first(where: { $0.name == name }) else {
+        guard let (entry, log) = try allEntries().first(where: { $0.entry.name == name }) else {
             throw AgentError(.refused, "\(machine.name) has no quarantine entry \"\(name.reported)\"; see: covey quarantine ls")
         }
-        let log = try machine.perform { try separateLog(of: name).flatMap { try FileSystem.exists($0) ? $0 : nil } }
         if let owner = machine.serverOwner {
             for path in [FileSystem.parent(of: entry.path), entry.path, entry.path + "/member"] {
                 try machine.makeParentTraversable(of: path)
