@@ -84,6 +84,23 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(draft.refusals.count == 1 && draft.refusals[0].contains("kv1 as it runs: set metrics: 9379"), "\(draft.refusals)")
     }
 
+    @Test(arguments: [
+        ("etcd.service", "ssh.service", "set unit: etcd.service"), ("10.0.0.3", "10.0.0.9", "set address: 10.0.0.3"),
+        ("kv3", "kv4", "does not list the member kv3"), ("kv3", "kv4", "lists kv4 as a voter"),
+    ]) func `an existing inventory must name the members as they run`(_ actual: String, _ listed: String, _ refusal: String) throws {
+        var draft = AdoptionDraft("main", Self.three)
+        draft.compare(with: try parsed(draft.text.replacing(actual, with: listed)), at: "f")
+        #expect(draft.refusals.contains { $0.contains(refusal) }, "\(draft.refusals)")
+    }
+
+    @Test func `an existing inventory must use TLS as the members do`() throws {
+        let plain = AdoptionDraft("main", Self.three.map { Self.member($0.name, $0.address, $0.process, scheme: "http") })
+        for (draft, var other) in [(plain, AdoptionDraft("main", Self.three)), (AdoptionDraft("main", Self.three), plain)] {
+            other.compare(with: try parsed(draft.text), at: "f")
+            #expect(other.refusals.count { $0.contains("set spec.tls.") } == 2, "\(other.refusals)")
+        }
+    }
+
     @Test func `cluster-wide settings are compared with an existing inventory`() throws {
         var members = Self.three
         for index in members.indices { members[index].process?.arguments += ["--wal-dir=/srv/wal", "--max-txn-ops=1024"] }

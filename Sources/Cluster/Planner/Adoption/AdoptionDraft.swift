@@ -89,7 +89,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         remarks = remarks.map(QuotedScalar.printable)
     }
 
-    /// Refuses an existing inventory that lacks addresses or ports of the members, because a migration would silently drop them.
+    /// Refuses an existing inventory that contradicts the members. A migration would drop their addresses, or stop another unit.
     package mutating func compare(with existing: Inventory, at path: String) {
         let found: Inventory
         do throws(InventoryDocument.Failure) { found = try InventoryDocument(parsing: text).inventory } catch {
@@ -97,10 +97,16 @@ package struct AdoptionDraft: Sendable, Equatable {
             return
         }
         if members.allSatisfy({ $0.process != nil }) { compareSettings(found, existing, at: path) }
+        for host in existing.voters where !members.contains(where: { $0.name == host.name }) {
+            refusals.append("\(path) lists \(host.name) as a voter, but no member has that name; rename it, or make it a spare")
+        }
         // The draft has only defaults for a member whose host could not be inspected.
         for host in found.hosts where members.contains(where: { $0.name == host.name && $0.process != nil }) {
-            guard let listed = existing.hosts.first(where: { $0.name == host.name }) else { continue }
-            var entries: [String] = []
+            guard let listed = existing.voters.first(where: { $0.name == host.name }) else {
+                refusals.append("\(path) does not list the member \(host.name) (\(host.address)) as a voter; add it to spec.hosts")
+                continue
+            }
+            var entries = host.address == listed.address ? [] : ["address: \(host.address)"]
             for (wanted, given) in zip(host.listenLists, listed.listenLists) {
                 let isMetrics = wanted.key == "metricsListen"
                 let effective = isMetrics || !given.addresses.isEmpty ? given.addresses : [existing.listenAddress ?? listed.address]
@@ -111,7 +117,7 @@ package struct AdoptionDraft: Sendable, Equatable {
             if hasMetrics, host.metricsPort != listed.metricsPort { entries.append("metrics: \(host.metricsPort)") }
             if host.clientPort != listed.clientPort { entries.append("client: \(host.clientPort)") }
             if host.peerPort != listed.peerPort { entries.append("peer: \(host.peerPort)") }
-            if let unit = host.unit, listed.unit == nil, existing.engine.binary != nil { entries.append("unit: \(unit)") }
+            if let unit = host.unit, listed.unit != unit, existing.engine.binary != nil { entries.append("unit: \(unit)") }
             guard !entries.isEmpty else { continue }
             refusals.append("\(path) does not describe \(host.name) as it runs: set \(entries.joined(separator: ", ")) for that host")
         }
@@ -125,6 +131,12 @@ package struct AdoptionDraft: Sendable, Equatable {
         ]
         for (key, actual, listed) in places where actual != listed {
             refusals.append("\(path) does not describe the members: " + (actual.map { "set spec.\(key): \($0)" } ?? "remove spec.\(key)"))
+        }
+        for (key, actual, listed) in [("clientCA", found.clientCA, existing.clientCA), ("peerCA", found.peerCA, existing.peerCA)] {
+            // A CA that Covey creates cannot be the one that the members trust.
+            guard actual.isNone ? !listed.isNone : listed.externalDirectory == nil && listed.files == nil else { continue }
+            let wanted = actual.externalDirectory.map { "{mode: external, directory: \($0)}" } ?? "{mode: none}"
+            refusals.append("\(path) does not describe the members: set spec.tls.\(key): \(wanted)")
         }
         // The operator may want other values.
         for key in ["storage.quota"] + (found.resolved.find("spec.tuning")?.members ?? []).map({ "tuning." + $0.name }) {
