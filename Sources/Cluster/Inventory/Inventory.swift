@@ -187,6 +187,8 @@ package struct Inventory: Sendable, Equatable {
         engine.binary == nil ? nil : hosts.first { $0.name == host }?.unit
     }
 
+    package var hasAdoptedUnits: Bool { hosts.contains { adoptedUnit(of: $0.name) != nil } }
+
     package var voters: [Host] { hosts.filter { $0.role == .voter } }
     package var quorum: Int { voters.count / 2 + 1 }
     /// How many voters may fail.

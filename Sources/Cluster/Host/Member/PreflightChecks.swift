@@ -143,7 +143,8 @@ package struct PreflightChecks {
         }
         return check(
             "data.empty", .fail, "\(path) contains \(owner), but the agent has no record of it",
-            "if it belongs to this cluster, covey apply adds the record; if it is not needed any more: mv \(path) \(path).old")
+            "if an etcd uses it: covey adopt; if it is this cluster's, covey apply adds the record; if it is not needed: "
+                + "mv \(path) \(path).old")
     }
 
     /// Judged by the lock that each server holds on its directory, or by the supervisor, because etcd uses a different

@@ -132,7 +132,7 @@ package struct ChangePlanner {
             guard view.record?.activeMembership != nil, !agent.isRunning || view.records[name] != nil else {
                 throw Refusal(
                     "DATA", "\(name) has data that belongs to no known cluster" + (agent.isRunning ? ", and a server is using it" : ""),
-                    agent.isRunning
+                    agent.isRunning || inventory.hasAdoptedUnits
                         ? "Do not remove that data. To manage a running etcd cluster, use covey adopt. Otherwise choose "
                             + "other hosts, or another storage.dataDir."
                         : "If the data is no longer needed, move it out of the data directory on \(name).")

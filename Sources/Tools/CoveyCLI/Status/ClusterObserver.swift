@@ -174,10 +174,8 @@ struct ClusterObserver: Sendable {
                 text: "cluster \(inventory.name) has no members. To bring its data back: covey quarantine ls. To create an empty cluster: "
                     + Remedy.apply.command(file: file.path))
         }
-        throw OperationError(
-            code: 3,
-            text: "no agent has a record of cluster \(inventory.name); create it: \(Remedy.apply.command(file: file.path))\(notes.joined())"
-        )
+        let next = inventory.hasAdoptedUnits ? "finish its adoption: covey adopt" : "create it: " + Remedy.apply.command(file: file.path)
+        throw OperationError(code: 3, text: "no agent has a record of cluster \(inventory.name); \(next)\(notes.joined())")
     }
 
     /// Agents do not accept a caller without an operator certificate, so their public pages are read instead.

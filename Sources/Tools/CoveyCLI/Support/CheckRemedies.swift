@@ -15,6 +15,7 @@ extension ClusterCommand {
         case "disk.space": "free some space or use another disk"
         case "disk.filesystem": "use a local file system for the data: ext4 or xfs"
         case "disk.fdatasync": "use a faster or dedicated disk"
+        case "data.empty" where inventory.hasAdoptedUnits: "do not touch the data; finish the adoption: covey adopt"
         case "data.empty":
             "if it belongs to this cluster, covey apply adds the record; if no server uses it and it is not needed: mv \(data) \(data).old"
         case "releases.exec": "mount /var/lib/covey/versions without noexec: server binaries are run from there"
