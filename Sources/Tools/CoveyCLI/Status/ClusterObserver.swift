@@ -189,7 +189,13 @@ struct ClusterObserver: Sendable {
         let views = await [String: MemberView].observe(members(ledger), credentials)
         evidence.add(await pages, await own)
         evidence.observed = Clock.wall()
-        return ClusterReport(inventory, evidence, views)
+        let report = ClusterReport(inventory, evidence, views)
+        guard report.level == .unknown, let name = bestEffort({ try FileSystem.read(directory + "/host") }),
+            case let host = String(decoding: name.prefix { $0 != 0x0A }, as: UTF8.self), ledger.member(named: host) == nil
+        else { return report }
+        throw OperationError(
+            code: report.level.exitCode,
+            text: "\(host) is not a member of cluster \(inventory.name), and cannot reach one. Run the command on a member's host")
     }
 
     private func probeMembers(_ evidence: ClusterReport.Observations) async -> ClusterReport {
