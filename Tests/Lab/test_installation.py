@@ -112,7 +112,7 @@ def test_the_ansible_role_is_idempotent_and_has_a_check_mode(testbed, shell):
         pytest.skip("this drill needs Ansible: apt-get install ansible-core")
     fleet = testbed.cluster
     hosts = "".join(f"{host.name} ansible_host={host.address} ansible_user=admin\n" for host in fleet.hosts)
-    (fleet.directory / "hosts").write_text(f"[covey]\n{hosts}")
+    (fleet.directory / "hosts").write_text(f"[covey]\n{hosts}[all:vars]\nansible_become=true\n")
 
     def play(options=""):
         """Returns the number of changes."""

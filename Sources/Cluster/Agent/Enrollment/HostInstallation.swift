@@ -108,8 +108,8 @@ enum HostInstallation {
             // The identity goes last, so that an interrupted run can be repeated.
             for path in generated + dropIns.map({ "\(units)/\($0)" }) + [paths.identity] { try FileSystem.removeTree(path) }
         }
-        let isPackaged = try FileSystem.entryExists(packageMarker)
-        if !isPackaged { for path in supportFiles.map(\.path) + [binary] { try FileSystem.remove(path) } }
+        let (isPackaged, ansibleCopy) = (try FileSystem.entryExists(packageMarker), "/usr/local/lib/covey/covey")
+        if !isPackaged { for path in supportFiles.map(\.path) + [ansibleCopy, binary] { try FileSystem.remove(path) } }
         try reloadSystemd()
         TerminalOutput.data(isPackaged ? "unenrolled; remove the package covey with the package manager\n" : "uninstalled\n")
     }

@@ -36,8 +36,9 @@
 - name: Create or change the cluster
   run_once: true
   delegate_to: localhost
-  become: false
   vars:
+    # As a variable, because an ansible_become in the inventory outranks the keyword.
+    ansible_become: false
     covey_first: "{{ hostvars[ansible_play_hosts_all[0]] }}"
     covey_apply: ["{{ covey_binary }}", apply, --file, "{{ covey_inventory }}", --state-dir, "{{ covey_state_dir }}"]
   block:
