@@ -77,7 +77,7 @@ package struct ClusterRecord: Sendable, Equatable {
     /// Hosts report the revision, so it is limited to a value that cannot keep a later recovery from bumping it.
     package mutating func raiseRevisionFloor(to revision: Int64) { revisionFloor = max(revisionFloor, revision.bounded) }
 
-    /// The hosts that the last operation was told not to trust, and that have been neither evicted nor added again.
+    /// The hosts that the last operation distrusted, and that have been neither evicted nor added again.
     package var distrustedByLastRecovery: [String] {
         (operation?.arguments.values(of: "distrust") ?? []).filter { !evicted.contains($0) && membership?.member(named: $0) == nil }
     }
