@@ -60,7 +60,7 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
         stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as apply:
         until(lambda: h2.text("find", "/usr/bin", "-name", ".covey-upload*", "-size", "+100k"), 60, "the upload does not begin")
-        h2.run(["pkill", "--signal", "KILL", "--full", "^sshd: admin"])
+        h2.run(["pkill", "--signal", "KILL", "--full", "^sshd(-session)?: admin"])
         output = apply.communicate(timeout=120)[0]
     assert apply.returncode == 1 and f"kv2 ({h2.address}): the SSH connection was lost" in output, output
     until(lambda: not leftovers(h2), 30, "the upload was left behind")
@@ -112,7 +112,9 @@ def test_the_ansible_role_is_idempotent_and_has_a_check_mode(testbed, shell):
         pytest.skip("this drill needs Ansible: apt-get install ansible-core")
     fleet = testbed.cluster
     hosts = "".join(f"{host.name} ansible_host={host.address} ansible_user=admin\n" for host in fleet.hosts)
-    (fleet.directory / "hosts").write_text(f"[covey]\n{hosts}[all:vars]\nansible_become=true\n")
+    # Unlike Covey, Ansible needs help with the drills' SSH configuration and talkative shells.
+    settings = "ansible_ssh_common_args='-o ClearAllForwardings=yes'\nansible_python_interpreter=/usr/bin/python3\n"
+    (fleet.directory / "hosts").write_text(f"[covey]\n{hosts}[all:vars]\nansible_become=true\n{settings}")
 
     def play(options=""):
         """Returns the number of changes."""
