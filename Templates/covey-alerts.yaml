@@ -26,7 +26,7 @@ groups:
           summary: "{{ $value }} voters of cluster {{ $labels.cluster }} are missing."
           remedy: "Bring the host back, or: covey member replace OLD NEW"
       - alert: CoveyToleranceZero
-        expr: min by (cluster) (covey_cluster_tolerance) == 0 and max by (cluster) (covey_cluster_voters) > 2
+        expr: min by (cluster) (covey_cluster_tolerance) == 0 and max by (cluster) (covey_cluster_voters) > 1
         for: 2m
         labels: {severity: critical}
         annotations:

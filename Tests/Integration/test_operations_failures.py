@@ -189,7 +189,7 @@ def test_record_follows_raft_when_its_own_majority_is_lost(env, directory):
     assert "has quorum" in operator.covey("recover", "plan")
     assert "CONTINUES without n3, n4" in operator.covey("member", "remove", "n3", "n4", code=3)
     operator.covey("member", "remove", "n3", "n4", "--yes")
-    operator.wait_until_healthy(["n1", "n2"])
+    operator.wait_until_two_voters_are_healthy()
     assert operator.member_ids() == {name: members[name] for name in ("n1", "n2")}
     operator.expect_keys()
 

@@ -268,7 +268,7 @@ def test_host_that_has_changed_the_member_list_can_be_evicted(env, directory, ki
         operator.follow(re.search(r"covey recover apply .*", operator.follow(advice).output)[0])
     else:
         operator.covey("host", "evict", "n3", "--yes")
-    operator.wait_until_healthy(["n1", "n2"])
+    operator.wait_until_two_voters_are_healthy()
     assert not cluster.n1.agent_accepts(n3.credentials("agent"), "GetRecord", message("GetRecordRequest")())
     operator.expect_keys()
 
@@ -456,7 +456,7 @@ def test_reclaim_takes_no_hooks_and_works_with_a_dead_host(env, directory):
     assert "NOT VERIFIED for client, peer" in laptop.covey("host", "evict", "n3", "--yes")
     laptop.covey("certs", "rotate-ca", "peer", "--yes")
     laptop.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
-    laptop.wait_until_healthy(["n1", "n2"])
+    laptop.wait_until_two_voters_are_healthy()
     laptop.expect_keys()
 
 

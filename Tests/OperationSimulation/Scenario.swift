@@ -21,6 +21,8 @@ final class Scenario: @unchecked Sendable {
         let hosts = world.hosts.enumerated().map { "    \($1.name): {address: \($1.address), role: \($0 < voters ? "voter" : "spare")}\n" }
         let text =
             "metadata: {name: \(World.name), uid: \"\(World.uid)\"}\nspec:\n  hosts:\n\(hosts.joined())  tuning: {snapshotEntries: 10000}\n"
+            // An eviction or a removal may leave no host to add.
+            + "  policy: {minTolerance: 0}\n"
             + (world.dice.oneIn(3) ? "  auth: {enabled: true}\n" : "")
         return try! InventoryDocument(parsing: text)
     }

@@ -220,6 +220,11 @@ class Machine:
         __tracebackhide__ = True
         return self.wait_for_status("HEALTHY", sorted(voters))
 
+    def wait_until_two_voters_are_healthy(self):
+        """Waits until the only problem of n1 and n2 is that they tolerate no failure."""
+        __tracebackhide__ = True
+        until(lambda: ["minTolerance" in reason for reason in self.wait_for_status("DEGRADED", ["n1", "n2"])["reasons"]] == [True], "other problems")
+
     def audit(self):
         return json.loads(self.covey("audit", "--last", "1000", "-o", "json").stdout)["records"]
 

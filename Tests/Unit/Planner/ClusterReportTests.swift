@@ -130,6 +130,16 @@ import Testing
         #expect(report.level == .healthy && report.tolerance == 0)
     }
 
+    @Test(arguments: [(2, 1, false), (2, 0, true), (3, 2, false), (3, 1, true)])
+    func `voters that tolerate fewer failures than the policy requires are degraded`(voters: Int, required: Int, isHealthy: Bool) throws {
+        let hosts = (1...voters).map { "m\($0): 10.0.0.\($0)" }.joined(separator: ", ")
+        let inventory = try inventory("metadata: {name: t}\nspec: {hosts: {\(hosts)}, policy: {minTolerance: \(required)}}")
+        let report = ClusterReport(inventory, nil, ["m1": Self.leading, "m2": Self.good, "m3": Self.good], certificates: nil)
+        #expect(
+            report.reasons.contains { $0.contains("minTolerance") } != isHealthy && (report.level == .healthy) == isHealthy,
+            "\(report.text)")
+    }
+
     // MARK: The ledger defines the membership
 
     private static let spare = """

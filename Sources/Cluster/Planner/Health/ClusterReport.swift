@@ -332,8 +332,11 @@ package struct ClusterReport: Sendable, Equatable {
             worsen(level, "\(voters - votersHealthy) of \(voters) voters are missing; \(tolerance) more may fail")
         } else if leader == nil {
             worsen(.degraded, "a leader election is in progress")
-        } else if tolerance < min(inventory.minimumTolerance, voters - quorum) {
-            worsen(.degraded, "\(tolerance) voters may fail, the policy requires \(inventory.minimumTolerance)")
+        } else if voters > 1, tolerance < inventory.minimumTolerance {
+            worsen(
+                .degraded,
+                "\(tolerance) voters may fail, and spec.policy.minTolerance requires \(inventory.minimumTolerance); add a host to the "
+                    + "inventory, and run: covey member add HOST")
         }
         for row in rows where row.isMember {
             if !row.isVoter, row.view?.isHealthy != true { worsen(.degraded, "\(row.host.name) has not finished joining") }
