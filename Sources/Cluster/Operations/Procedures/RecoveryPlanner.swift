@@ -102,7 +102,8 @@ package struct RecoveryPlanner: Sendable {
                 throw start.isEmpty
                     ? Refusal(
                         "QUORUM", "\(what): enough members are running, but they cannot reach each other",
-                        "If a host cannot be trusted, add --exclude HOST. Otherwise check them", .verifyConnections)
+                        "Restart a server that hangs with systemctl on its host. If a host cannot be trusted, add --exclude HOST. "
+                            + "Otherwise check them", .verifyConnections)
                     : Refusal(
                         "QUORUM", "\(what): start \(start.joined(separator: ", "))",
                         "If one cannot start, add --exclude HOST. Otherwise run", .apply)

@@ -368,7 +368,8 @@ package struct ClusterReport: Sendable, Equatable {
         var (advice, remedies) = ("too few voters can come back", [Remedy.recover])
         if needed <= 0 {
             advice =
-                "\(voters - missing.count) of \(voters) are reachable but do not serve. Check their errors below, and their connections"
+                "\(voters - missing.count) of \(voters) are reachable but do not serve. Check their errors below, restart a server that "
+                + "hangs with systemctl on its host, and check their connections"
             remedies = [.verifyConnections, .recover]
         } else if needed <= candidates.count {
             advice = "to restore quorum, bring back \(needed) of: \(candidates.joined(separator: ", ")). If that is impossible"
