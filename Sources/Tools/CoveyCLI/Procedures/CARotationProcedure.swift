@@ -99,7 +99,9 @@ struct CARotationProcedure: Procedure {
         }
         if !restartsMembers { impact = Impact() }
         if !isCompromised, try dropsUnknownClientCA(coordinator, view) { impact.losses.append(.distrustUnknownCA) }
-        return Proposal(impact: impact)
+        var proposal = Proposal(impact: impact)
+        proposal.ignoresPause = isCompromised
+        return proposal
     }
 
     /// Another machine may have left a rotation unfinished, for clients that still have certificates from an older CA.
