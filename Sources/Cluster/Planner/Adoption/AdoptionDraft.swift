@@ -129,7 +129,8 @@ package struct AdoptionDraft: Sendable, Equatable {
             ("storage.dataDir", found.dataDirectory, existing.dataDirectory),
             ("storage.walDir", found.walDirectory, existing.walDirectory),
         ]
-        for (key, actual, listed) in places where actual != listed {
+        if existing.engine.binary == nil { refusals.append("\(path) does not describe the members: set spec.server.engine: etcd") }
+        for (key, actual, listed) in places where actual != listed && (key != "server.binary" || listed != nil) {
             refusals.append("\(path) does not describe the members: " + (actual.map { "set spec.\(key): \($0)" } ?? "remove spec.\(key)"))
         }
         for (key, actual, listed) in [("clientCA", found.clientCA, existing.clientCA), ("peerCA", found.peerCA, existing.peerCA)] {
