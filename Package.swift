@@ -153,8 +153,8 @@ let package = Package(
         module(
             "Backup", "Sources/Cluster/Backup/Archive",
             [
-                "BackupModel", "BackupTargets", "CoveyClient", "Crypto", "Digest", "Formats", "Inventory", "LMDB", "Linux", "MVCC",
-                "Primitives", "Protobuf", "WAL", "Zstandard",
+                "BackupModel", "BackupTargets", "CoveyClient", "Crypto", "Digest", "Formats", "Inventory", "JSON", "LMDB", "Linux",
+                "MVCC", "Primitives", "Protobuf", "WAL", "Zstandard",
             ]),
         module(
             "Certificates", "Sources/Cluster/Certificates",
@@ -184,7 +184,7 @@ let package = Package(
         module(
             "Agent", "Sources/Cluster/Agent",
             [
-                "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "CLI", "Certificates", "ClusterIO", "Compatibility", "Console",
+                "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates", "ClusterIO", "Compatibility", "Console",
                 "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "Host", "Inventory", "JSON", "Linux", "Operations", "Planner",
                 "Primitives", "Protobuf", "Recovery", "Systemd", "TLS", "Telemetry", "Transport", "YAML",
             ]),

@@ -22,16 +22,20 @@ enum BackupOverheadBench {
                     fail("send-changes: no header")
                 }
                 let timeline = BackupTimeline(cluster: "bench", id: header.clusterId)
-                let order = ChangeRecorder.Settings(
-                    timeline, host: "bench", coveyVersion: "", recipients: [AgeIdentity.generate().recipient], everySeconds: 1,
-                    ClusterRevisionClock(),
-                    endpoint: endpoint)
+                let key = try PrivateKey.generate()
+                let template = CertificateTemplate(commonName: "agent:bench", organizations: [], usages: [], isCA: true, now: 0, validitySeconds: 1)
+                let credentials = try BackupCredentials(
+                    agent: try Certificate.selfSigned(template, key), agentKey: key, trust: BackupTrust(cas: []))
+                let settings = ChangeRecorder.Settings(
+                    .init(timeline, host: "bench", coveyVersion: ""), recipients: [AgeIdentity.generate().recipient], credentials,
+                    everySeconds: 1, endpoint: endpoint)
                 let target = BackupTargetThread(TargetSettings(name: "bench", place: .directory(directory)))
-                let recorder = ChangeRecorder(client, target, order, after: header.revision, moment: nil)
+                let start = RecoveryPoint(revision: header.revision, moment: BackupTimestamp(seconds: 0))
+                let recorder = ChangeRecorder(client, target, settings, ClusterRevisionClock(), after: start)
                 Task { await recorder.run() }
                 while true {
-                    if let problem = recorder.progress.failure { fail("send-changes: \(problem)") }
-                    print(recorder.progress.revision)
+                    if let problem = recorder.progress.uploadFailure ?? recorder.progress.readFailure { fail("send-changes: \(problem)") }
+                    print(recorder.progress.point.revision)
                     fflush(nil)
                     try await Task.sleep(nanoseconds: 100_000_000)
                 }

@@ -629,6 +629,8 @@ def test_restore_from_scratch_trusts_no_former_host_and_no_agent_ca_from_the_bac
     (laptop.directory / "key").touch(0o600)
     (laptop.directory / "key").write_text(AGE_IDENTITY)
     source = ["--target", str(target), "-i", "key"]
+    assert "is not authenticated" in laptop.run("covey", "backup", "get", "--inventory", *source, code=1)
+    source.append("--accept-unsigned")
     laptop.file.write_text(laptop.run("covey", "backup", "get", "--inventory", *source).stdout)
     restore = laptop.start("restore", *source, "--to", "cluster.yaml", "--yes", *cluster.remote_shell)
     restore.wait_for("n4  enrolled")

@@ -48,7 +48,7 @@ def recover_from_two_lost_disks(testbed):
     output = fleet.operate("recover", "plan")
     expect(f"NOTHING IS LOST if {offline.name} comes back" in output, f"the plan does not mention the lossless option:\n{output}")
     # etcd's files do not say which member was the leader.
-    estimate = "data loss: none" if fleet.engine else f"{leader.name} was the leader, so it has every write that was acknowledged"
+    estimate = "Data loss: unknown since" if fleet.engine else f"{leader.name} was the leader, so it has every write that was acknowledged"
     expect(estimate in output, f"the expected data loss is not reported:\n{output}")
     plan = f"recovery-{NAME}.json"
     expect("--yes" in fleet.operate("recover", "apply", plan, status=3), "the refusal does not mention --yes")

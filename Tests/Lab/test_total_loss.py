@@ -74,7 +74,7 @@ def restore(fleet, home, source):
     # Enters only the lab's network namespace, because the remote shell enters the hosts from outside.
     args = ["nsenter", "-t", fleet.lab.holder, "-n", "--", "unshare", "--mount", "--"]
     args += ["sh", "-c", 'mount --bind "$0" ~ && exec "$@"', home, "env", "-C", fleet.directory, fleet.binary]
-    args += ["restore", *source, "--identity", key, "--to", fleet.inventory]
+    args += ["restore", *source, "--identity", key, "--accept-unsigned", "--to", fleet.inventory]
     args += ["--remote-shell", fleet.remote_shell(fleet.all_hosts), "--yes"]
     try:
         done = subprocess.run(list(map(str, args)), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600)

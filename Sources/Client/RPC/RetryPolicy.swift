@@ -63,7 +63,7 @@ package enum RetryPolicy {
 
     /// Methods that are read-only or idempotent.
     private static let idempotentMethods: Set<String> = [
-        RPC.KV.range.path, RPC.KV.rangeStream.path, RPC.Changes.read.path, RPC.Quotas.list.path,
+        RPC.KV.range.path, RPC.KV.rangeStream.path, RPC.Changes.read.path, RPC.Changes.readState.path, RPC.Quotas.list.path,
         RPC.Lease.leaseRevoke.path, RPC.Lease.leaseKeepAlive.path, RPC.Lease.leaseTimeToLive.path,
         RPC.Lease.leaseLeases.path, RPC.Cluster.memberList.path,
         RPC.Maintenance.status.path, RPC.Maintenance.hash.path, RPC.Maintenance.hashKV.path,

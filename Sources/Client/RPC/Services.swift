@@ -73,6 +73,10 @@ package struct ChangeFeedServiceClient: Sendable {
     ) async throws(ClientError) -> CoveyPB.ChangesResponse {
         try await client.unary(RPC.Changes.read, request, options)
     }
+
+    package func readState(_ options: CallOptions = CallOptions()) async throws(ClientError) -> CoveyPB.State {
+        try await client.unary(RPC.Changes.readState, CoveyPB.StateRequest(), options)
+    }
 }
 
 /// The client for Covey's prefix quota service. etcd members return UNIMPLEMENTED.

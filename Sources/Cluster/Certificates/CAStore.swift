@@ -5,6 +5,7 @@
 //     peer-ca.former.crt    the previous CA, trusted until no certificate depends on it
 //     peer-ca.inherited.crt older CAs that hosts may still need, because another machine left their rotation unfinished
 //     client-ca.bridge.crt  the current CA cross-signed by the previous one, for clients that trust only that one
+//     agent-ca.backups.crt  earlier agent CAs, which only verify the backups from their time
 //     retired/              CAs that are no longer trusted, with their keys
 //
 // Each CA has a .key file, unless its key was lost. Two files cannot be renamed atomically, so `init` completes an interrupted promotion.
@@ -73,6 +74,15 @@ package struct CAStore: Sendable {
         }
     }
 
+    package func backupCAs() throws(PKIError) -> [Certificate] {
+        try PKIFileSystem.exists(path(".backups", "crt")) ? Certificate.load(path(".backups", "crt")) : []
+    }
+
+    private func setBackupCAs(_ cas: [Certificate]) throws(PKIError) {
+        guard !cas.isEmpty else { return try PKIFileSystem.remove(path(".backups", "crt")) }
+        try PKIFileSystem.write(cas.flatMap(\.pem), to: path(".backups", "crt"), mode: 0o644)
+    }
+
     private var all: [Certificate] { [current, next, previous].compactMap { $0 } + inherited }
 
     /// The CAs that must be trusted now.
@@ -122,6 +132,7 @@ package struct CAStore: Sendable {
         } else {
             try PKIFileSystem.remove(path(".bridge", "crt"))
         }
+        if role == .agent { try setBackupCAs(isBridged ? backupCAs().filter { $0.pem != current.pem } + [current] : []) }
         try PKIFileSystem.write(Array(operators.joined(separator: "\n").utf8), to: path(".former", "operators"), mode: 0o600)
         if let old {
             try PKIFileSystem.write(old.key.pem, to: path(".former", "key"), mode: 0o600)

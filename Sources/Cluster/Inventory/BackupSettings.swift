@@ -7,6 +7,8 @@ package struct BackupSettings: Sendable, Equatable {
     package var targets: [TargetSettings]
     /// The public keys (`age1...`) to which backups are encrypted. Without any, anyone who can read the target can read the backups.
     package var recipients: [String]
+    /// Those to which the CA keys are encrypted, in backups and recovery kits.
+    package var caRecipients: [String]
     package var schedule: BackupSchedule
     /// The interval between change segments; 0 if continuous backup is off.
     package var changesSeconds: Int64
@@ -19,6 +21,7 @@ package struct BackupSettings: Sendable, Equatable {
         guard !targets.isEmpty, let schedule = try? BackupSchedule(spec.text("backup.schedule")) else { return nil }
         self.schedule = schedule
         recipients = spec.texts("backup.encryptTo")
+        caRecipients = spec.texts("backup.encryptCAsTo").isEmpty ? recipients : spec.texts("backup.encryptCAsTo")
         changesSeconds = spec.integer("backup.changes") / GoDuration.second
         rateBytesMax = spec.integer("backup.rate")
         retention = RetentionPolicy(
@@ -45,7 +48,7 @@ extension Inventory {
         let path = "spec.backup"
         func isGiven(_ key: String) -> SourcePosition? { resolved.find("\(path).\(key)")?.place }
         guard let backup else {
-            return ["encryptTo", "schedule", "changes", "rate"].compactMap { key in
+            return ["encryptTo", "encryptCAsTo", "schedule", "changes", "rate"].compactMap { key in
                 isGiven(key).map {
                     InventoryProblem(
                         .warning, at: $0, "\(path).\(key)", "has no effect: there is no target", remedy: "add one: spec.backup.targets")

@@ -314,6 +314,9 @@ package enum InventorySchema {
             unreadable if all private keys are lost. Without any, anyone who can read a target can read all of the cluster's data.
             """),
         SettingDefinition(
+            "encryptCAsTo", .list(.text(recipient), countMax: 16),
+            "The age public keys to which the CA keys in backups and recovery kits are encrypted, if not those of `encryptTo`."),
+        SettingDefinition(
             "schedule", .text(schedule), default: "hourly",
             "When a full backup is taken and verified, in systemd's OnCalendar format, in UTC."),
         SettingDefinition(

@@ -43,6 +43,9 @@ package struct ClusterRebuildSpec: Sendable, Equatable {
     package var quarantined = ""
     /// The lost hosts that the operator has excluded although they may respond. They are never contacted.
     package var distrusted: [String] = []
+    /// The cluster ID and the revision of the data; 0 if the ID is unknown, as with a snapshot file.
+    package var parent: UInt64 = 0
+    package var branchRevision: Int64 = 0
 
     package init(
         host: String, peerURL: String, token: String, member: MemberID, cluster: ClusterID, ended: String, backup: Backup? = nil,
@@ -68,6 +71,7 @@ package struct ClusterRebuildSpec: Sendable, Equatable {
         if !apiServers.isEmpty { members.append(.init("apiServers", .array(apiServers.map { .string($0) }))) }
         if !quarantined.isEmpty { members.append(.init("quarantined", .string(quarantined))) }
         if !distrusted.isEmpty { members.append(.init("distrusted", .array(distrusted.map { .string($0) }))) }
+        if parent != 0 { members += [.init("parent", .number(parent)), .init("branchRevision", .number(branchRevision))] }
         if let backup {
             members.append(
                 .init(
@@ -97,6 +101,7 @@ package struct ClusterRebuildSpec: Sendable, Equatable {
         (self.host, self.peerURL, self.token, self.ended) = (host, peerURL, token, ended)
         (self.member, self.cluster) = (MemberID(member), ClusterID(cluster))
         (self.bump, self.lost) = (bump, lost.compactMap(\.string))
+        (parent, branchRevision) = (json["parent"]?.uint64 ?? 0, json["branchRevision"]?.int64 ?? 0)
         quarantined = json["quarantined"]?.string ?? ""
         distrusted = json["distrusted"]?.array?.compactMap(\.string) ?? []
         apiServers = json["apiServers"]?.array?.compactMap(\.string) ?? []

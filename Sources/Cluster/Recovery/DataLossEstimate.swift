@@ -21,6 +21,8 @@ package struct DataLossEstimate: Sendable, Equatable {
     package var possible: OfflineMemberState.LogPosition?
     /// The member with the best log was the leader when the others were lost.
     package var wasLeader: Bool
+    /// Every majority includes a survivor whose log is intact, so the best log has every acknowledged write.
+    package var isComplete: Bool
     /// Entries at the end of its log that may never have been confirmed to a client. They take effect from now on.
     package var uncommitted: LogIndex
 
@@ -36,6 +38,8 @@ package struct DataLossEstimate: Sendable, Equatable {
         let majority = voters.count / 2
         let settled = majority < had.count && had[majority] > end ? had[majority] : nil
         certain = settled
+        let intact = states.count { voters.contains($0.member) && !$0.isFenced && $0.end <= end }
+        isComplete = settled == nil && !voters.isEmpty && voters.count - intact <= majority
         possible = had.first.flatMap { $0 > end && $0 != settled ? $0 : nil }
         let followers = Set(watermarks.filter { $0.term == best.term && $0.vote == best.member && $0.member != best.member }.map(\.member))
         // A follower that joined after the election cast no vote, so votes alone would not identify the leader.
@@ -58,13 +62,12 @@ package struct DataLossEstimate: Sendable, Equatable {
             let from = certain ?? best
             all.append("Possible data loss: \(Self.count(from: from, to: possible)) that only a minority had logged, up to \(possible).")
         }
-        if certain == nil && possible == nil {
-            all.append(
-                wasLeader
-                    ? "Expected data loss: none. \(name) was the leader, so it has every write that was acknowledged until it lost contact."
-                    : "Expected data loss: none, but writes acknowledged in the last second before the failure may be missing.")
+        if isComplete {
+            all.append("Data loss: none. The hosts that were inspected include a member of every majority.")
+        } else {
+            all.append("Data loss\(all.isEmpty ? "" : " beyond that"): unknown since \(changed). Any later writes that \(others) accepted are lost.")
+            if wasLeader { all.append("\(name) was the leader, so it has every write that was acknowledged until it lost contact.") }
         }
-        all.append("The last write on \(name) was at \(changed). Any later writes that \(others) accepted without it are lost.")
         if uncommitted > 0 {
             all.append(
                 "\(uncommitted) \(uncommitted == 1 ? "entry" : "entries") at the end of its log may never have been confirmed to a client; "

@@ -17,6 +17,13 @@ package struct RecoveryPlan: Sendable, Equatable {
         }
     }
 
+    package struct Backup: Sendable, Equatable {
+        package var timeline: ClusterID
+        package var revision: Int64
+
+        package init(timeline: ClusterID, revision: Int64) { (self.timeline, self.revision) = (timeline, revision) }
+    }
+
     package var cluster: String
     /// The token of the timeline that ends.
     package var token: String
@@ -32,6 +39,8 @@ package struct RecoveryPlan: Sendable, Equatable {
     package var losses: [String]
     /// The hosts that are neither contacted nor believed.
     package var excluded: [String] = []
+    /// If it is set, the data comes from the backups of this timeline up to this revision, and not from the best survivor.
+    package var backup: Backup?
 
     package init(
         cluster: String, token: String, made: Int64, survivors: [Survivor], lost: [String], bump: Int64, losses: [String]
@@ -89,6 +98,7 @@ package struct RecoveryPlan: Sendable, Equatable {
                     })),
             .init("lost", .array(lost.map { .string($0) })), .init("bumpRevision", .number(bump)),
             .init("losses", .array(losses.map { .string($0) })), .init("excluded", .array(excluded.map { .string($0) })),
+            .init("backup", backup.map { .object([.init("timeline", .string("\($0.timeline)")), .init("revision", .number($0.revision))]) } ?? .null),
         ])
     }
 
@@ -110,5 +120,10 @@ package struct RecoveryPlan: Sendable, Equatable {
             cluster: cluster, token: token, made: made, survivors: survivors, lost: lost.compactMap(\.string), bump: bump,
             losses: losses.compactMap(\.string))
         self.excluded = excluded.compactMap(\.string)
+        guard let source = json["backup"], source != .null else { return }
+        guard let id = source["timeline"]?.string.flatMap({ UInt64($0, radix: 16) }), let revision = source["revision"]?.int64 else {
+            return nil
+        }
+        backup = Backup(timeline: ClusterID(id), revision: revision)
     }
 }

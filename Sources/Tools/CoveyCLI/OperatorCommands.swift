@@ -32,7 +32,7 @@ package enum OperatorCommands {
             [.requestOperator, .addOperator, .acceptOperator, .listOperators, .revokeOperator]),
         .group(
             "backup", "take, list, read, verify and prune backups",
-            [.listBackups, .getBackup, .backUpNow, .verifyBackup, .pruneBackups]),
+            [.listBackups, .getBackup, .backUpNow, .verifyBackup, .rehearseRestore, .pinBackup, .unpinBackup, .pruneBackups]),
         .audit,
         .group(
             "artifact", "sign and verify release binaries, and list the installed releases",

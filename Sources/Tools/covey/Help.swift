@@ -137,6 +137,9 @@ enum Help {
         backup ls
         backup get latest --key /app/config -i key.txt
         backup verify latest -i key.txt
+        backup rehearse -i key.txt
+        backup pin latest
+        backup unpin 918204
         backup prune --dry-run
         restore --at 2026-12-18T14:03:20Z -i key.txt --dry-run
         restore snapshot.db --prefix /app/

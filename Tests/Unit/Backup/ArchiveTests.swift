@@ -1,4 +1,4 @@
-// Writes a snapshot and changes to a target, and restores every revision.
+// Writes a snapshot and changes to a target, and restores them, also after the target has tampered with them.
 
 import Backup
 import BackupModel
@@ -16,22 +16,8 @@ import Testing
 
 private final class ArchiveTestDirectory {
     let path = temporaryDirectory("backup")
-    deinit { _ = try? RecursiveRemoval.remove(path) }
+    deinit { bestEffort { try FileSystem.removeTree(path) } }
     func callAsFunction(_ name: String) -> String { path + "/" + name }
-}
-
-private enum RecursiveRemoval {
-    static func remove(_ path: String) throws {
-        guard let directory = opendir(path) else { return _ = unlink(path) }
-        while let entry = readdir(directory) {
-            let name = withUnsafePointer(to: &entry.pointee.d_name) {
-                $0.withMemoryRebound(to: CChar.self, capacity: 256) { String(cString: $0) }
-            }
-            if name != "." && name != ".." { try remove(path + "/" + name) }
-        }
-        closedir(directory)
-        rmdir(path)
-    }
 }
 
 /// A history of keys, in the forms in which a watch reports it and a member stores it.
@@ -105,47 +91,109 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     return found
 }
 
+private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthority) throws -> BackupCredentials {
+    let key = try PrivateKey.generate()
+    let certificate = try ca.issue(CertificateTemplate(commonName: name, now: 1000, validitySeconds: 1), for: key)
+    return try BackupCredentials(agent: certificate, agentKey: key, trust: BackupTrust(cas: [ca.certificate]))
+}
+
 @Suite struct ArchiveTests {
     private let timeline = BackupTimeline(cluster: "main", id: 7)
     private let story = KeyHistory(2...120)
     private let owner = AgeIdentity.generate()
     private let start = BackupTimestamp.parse("2026-12-18T14:00:00Z")!
+    private let directory = ArchiveTestDirectory()
+    private let ca: CertificateAuthority
+    private let host: BackupCredentials
+    private let target: DirectoryTarget
+    private let archive: BackupArchive
 
-    /// A backup at revision 40 and changes up to 120, in a directory.
-    private func filled(_ directory: ArchiveTestDirectory, encrypted: Bool = true) throws -> DirectoryTarget {
+    /// A backup at revision 40, and changes up to 120. The runs overlap, as they do after the backup host changes.
+    init() throws {
+        ca = try CertificateAuthority.create(name: "agents", now: 1000, validitySeconds: 1)
+        host = try credentials(by: ca)
         mkdir(directory("target"), 0o700)
-        let target = DirectoryTarget(directory("target"))
-        try story.snapshot(40, directory("taken.db"))
-        let file = try DatabaseFile(directory("taken.db"))
-        let facts = try FileDigest.of(directory("taken.db"))
+        target = DirectoryTarget(directory("target"))
+        archive = BackupArchive(target, BackupTrust(cas: [ca.certificate], distrustedHosts: ["evicted"]))
+        try backUp(40, host)
+        try record(39...70, run: "0a", host)
+        try record(66...120, run: "0b", host)
+    }
+
+    /// The history advances by one revision a second.
+    private func time(_ revision: Int64) -> BackupTimestamp { BackupTimestamp(seconds: start.seconds + revision) }
+
+    /// A user is added every 25 revisions, and each lease exists from its first use on.
+    private func state(_ revision: Int64) -> ClusterState {
+        var state = ClusterState()
+        state.buckets["authUsers"] = Dictionary(uniqueKeysWithValues: (0..<max(0, revision / 25 - 1)).map { ([UInt8(0x61 + $0)], [1]) })
+        state.buckets[ClusterState.leases] = Dictionary(
+            uniqueKeysWithValues: stride(from: 7, through: revision, by: 7).map {
+                (ClusterState.leaseKey($0), LeasePB.Lease(id: $0, ttl: 92 + $0).encoded())
+            })
+        return state
+    }
+
+    @discardableResult private func backUp(_ revision: Int64, _ signer: BackupCredentials) throws -> BackupManifest {
+        let path = directory("taken-\(revision).db")
+        try story.snapshot(revision, path)
+        let file = try FileDigest.of(path)
         let staged = StagedSnapshot(
-            path: directory("taken.db"), file: .init(bytes: Int64(facts.size), sha256: facts.sha256), facts: try file.facts(), taken: start)
-        let backup = FullBackup(to: encrypted ? [owner.recipient] : [], rateBytesMax: 1 << 30)
-        var manifest = try backup.take(
-            staged, in: timeline, into: target, host: "kv1", operatorFiles: [OperatorBundleFile("inventory.yaml", [65])]
-        ) { _ in }
+            path: path, file: .init(bytes: Int64(file.size), sha256: file.sha256), facts: try DatabaseFile(path).facts(), taken: time(revision))
+        let backup = FullBackup(to: [owner.recipient], ownKey: .generate(), signer, rateBytesMax: 1 << 30)
+        let files = [OperatorBundleFile("inventory.yaml", [65])]
+        var manifest = try backup.take(staged, in: timeline, into: target, host: "kv1", operatorFiles: files) { $0.uid = "uid" }
         try backup.readBack(manifest, from: target)
         manifest.state = .verified(start)
-        try FullBackup.write(manifest, target)
-        // The segments overlap, as they do after the backup host changes.
-        for revisions in [39...70, 66...100, 101...120] as [ClosedRange<Int64>] {
-            var writer = ChangeSegmentWriter(timeline, host: "kv1", coveyVersion: "1")
-            for revision in revisions {
-                writer.add(story.changes.filter { $0.revision == revision }, timestamp: BackupTimestamp(seconds: start.seconds + revision))
-            }
-            writer.add(LeaseRecord(id: 49, grantedSeconds: 300))
-            let name = ChangeSegmentName(
-                timeline, revisions, complete: BackupTimestamp(seconds: start.seconds + revisions.upperBound), isEncrypted: encrypted)
-            let packed = try PackedFileWriter(target, "\(name)", to: encrypted ? [owner.recipient] : [])
-            try packed.append(writer.finish())
-            _ = try packed.finish()
+        try backup.write(manifest, target)
+        return manifest
+    }
+
+    /// Writes a segment every ten revisions.
+    private func record(_ revisions: ClosedRange<Int64>, run: String, _ signer: BackupCredentials, of history: KeyHistory? = nil) throws {
+        var buffer = ChangeBuffer(.init(timeline, host: "kv1", coveyVersion: "1"), run: run, after: revisions.lowerBound - 1)
+        for revision in revisions {
+            buffer.add((history ?? story).changes.filter { $0.revision == revision }) { (time($0), $0) }
+            buffer.add(.init(state: state(revision), revision: revision, requested: time(revision), received: time(revision)))
+            guard let next = buffer.next(isDue: revision % 10 == 0, orHeartbeat: false) else { continue }
+            var header = next.header
+            header.isEncrypted = true
+            try ChangeSegment(header, content: try PackedFileWriter.pack(next.content ?? [], to: [owner.recipient]), signer).upload(to: target)
+            buffer.remove(next.header)
         }
-        return target
+    }
+
+    private var listing: BackupListing { get throws { try archive.listing(of: "main", uid: "uid") } }
+    private func file(endingAt revision: Int64) throws -> String {
+        directory("target/\(try #require(try listing.changeFiles.first { $0.last == revision }))")
+    }
+
+    /// Compares the result with the history.
+    @discardableResult private func restore(_ point: RestoreChain.RestorePoint) throws -> Int64 {
+        let (catalog, path) = (BackupCatalog(), directory("restored.db"))
+        catalog.sources = [.init(name: "near", archive, try listing)]
+        let restored = try catalog.firstIntact(of: try catalog.candidates(point), log: { _ in }) { candidate throws(ArchiveError) in
+            try archive.restore(candidate.chain, with: [owner], to: path)
+        }.value
+        let revision = restored.point.revision
+        #expect(try bucket("key", path) == story.stored(revision), "revision \(revision)")
+        for (name, entries) in state(revision).buckets where revision > 40 { #expect(try bucket(name, path) == entries, "\(name) at \(revision)") }
+        #expect(try DatabaseFile(path).facts().alarms == ["NOSPACE"])
+        return revision
+    }
+
+    /// How far a restore of the newest data says that it can go; nil if it succeeds.
+    private func reach() throws -> Int64? {
+        do { try restore(.newest) } catch ArchiveError.endsEarly(_, let point, _) { return try restore(.revision(point.revision)) }
+        return nil
+    }
+
+    private func damage() throws -> [String] {
+        var scrubber = TargetScrubber()
+        return try scrubber.run(archive, try listing)
     }
 
     @Test func `an entry that cannot be examined fails a listing only if it is below the prefix`() throws {
-        let directory = ArchiveTestDirectory()
-        let target = try filled(directory)
         let objects = try target.list("main/").map(\.name)
         try #require(!objects.isEmpty && symlink("loop", directory("target/loop")) == 0)
         #expect(try target.list("main/").map(\.name) == objects)
@@ -153,62 +201,94 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         #expect(throws: TargetError.self) { try target.list("main/") }
     }
 
-    @Test func `every revision after a full backup can be restored`() throws {
-        let directory = ArchiveTestDirectory()
-        let archive = BackupArchive(try filled(directory))
-        let contents = try archive.contents(of: "main")
-        #expect(contents.manifests.count == 1 && contents.segments.count == 3 && contents.incomplete.isEmpty)
-        for revision: Int64 in [40, 41, 70, 99, 120] {
-            let restored = try archive.restore(try contents.chain(.revision(revision)), with: [owner], to: directory("restored.db"))
-            #expect(restored.revision == revision)
-            #expect(try bucket("key", restored.path) == story.stored(revision), "revision \(revision)")
-            let facts = try DatabaseFile(restored.path).facts()
-            #expect(facts.revision == revision && facts.alarms == ["NOSPACE"])
+    @Test func `every revision and every moment is restored with its leases and users, also from merged files`() throws {
+        for isMerged in [false, true] {
+            if isMerged {
+                var later = try listing.manifests[0]
+                later.taken = time(500)
+                try BackupPruner.merge(archive, try listing, before: later)
+                #expect(try listing.changeFiles.count == 2)
+            }
+            for revision: Int64 in [40, 41, 49, 50, 66, 70, 71, 99, 100, 119] {
+                #expect(try restore(.revision(revision)) == revision)
+                #expect(try restore(.moment(BackupTimestamp(nanoseconds: time(revision).nanoseconds + 500_000_000))) == revision)
+            }
+            #expect(try restore(.newest) == 120 && damage() == [])
         }
-        let newest = try archive.restore(try contents.chain(.newest), with: [owner], to: directory("restored.db"))
-        #expect(newest.revision == 120)
-        let leases = try bucket("lease", newest.path).values.map { try LeasePB.Lease(decoding: $0) }
-        // One TTL comes from the backup, one from the changes, and one is unknown.
-        #expect(
-            leases.first { $0.id == 7 }?.ttl == 99 && leases.first { $0.id == 49 }?.ttl == 300 && leases.first { $0.id == 77 }?.ttl == 60)
-        #expect(try archive.operatorFiles(of: contents.manifests[0], with: [owner]) == [OperatorBundleFile("inventory.yaml", [65])])
+        #expect(try archive.operatorFiles(of: try listing.manifests[0], with: [owner]) == [OperatorBundleFile("inventory.yaml", [65])])
+        for point: RestoreChain.RestorePoint in [.revision(39), .revision(121), .moment(time(39)), .moment(time(121))] {
+            #expect(throws: ArchiveError.self) { try restore(point) }
+        }
     }
 
-    @Test func `a point-in-time restore ends at the last change before that time`() throws {
-        let directory = ArchiveTestDirectory()
-        let archive = BackupArchive(try filled(directory, encrypted: false))
-        let moment = BackupTimestamp(nanoseconds: start.nanoseconds + 77_500_000_000)
-        let restored = try archive.restore(try archive.contents().chain(.moment(moment)), with: [], to: directory("restored.db"))
-        #expect(restored.revision == 77 && restored.moment == BackupTimestamp(seconds: start.seconds + 77))
-        #expect(try bucket("key", restored.path) == story.stored(77))
+    enum Attack: CaseIterable { case truncate, flip, drop, swap, replay, forge, forgeAsOperator, forgeAsEvicted }
+
+    @Test(arguments: Attack.allCases) func `a restore stops before a change file that was tampered with, and says where`(_ attack: Attack) throws {
+        let (path, earlier, next) = (try file(endingAt: 100), try file(endingAt: 90), try file(endingAt: 110))
+        var bytes = try FileSystem.read(path)
+        func forge(_ signer: BackupCredentials) throws {
+            let originals = try [earlier, next, try file(endingAt: 80), try file(endingAt: 120)].map { ($0, try FileSystem.read($0)) }
+            var forged = story
+            for index in forged.changes.indices where forged.changes[index].revision == 91 {
+                forged.changes[index].pair = KeyValue(key: [1], createRevision: 91, modRevision: 91, version: 1).encoded()
+            }
+            try record(66...100, run: "0b", signer, of: forged)
+            bytes = try FileSystem.read(path)
+            try record(66...90, run: "0b", host)
+            for (name, content) in originals { try FileSystem.write(content, to: name, mode: 0o600) }
+        }
+        switch attack {
+        case .truncate: bytes.removeLast()
+        case .flip: bytes[bytes.count - 20] ^= 1
+        case .drop: break
+        case .swap:
+            let other = try FileSystem.read(next)
+            try FileSystem.write(exchange(&bytes, with: other), to: next, mode: 0o600)
+        case .replay: bytes = try FileSystem.read(earlier)
+        case .forge: try forge(try credentials(by: .create(name: "agents", now: 1000, validitySeconds: 1)))
+        case .forgeAsOperator: try forge(try credentials(of: "operator:eve", by: ca))
+        case .forgeAsEvicted: try forge(try credentials(of: "agent:evicted", by: ca))
+        }
+        try attack == .drop ? FileSystem.remove(path) : FileSystem.write(bytes, to: path, mode: 0o600)
+        #expect(try reach() == 90 && !damage().isEmpty)
+        #expect(throws: ArchiveError.self) { try restore(.moment(time(115))) }
     }
 
-    @Test func `a restore rejects wrong keys and tampered files`() throws {
-        let directory = ArchiveTestDirectory()
-        let target = try filled(directory)
-        let archive = BackupArchive(target)
-        let chain = try archive.contents().chain(.revision(40))
+    @Test func `a forged full backup is not restored, and is reported`() throws {
+        let forged = try backUp(100, try credentials(by: .create(name: "agents", now: 1000, validitySeconds: 1)))
+        #expect(try listing.rejected.map(\.manifest.name) == [forged.name] && damage().count == 1)
+        #expect(throws: ArchiveError.self) { try restore(.backup(forged.name)) }
+        #expect(try restore(.newest) == 120)
+
+        let path = directory("target/" + (try listing.manifests[0].name.manifest))
+        let edited = String(decoding: try FileSystem.read(path), as: UTF8.self).replacing("\"host\": \"kv1\"", with: "\"host\": \"kv2\"")
+        try FileSystem.write(Array(edited.utf8), to: path, mode: 0o600)
+        #expect(try listing.manifests.isEmpty)
+    }
+
+    @Test func `a restore rejects wrong keys and a damaged snapshot, and falls back on the previous one`() throws {
+        let later = try backUp(60, host)
+        let chain = RestoreChain(.backup(later.name), base: later, runs: [])
         #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [], to: directory("x.db")) }
         #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [AgeIdentity.generate()], to: directory("x.db")) }
-        let path = directory("target") + "/" + chain.base.snapshotName
-        let bytes = try FileSystem.read(path)
-        for damaged in [Array(bytes.dropLast()), Array(bytes.dropLast(5000)), bytes + [0], []] {
+        let path = directory("target/" + later.snapshotName)
+        let (bytes, older) = (try FileSystem.read(path), try FileSystem.read(directory("target/" + (try listing.manifests[0].snapshotName))))
+        for damaged in [Array(bytes.dropLast()), bytes + [0], [], older] {
             try FileSystem.write(damaged, to: path, mode: 0o600)
             #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: directory("x.db")) }
-            #expect(try !FileSystem.exists(directory("x.db")))
+            #expect(try !FileSystem.exists(directory("x.db")) && damage().count == 1)
         }
+        #expect(try restore(.newest) == 120)
     }
 
     /// A target that accepts all writes but returns truncated objects.
     private final class TruncatingTarget: BackupTarget {
         let target: DirectoryTarget
         let title = "forgetful"
-        /// Bytes of each object that are still there.
-        var kept = Int.max
         init(_ target: DirectoryTarget) { self.target = target }
         func list(_ prefix: String) throws(TargetError) -> [StoredObject] { try target.list(prefix) }
         func read(_ name: String, at offset: Int64, count: Int) throws(TargetError) -> [UInt8] {
-            try target.read(name, at: offset, count: min(count, max(0, kept - Int(offset))))
+            try target.read(name, at: offset, count: count).dropLast()
         }
         func write(_ name: String) throws(TargetError) -> any TargetUpload { try target.write(name) }
         func remove(_ name: String) throws(TargetError) { try target.remove(name) }
@@ -216,27 +296,25 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     }
 
     @Test func `reading back detects a truncated upload`() throws {
-        let directory = ArchiveTestDirectory()
-        mkdir(directory("target"), 0o700)
-        let target = TruncatingTarget(DirectoryTarget(directory("target")))
-        try story.snapshot(40, directory("taken.db"))
-        let file = try FileDigest.of(directory("taken.db"))
-        let staged = StagedSnapshot(
-            path: directory("taken.db"), file: .init(bytes: Int64(file.size), sha256: file.sha256),
-            facts: try DatabaseFile(directory("taken.db")).facts(), taken: start)
-        let backup = FullBackup(to: [owner.recipient], rateBytesMax: 1 << 30)
-        let manifest = try backup.take(staged, in: timeline, into: target, host: "kv1", operatorFiles: []) { _ in }
+        let backup = FullBackup(to: [owner.recipient], ownKey: owner, host, rateBytesMax: 1 << 30)
+        let manifest = try listing.manifests[0]
         try backup.readBack(manifest, from: target)
-        target.kept = Int(manifest.stored.bytes) - 1
-        #expect(throws: ArchiveError.self) { try backup.readBack(manifest, from: target) }
+        #expect(throws: ArchiveError.self) { try backup.readBack(manifest, from: TruncatingTarget(target)) }
+        let segment = try ChangeSegment(header(5...9), content: [1, 2, 3], host)
+        #expect(throws: ArchiveError.self) { try segment.upload(to: TruncatingTarget(target)) }
+    }
+
+    private func header(_ revisions: ClosedRange<Int64>, in other: BackupTimeline? = nil) -> ChangeSegmentHeader {
+        ChangeSegmentHeader(
+            other ?? timeline, run: "0c", sequence: 0, first: revisions.lowerBound, last: revisions.upperBound, since: start, complete: start)
     }
 
     @Test func `truncated or mismatched segments are rejected`() throws {
-        var writer = ChangeSegmentWriter(timeline, host: "kv1", coveyVersion: "1")
+        var writer = ChangeSegmentWriter(timeline, after: 4, host: "kv1", coveyVersion: "1")
         for revision in 5...9 as ClosedRange<Int64> { writer.add(story.changes.filter { $0.revision == revision }, timestamp: start) }
         let bytes = writer.finish()
-        let name = ChangeSegmentName(timeline, 5...9, complete: start, isEncrypted: true)
-        func read(_ bytes: [UInt8], _ name: ChangeSegmentName) throws -> Int {
+        let name = header(5...9)
+        func read(_ bytes: [UInt8], _ name: ChangeSegmentHeader) throws -> Int {
             var reader = ChangeSegmentReader(name)
             var count = 0
             // Byte by byte: a record may be cut anywhere.
@@ -250,10 +328,10 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         #expect(try read(bytes, name) == story.changes.filter { (5...9).contains($0.revision) }.count)
         #expect(throws: ChangeSegmentCorruption.self) { try read(Array(bytes.dropLast()), name) }
         #expect(throws: ChangeSegmentCorruption.self) {
-            try read(bytes, ChangeSegmentName(timeline, 5...10, complete: start, isEncrypted: true))
+            try read(bytes, header(5...10))
         }
         #expect(throws: ChangeSegmentCorruption.self) {
-            try read(bytes, ChangeSegmentName(BackupTimeline(cluster: "other", id: 7), 5...9, complete: start, isEncrypted: true))
+            try read(bytes, header(5...9, in: BackupTimeline(cluster: "other", id: 7)))
         }
     }
 
@@ -264,11 +342,11 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
             let end = ([20, 30, 44] as [Int64]).first { revision <= $0 } ?? .max
             return (BackupTimestamp(seconds: start.seconds + min(end, 99)), end)
         }
-        var watched = ChangeSegmentWriter(timeline, host: "kv1", coveyVersion: "1")
+        var watched = ChangeSegmentWriter(timeline, after: 4, host: "kv1", coveyVersion: "1")
         for revision in 5...60 as ClosedRange<Int64> {
             watched.add(changes.filter { $0.revision == revision }, timestamp: moment(revision).moment)
         }
-        var (imported, leases) = (ChangeSegmentWriter(timeline, host: "kv1", coveyVersion: "1"), Set<Int64>())
+        var imported = ChangeSegmentWriter(timeline, after: 4, host: "kv1", coveyVersion: "1")
         for part in [5...17, 18...18, 19...60] as [ClosedRange<Int64>] {
             var records: [UInt8] = []
             for change in changes where part.contains(change.revision) {
@@ -276,14 +354,13 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
                 records.appendVarint(UInt64(change.pair.count))
                 records += change.pair
             }
-            try imported.add(records: records, leases: &leases, timestamp: moment)
+            try imported.add(records: records, timestamp: moment)
         }
         #expect(imported.finish() == watched.finish())
-        #expect(leases == [7, 14, 21, 28, 42, 49, 56])
         let damaged: [[UInt8]] = [[0x50], [0x50, 5, 0x0a], [0x51, 0], [0x50, 2, 0x18, 9], [0x50, 0xff, 0xff, 0xff, 0xff, 0xff]]
         for damaged in damaged {
-            var writer = ChangeSegmentWriter(timeline, host: "kv1", coveyVersion: "1")
-            #expect(throws: ChangeSegmentCorruption.self) { try writer.add(records: damaged, leases: &leases, timestamp: moment) }
+            var writer = ChangeSegmentWriter(timeline, after: 4, host: "kv1", coveyVersion: "1")
+            #expect(throws: ChangeSegmentCorruption.self) { try writer.add(records: damaged, timestamp: moment) }
         }
     }
 
@@ -294,16 +371,12 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     }
 
     @Test func `pruning removes unfinished backups and keeps retained ones`() throws {
-        let directory = ArchiveTestDirectory()
-        let target = try filled(directory)
-        try target.writeAll(
-            BackupName(timeline, revision: 3, taken: BackupTimestamp(seconds: start.seconds - 200_000)).snapshot(isEncrypted: true), [1])
-        let retention = RetentionPolicy(hourly: 1, daily: 1, monthly: 1, pointInTimeSeconds: 60)
-        let now = BackupTimestamp(seconds: start.seconds + 500)
-        #expect(try BackupPruner.run(target, timeline, retention, now: now, reallyRemoves: false).backups == [])
-        #expect(try BackupArchive(target).contents().incomplete.count == 1)
-        _ = try BackupPruner.run(target, timeline, retention, now: now)
-        let left = try BackupArchive(target).contents()
-        #expect(left.incomplete.isEmpty && left.manifests.count == 1 && left.segments.count == 3)
+        try target.writeAll(BackupName(timeline, revision: 3, taken: time(-200_000)).snapshot(isEncrypted: true), [1])
+        let (retention, files) = (RetentionPolicy(hourly: 1, daily: 1, monthly: 1, pointInTimeSeconds: 60), try listing.changeFiles.count)
+        #expect(try BackupPruner.prune(target, try listing, uid: "uid", retention, now: time(500), reallyRemoves: false).backups == [])
+        _ = try BackupPruner.prune(target, try listing, uid: "other", retention, now: time(500))
+        #expect(try listing.incomplete.count == 1)
+        _ = try BackupPruner.prune(target, try listing, uid: "uid", retention, now: time(500))
+        #expect(try listing.incomplete.isEmpty && listing.manifests.count == 1 && listing.changeFiles.count == files)
     }
 }

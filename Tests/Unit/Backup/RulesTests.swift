@@ -1,6 +1,7 @@
 // Backup rules: schedules, file names, retention, and the selection of files for a restore.
 
 import BackupModel
+import JSON
 import Primitives
 import Testing
 
@@ -73,7 +74,7 @@ private func at(_ text: String) -> BackupTimestamp { BackupTimestamp.parse(text)
 
 private let timeline = BackupTimeline(cluster: "main", id: 0x4f1c_9a0b_7d2e_6c35)
 
-private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifest.State? = nil) -> BackupManifest {
+private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifest.State? = nil, in timeline: BackupTimeline = timeline) -> BackupManifest {
     let stored = BackupManifest.StoredFile(bytes: 10, sha256: String(repeating: "ab", count: 32))
     var manifest = BackupManifest(
         BackupName(timeline, revision: revision, taken: at(taken)), SnapshotSummary(revision: revision, compactRevision: 1), stored: stored,
@@ -82,9 +83,24 @@ private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifes
     return manifest
 }
 
-private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> ChangeSegmentName {
-    ChangeSegmentName(timeline, revisions, complete: at(written), isEncrypted: true)
+private func segment(
+    _ revisions: ClosedRange<Int64>, _ written: String, run: String = "0a", _ number: Int64 = 0, in timeline: BackupTimeline = timeline
+) -> ChangeFileName {
+    ChangeFileName(timeline, first: revisions.lowerBound, last: revisions.upperBound, complete: at(written), .signed(run: run, number...number))
 }
+
+private func listing(_ manifests: [BackupManifest], _ files: [ChangeFileName] = []) -> BackupListing {
+    var listing = BackupListing()
+    (listing.manifests, listing.changeFiles) = (manifests, files)
+    return listing
+}
+
+/// The first backup after a restore to revision 15.
+private let child: BackupManifest = {
+    var backup = manifest(1000, "2026-12-18T14:10:00Z", in: BackupTimeline(cluster: "main", id: 2))
+    (backup.branch, backup.timelineStarted) = (.init(parent: timeline.id, revision: 15), at("2026-12-18T14:09:00Z"))
+    return backup
+}()
 
 @Suite struct NamesTests {
     @Test func `file names round-trip and sort by revision`() {
@@ -102,7 +118,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
     @Test(
         arguments: [
             "main/4f1c9a0b7d2e6c35/full/918204-20261218T140000Z.json", "main/x/full/0000000000000918204-20261218T140000Z.json", "notes.txt",
-            "main/4f1c9a0b7d2e6c35/changes/0000000000000000009-0000000000000000008-20261218T140000Z.zst", "a/b/c/d/e",
+            "main/4f1c9a0b7d2e6c35/changes/0000000000000000009-0000000000000000007-20261218T140000Z.zst", "a/b/c/d/e",
         ]) func `unrelated file names are ignored`(_ name: String)
     { #expect(BackupObjectName(name) == nil) }
 
@@ -111,10 +127,10 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         written.facts.hashKV = 0x5d0a_77c1
         (written.facts.keys, written.facts.records, written.facts.usesAuth) = (7, 9, true)
         written.operatorBundle = written.stored
-        written.verifiedBy = ["https://kv1:2379"]
-        #expect(try BackupManifest(Array(written.text.utf8), of: written.name) == written)
+        (written.verifiedBy, written.uid, written.branch, written.hasCAKeys) = (["https://kv1:2379"], "uid", child.branch, true)
+        #expect(try BackupManifest(written.json, of: written.name) == written)
         let other = BackupName(timeline, revision: 918_205, taken: written.name.taken)
-        #expect(throws: BackupManifest.ParseError.self) { try BackupManifest(Array(written.text.utf8), of: other) }
+        #expect(throws: BackupManifest.ParseError.self) { try BackupManifest(written.json, of: other) }
     }
 
     @Test func `a bundle round-trips, and corrupt or unsafe archives are rejected`() throws {
@@ -135,9 +151,11 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
     private let retention = RetentionPolicy(hourly: 2, daily: 2, monthly: 1, pointInTimeSeconds: 3600)
     private let now = at("2026-12-18T14:30:00Z")
 
-    private func removed(_ manifests: [BackupManifest], _ segments: [ChangeSegmentName] = []) -> [Int64] {
-        retention.removable(manifests, segments, now: now).backups.map(\.revision)
+    private func verdict(_ listing: BackupListing, _ policy: RetentionPolicy? = nil) -> RetentionPolicy.Verdict {
+        (policy ?? retention).removable(listing, in: [timeline, child.name.timeline], now: now)
     }
+
+    private func removed(_ manifests: [BackupManifest]) -> [Int64] { verdict(listing(manifests)).backups.map(\.revision) }
 
     @Test func `the newest of each hour, day and month stays`() {
         let all = [
@@ -160,15 +178,26 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         let all = [
             manifest(1, "2026-12-16T10:00:00Z"), manifest(2, "2026-12-16T11:00:00Z"), manifest(3, "2026-12-18T14:00:00Z", .suspect("x")),
         ]
-        let verdict = retention.removable(all, [], now: now)
+        let verdict = verdict(listing(all))
         #expect(verdict.backups.isEmpty && verdict.refusal?.contains("suspect") == true)
     }
 
     @Test func `segments are kept for the point-in-time recovery window`() {
         let all = [manifest(10, "2026-12-18T12:00:00Z"), manifest(20, "2026-12-18T13:00:00Z"), manifest(30, "2026-12-18T14:00:00Z")]
-        let segments = [segment(11...20, "2026-12-18T12:30:00Z"), segment(21...25, "2026-12-18T13:10:00Z")]
+        let segments = [segment(11...20, "2026-12-18T12:30:00Z"), segment(21...25, "2026-12-18T13:10:00Z", run: "0b")]
         // The recovery window starts at 13:30, which needs the backup of 13:00 and the segments after it.
-        #expect(retention.removable(all, segments, now: now).segments == [segments[0]])
+        #expect(verdict(listing(all, segments)).changeFiles == [segments[0]])
+    }
+
+    @Test func `the window spans timelines, and keeps pinned backups and those after a gap`() {
+        let windowOnly = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600)
+        let times = [(1, "09:00"), (2, "10:00"), (10, "13:00"), (20, "13:40"), (30, "13:50")] as [(Int64, String)]
+        var all = listing(times.map { manifest($0, "2026-12-18T\($1):00Z") } + [child], [segment(11...25, "2026-12-18T13:45:00Z")])
+        all.pinned = [all.manifests[0].name]
+        #expect(verdict(all, windowOnly) == .init(backups: [all.manifests[1].name, all.manifests[3].name]))
+
+        let later = windowOnly.removable(all, in: [timeline, child.name.timeline], now: at("2026-12-19T00:00:00Z"))
+        #expect(later.backups.map(\.revision) == [2, 10, 20, 30] && later.changeFiles == all.changeFiles)
     }
 }
 
@@ -191,35 +220,35 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
 @Suite struct ChainTests {
     private let backups = [manifest(10, "2026-12-18T12:00:00Z"), manifest(20, "2026-12-18T13:00:00Z", .taken)]
     private let segments = [
-        segment(9...14, "2026-12-18T12:00:05Z"), segment(13...17, "2026-12-18T12:10:00Z"), segment(18...25, "2026-12-18T13:30:00Z"),
-        segment(30...31, "2026-12-18T14:00:00Z"),
+        segment(9...14, "2026-12-18T12:00:05Z"), segment(13...17, "2026-12-18T12:10:00Z", run: "0b"),
+        segment(18...25, "2026-12-18T13:30:00Z", run: "0b", 1), segment(30...31, "2026-12-18T14:00:00Z", run: "0b", 3),
     ]
 
-    private func chain(_ restorePoint: RestoreChain.RestorePoint, known: ChangeRecorderHeartbeat? = nil) throws -> RestoreChain {
-        try RestoreChain(restorePoint, manifests: backups, segments: segments, known: known)
-    }
-
     @Test func `changes are followed from the newest verified backup to the first gap`() throws {
-        let newest = try chain(.newest)
-        #expect(newest.base.facts.revision == 10 && newest.revision == 25 && newest.firstRevisionAfterGap == 30)
-        #expect(newest.segments == Array(segments[0...2]))
-        #expect(try chain(.revision(14)).segments == [segments[0], segments[1]])
-        #expect(try chain(.backup(backups[1].name)).segments == [])
+        let newest = try #require(listing(backups, segments).chains(to: .newest, in: timeline).first)
+        #expect(newest.base.facts.revision == 10 && newest.reach.revision == 25 && newest.promised.revision == 31)
+        #expect(listing(backups, segments).chains(to: .revision(9), in: timeline).isEmpty)
     }
 
-    @Test func `a point-in-time restore needs a record with a later timestamp`() throws {
-        #expect(try chain(.moment(at("2026-12-18T13:29:59Z"))).segments.count == 3)
-        #expect(throws: RestoreChain.Refusal.missing(after: 25, .moment(at("2026-12-18T13:45:00Z")))) {
-            try chain(.moment(at("2026-12-18T13:45:00Z")))
-        }
-        #expect(
-            try chain(.moment(at("2026-12-18T13:45:00Z")), known: .init(revision: 25, moment: at("2026-12-18T13:50:00Z"))).revision == nil)
+    @Test func `a gap divides the periods that can be restored`() {
+        let periods = listing(backups + [manifest(40, "2026-12-18T15:00:00Z")], segments).periods(of: timeline)
+        #expect(periods.map { [$0.from.revision, $0.to.revision] } == [[10, 25], [40, 40]])
     }
 
-    @Test func `an unavailable restore point reports the available range`() {
-        #expect(throws: RestoreChain.Refusal.missing(after: 25, .revision(31))) { try chain(.revision(31)) }
-        #expect(throws: RestoreChain.Refusal.tooOld(oldest: backups[0].name)) { try chain(.revision(9)) }
-        #expect(throws: RestoreChain.Refusal.noBackup) { try RestoreChain(.newest, manifests: [backups[1]], segments: []) }
+    @Test func `a time or a revision selects the timeline that had it`() {
+        let history = TimelineHistory([child] + backups)
+        #expect(history.tree.map(\.depth) == [0, 1] && history.timeline(at: .newest) == child.name.timeline)
+        #expect(history.timeline(at: .revision(25)) == timeline && history.timeline(at: .revision(1001)) == child.name.timeline)
+        #expect(history.timeline(at: .moment(at("2026-12-18T14:08:59Z"))) == timeline)
+        #expect(history.timeline(at: .moment(at("2026-12-18T14:11:00Z"))) == child.name.timeline)
+    }
+
+    @Test func `the backups of another cluster with the same name are left out`() {
+        var (own, other) = (backups[0], child)
+        (own.uid, other.uid) = ("own", "other")
+        var both = listing([own, other], segments + [segment(1001...1002, "2026-12-18T15:00:00Z", in: other.name.timeline)])
+        both.keep(uid: "own")
+        #expect(both.manifests == [own] && both.changeFiles == segments && both.otherClusters == ["other"])
     }
 }
 
@@ -233,8 +262,6 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         }
         #expect([60, 70, 71, 75].map { clock.moment(of: $0, now: now).seconds } == [1, 1, 3, 3])
         #expect(clock.moment(of: 76, now: now) == now)
-        // A backup that ends at the revision is complete up to the returned time.
-        #expect([69, 70, 73, 75].map { clock.end(of: $0, now: now)?.seconds } == [nil, 2, 2, 9000])
     }
 
     @Test func `a full clock keeps its newer half`() {

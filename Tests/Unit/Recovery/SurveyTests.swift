@@ -129,7 +129,9 @@ private func bare(_ name: String) -> VoterRecoveryState { VoterRecoveryState(nam
         let best = offlineState(1, 7, 1041, applied: 1041, vote: 1, acknowledged: followers)
         let loss = DataLossEstimate(of: best, among: [best])
         #expect(loss.certain == nil && loss.possible == nil && loss.wasLeader && loss.uncommitted == 0)
-        #expect(loss.messages("h1", lost: ["h2", "h3"], changed: "14:03")[0].contains("h1 was the leader"))
+        #expect(loss.messages("h1", lost: ["h2", "h3"], changed: "14:03")[1].contains("h1 was the leader"))
+        // The others may have elected a new leader without it.
+        #expect(loss.messages("h1", lost: ["h2", "h3"], changed: "14:03")[0].hasPrefix("Data loss: unknown since 14:03"))
         // A member's own vote does not prove that it was leader, and a later term means that it was replaced.
         let alone = offlineState(1, 7, 1041, vote: 1)
         #expect(!DataLossEstimate(of: alone, among: [alone]).wasLeader)

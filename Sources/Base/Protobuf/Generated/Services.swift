@@ -6,6 +6,9 @@ package enum RPC {
         package static let read = MethodDescriptor(
             "/coveypb.Changes/Read",
             CoveyPB.ChangesRequest.descriptor, CoveyPB.ChangesResponse.descriptor)
+        package static let readState = MethodDescriptor(
+            "/coveypb.Changes/ReadState",
+            CoveyPB.StateRequest.descriptor, CoveyPB.State.descriptor)
     }
 
     package enum Quotas {
@@ -196,6 +199,7 @@ package enum RPC {
 
     package static let all: [MethodDescriptor] = [
         Changes.read,
+        Changes.readState,
         Quotas.list,
         Auth.authEnable,
         Auth.authDisable,

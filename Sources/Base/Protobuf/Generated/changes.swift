@@ -170,4 +170,109 @@ package enum CoveyPB {
                 FieldDescriptor(5, "records", .bytes),
             ])
     }
+
+    package struct StateRequest: WireMessage {
+        package init() {}
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while try reader.nextField() != nil { try reader.skip() }
+        }
+
+        package func encode(into writer: inout WireWriter) {}
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveypb.StateRequest", [])
+    }
+
+    /// In a backup, the difference from the previous state.
+    package struct State: WireMessage {
+        package var revision: Int64 = 0
+        package var buckets: [String] = []
+        package var entries: [CoveyPB.StateEntry] = []
+        package var removed: [CoveyPB.StateEntry] = []
+        package var time: Int64 = 0
+
+        package init() {}
+        package init(
+            revision: Int64 = 0, buckets: [String] = [], entries: [CoveyPB.StateEntry] = [], removed: [CoveyPB.StateEntry] = [],
+            time: Int64 = 0
+        ) {
+            self.revision = revision
+            self.buckets = buckets
+            self.entries = entries
+            self.removed = removed
+            self.time = time
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&revision)
+                case 2: try reader.read(&buckets)
+                case 3: try reader.read(&entries)
+                case 4: try reader.read(&removed)
+                case 5: try reader.read(&time)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(5, time)
+            writer.field(4, removed)
+            writer.field(3, entries)
+            writer.field(2, buckets)
+            writer.field(1, revision)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveypb.State",
+            [
+                FieldDescriptor(1, "revision", .int64),
+                FieldDescriptor(2, "buckets", .string, .repeated),
+                FieldDescriptor(3, "entries", .message({ CoveyPB.StateEntry.descriptor }), .repeated),
+                FieldDescriptor(4, "removed", .message({ CoveyPB.StateEntry.descriptor }), .repeated),
+                FieldDescriptor(5, "time", .int64),
+            ])
+    }
+
+    package struct StateEntry: WireMessage {
+        package var bucket: String = ""
+        package var key: Bytes = []
+        package var value: Bytes = []
+
+        package init() {}
+        package init(
+            bucket: String = "", key: Bytes = [], value: Bytes = []
+        ) {
+            self.bucket = bucket
+            self.key = key
+            self.value = value
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&bucket)
+                case 2: try reader.read(&key)
+                case 3: try reader.read(&value)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, value)
+            writer.field(2, key)
+            writer.field(1, bucket)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveypb.StateEntry",
+            [
+                FieldDescriptor(1, "bucket", .string),
+                FieldDescriptor(2, "key", .bytes),
+                FieldDescriptor(3, "value", .bytes),
+            ])
+    }
 }

@@ -47,7 +47,7 @@ struct EnrolledHost {
         let paths = machine.paths
         let files = [
             paths.records, paths.recordCopy, paths.ledgerCopy, paths.inventory, paths.tls, paths.encryptedCAs, paths.intermediatesDirectory,
-            paths.revokedIdentities,
+            paths.revokedIdentities, paths.backupSigner,
         ]
         for path in files where try FileSystem.entryExists(path) {
             try machine.move(path, to: FileSystem.unusedPath(machine.now) { "\(path).released-\($0)" })

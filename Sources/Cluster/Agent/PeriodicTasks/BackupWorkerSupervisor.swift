@@ -3,6 +3,7 @@
 
 import AgentProtocol
 import Backup
+import Crypto
 import Host
 import Linux
 import Planner
@@ -22,10 +23,25 @@ struct BackupWorkerSupervisor {
             if let inventory, inventory.backup == nil { try FileSystem.remove(machine.paths.backups + "/" + BackupRunner.reportName) }
             if isWanted { try updateHoldFile(record.openOperation) }
         }
+        if isWanted { machine.fileErrors.reporting { try updateCredentials(record) } }
         machine.fileErrors.reporting {
             guard try machine.backend.isBackupWorkerRunning(machine.cluster) != isWanted else { return }
             try machine.backend.setBackupWorkerRunning(machine.cluster, isWanted)
         }
+    }
+
+    /// The worker cannot read the agent's key, and gets one of its own. It restarts when the file changes.
+    private func updateCredentials(_ record: ClusterRecord) throws {
+        let (paths, agent) = (machine.paths, try Certificate.load(machine.paths.certificate)[0])
+        let trust = BackupTrust(cas: try Certificate.load(paths.ca), distrustedHosts: record.evicted)
+        // A file that cannot be used is replaced.
+        let stored = bestEffort { try BackupCredentials(try FileSystem.read(paths.backupSigner, bytesMax: 1 << 20), source: paths.backupSigner) }
+        guard stored?.isCurrent(agent: agent, trust: trust) != true else { return }
+        let credentials = try BackupCredentials(agent: agent, agentKey: try PrivateKey.load(paths.key), trust: trust)
+        let new = paths.backupSigner + ".new"
+        try FileSystem.write(Array(credentials.json.text().utf8), to: new, mode: 0o600)
+        try machine.chownToServer(new)
+        try FileSystem.rename(new, to: paths.backupSigner)
     }
 
     private func updateHoldFile(_ operation: AgentPB.Operation?) throws {

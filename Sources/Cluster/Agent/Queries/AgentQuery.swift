@@ -31,7 +31,7 @@ enum AgentQueryRegistry {
         DescribeQuery.self, ObserveQuery.self, PromiseHandler.self, AcceptHandler.self, EndorseHandler.self, RecordQuery.self,
         MemberProbeQuery.self, MemberHashQuery.self, MemberPageQuery.self, QuarantineQuery.self, StepJournalQuery.self, AuditLogQuery.self,
         HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self, TrustedCAsQueryHandler.self, PreviousReleaseQuery.self,
-        MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self,
+        MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self, BackupFileQuery.self,
     ]
 }
 

@@ -28,7 +28,8 @@ struct RequestBackupStep: JSONCommandStep, SynchronousStep {
 
     func act() throws(AgentError) -> String {
         let path = machine.paths.backups + "/" + BackupRunner.requestFileName
-        try machine.perform { () throws(SystemError) in try FileSystem.write([], to: path, mode: 0o644) }
+        let content = request.payload().pins ? BackupRunner.pinRequest : []
+        try machine.perform { () throws(SystemError) in try FileSystem.write(content, to: path, mode: 0o644) }
         return "backup requested"
     }
 }

@@ -2,49 +2,58 @@
 
 import BackupModel
 import BackupTargets
-import CoveyClient
 import Crypto
 import Formats
 import Linux
-import Zstandard
 
 package enum ArchiveError: Error, Sendable, CustomStringConvertible {
     case target(TargetError)
     /// An error of this machine's disk.
     case disk(SystemError)
     case decryption(name: String, AgeError)
-    case compressed(name: String, ZstandardError)
-    case segment(name: String, ChangeSegmentCorruption)
     /// The snapshot itself is damaged.
     case database(path: String, BoltDamage)
-    /// The file does not match its manifest.
-    case differs(name: String, what: String)
-    case manifest(BackupManifest.ParseError)
-    case chain(RestoreChain.Refusal)
-    /// No backup has this name, or more than one does.
-    case unknown(String)
+    /// A file is not what its name, its header or its manifest says.
+    case damaged(name: String, what: String)
+    case unauthenticated(name: String, reason: String)
+    /// The restore point is beyond what can be restored.
+    case endsEarly(BackupTimeline, RecoveryPoint, reason: String)
     /// The file is encrypted, and no key was given.
     case needsKey(name: String, recipients: [String])
-    /// A request to the cluster failed, or its response was unexpected.
-    case cluster(String)
+    case failed(String)
     /// The caller cancelled the transfer.
     case cancelled
+
+    /// Whether one file is at fault, and not the target or this machine.
+    var isDamage: Bool {
+        switch self {
+        case .damaged, .unauthenticated: true
+        case .target(let error): error.kind == .missing
+        default: false
+        }
+    }
+
+    var reach: RecoveryPoint? { if case .endsEarly(_, let point, _) = self { point } else { nil } }
+
+    /// The description without advice.
+    package var cause: String {
+        guard case .endsEarly(_, let point, let reason) = self else { return description }
+        return "the backup reaches \(point), and no further: \(reason)"
+    }
 
     package var description: String {
         switch self {
         case .target(let error): "\(error)"
         case .disk(let error): "\(error)"
         case .decryption(let name, let error): "\(name) cannot be decrypted: \(error)"
-        case .compressed(let name, let error): "\(name): \(error)"
-        case .segment(let name, let damage): "\(name): \(damage)"
         case .database(let path, let damage): "\(path): \(damage)"
-        case .differs(let name, let what): "\(name) does not match its manifest: \(what). Use another backup"
-        case .manifest(let error): "\(error)"
-        case .chain(let refusal): "\(refusal)"
-        case .unknown(let what): what
+        case .damaged(let name, let what): "\(name) is damaged: \(what)"
+        case .unauthenticated(let name, let reason): "\(name) is not authenticated: \(reason)"
+        case .endsEarly(let timeline, let point, _):
+            "\(cause).\nTo use that much, choose: --timeline \(ClusterIDText.text(timeline.id)) --revision \(point.revision)"
         case .needsKey(let name, let recipients):
             "\(name) is encrypted to \(recipients.joined(separator: ", ")); pass one of their private keys: --identity FILE"
-        case .cluster(let what): what
+        case .failed(let what): what
         case .cancelled: "cancelled"
         }
     }

@@ -1,104 +1,117 @@
-// Lists the backups in a target, and restores one to a snapshot file. `covey backup ls`, test restores and real restores use it:
-//
-//     let archive = BackupArchive(try Targets.open(settings))
-//     let contents = try archive.contents(of: "main")
-//     let chain = try contents.chain(.moment(moment))                          // or .newest, .revision(n), .backup(name)
-//     let restored = try archive.restore(chain, with: identities, to: path)    // an etcd snapshot file, digest and all
-//
-// All functions block, and use constant memory.
+// Lists the backups in a target, and restores one to a snapshot file. All functions block, and use constant memory.
 
 import BackupModel
 import BackupTargets
 import Crypto
-import Formats
-import Glibc
+import Digest
+import JSON
 import Linux
 import Primitives
 
 package final class BackupArchive {
-    package struct Contents: Sendable {
-        package var manifests: [BackupManifest] = []
-        package var segments: [ChangeSegmentName] = []
-        package var heartbeats: [BackupTimeline: ChangeRecorderHeartbeat] = [:]
-        /// Backups without a manifest, which are being taken now or were interrupted.
-        package var incomplete: [BackupName] = []
-        /// Manifests that cannot be used, with the reason.
-        package var unreadable: [BackupManifest.ParseError] = []
-
-        /// The timeline of the newest backup. A new timeline begins when a cluster is restored or recreated, because its ID changes.
-        package var newestTimeline: BackupTimeline? { manifests.max { $0.name.taken < $1.name.taken }?.name.timeline }
-
-        /// The backup and change segments needed for a restore, from one timeline (nil for the newest).
-        package func chain(
-            _ restorePoint: RestoreChain.RestorePoint, in timeline: BackupTimeline? = nil, acceptsUnverified: Bool = false
-        ) throws(ArchiveError) -> RestoreChain {
-            let named: BackupTimeline? = if case .backup(let name) = restorePoint { name.timeline } else { nil }
-            guard let timeline = named ?? timeline ?? newestTimeline else { throw .chain(.noBackup) }
-            do throws(RestoreChain.Refusal) {
-                return try RestoreChain(
-                    restorePoint, manifests: manifests.filter { $0.name.timeline == timeline },
-                    segments: segments.filter { $0.timeline == timeline },
-                    known: heartbeats[timeline], acceptsUnverified: acceptsUnverified)
-            } catch { throw .chain(error) }
-        }
-
-        /// Finds a backup by user input: `latest`, a revision, or a prefix of its name.
-        package func find(_ text: String) throws(ArchiveError) -> BackupManifest {
-            let ascending = manifests.sorted { $0.name.taken < $1.name.taken }
-            if text == "latest" {
-                guard let last = ascending.last(where: \.state.isVerified) ?? ascending.last else { throw .chain(.noBackup) }
-                // Within one timeline, the revision orders backups reliably even if the hosts' clocks differ.
-                return manifests.filter { $0.name.timeline == last.name.timeline && $0.state.isVerified == last.state.isVerified }
-                    .max { $0.name < $1.name } ?? last
-            }
-            let found = ascending.filter { $0.name.short.hasPrefix(text) || $0.name.description == text || "\($0.name.revision)" == text }
-            guard let last = found.last else { throw .unknown("there is no backup \(text); see: covey backup ls") }
-            guard found.count == 1 || found.allSatisfy({ $0.name.revision == last.name.revision }) else {
-                throw .unknown(
-                    "\(text) matches several backups: " + found.map(\.name.short).joined(separator: ", ") + "; use a longer prefix")
-            }
-            return last
-        }
-    }
-
     /// The result of `restore`.
     package struct Restored: Sendable {
-        package var path: String
-        package var revision: Int64
-        /// The time of the last change, or of the backup if no changes were applied.
-        package var moment: BackupTimestamp
+        package var point: RecoveryPoint
         /// How many changes were added to the full backup.
-        package var changes: Int64
-        package var file: BackupManifest.StoredFile
+        package var changes: Int64 = 0
+        /// Nothing was recorded at the requested time, so the data is that of the earlier `point`.
+        package var isEarlier = false
     }
 
     package let target: any BackupTarget
+    package let trust: BackupTrust
+    var stream: ChangeStream { ChangeStream(target: target, trust: trust) }
 
-    package init(_ target: any BackupTarget) { self.target = target }
+    package init(_ target: any BackupTarget, _ trust: BackupTrust) { (self.target, self.trust) = (target, trust) }
 
-    /// `cluster`: nil for the backups of all clusters.
-    package func contents(of cluster: String? = nil) throws(ArchiveError) -> Contents {
-        var contents = Contents()
-        var backups: Set<BackupName> = []
-        do throws(TargetError) {
-            for object in try target.list(cluster.map { $0 + "/" } ?? "") {
-                switch BackupObjectName(object.name) {
-                case .manifest(let name):
-                    let bytes = try target.readAll(object.name, bytesMax: BackupManifest.bytesMax)
-                    do throws(BackupManifest.ParseError) { contents.manifests.append(try BackupManifest(bytes, of: name)) } catch {
-                        contents.unreadable.append(error)
-                    }
-                case .snapshot(let name, _): backups.insert(name)
-                case .changes(let name): contents.segments.append(name)
-                case .heartbeat(let timeline):
-                    contents.heartbeats[timeline] = ChangeRecorderHeartbeat(try target.readAll(object.name, bytesMax: 4096))
-                case .operatorBundle, nil: break
-                }
+    // MARK: Listing
+
+    /// Nil stands for any name, and for any UID.
+    package func listing(of cluster: String?, uid: String?) throws(ArchiveError) -> BackupListing {
+        var listing = BackupListing()
+        var snapshots: Set<BackupName> = []
+        let prefix = cluster.map { $0 + "/" } ?? ""
+        for object in try onTarget({ () throws(TargetError) in try target.list(prefix) }) {
+            listing.sizes[object.name] = object.bytes
+            switch BackupObjectName(object.name) {
+            case .manifest(let name): try addManifest(name, to: &listing)
+            case .snapshot(let name, _): snapshots.insert(name)
+            case .pin(let name): listing.pinned.insert(name)
+            case .changes(let name): listing.changeFiles.append(name)
+            case .heartbeat(let timeline): listing.heartbeats[timeline] = try heartbeat(of: timeline)
+            case .operatorBundle, nil: break
             }
-        } catch { throw .target(error) }
-        contents.incomplete = backups.subtracting(contents.manifests.map(\.name)).sorted()
-        return contents
+        }
+        listing.incomplete = snapshots.filter { listing.sizes[$0.manifest] == nil }.sorted()
+        // A heartbeat may follow a segment that was written after the listing.
+        for heartbeat in listing.heartbeats.values
+        where !listing.changeFiles.contains(where: { $0.run == heartbeat.run && $0.sequence.contains(heartbeat.sequence - 1) }) {
+            for object in try onTarget({ () throws(TargetError) in try target.list(heartbeat.timeline.directory + "changes/") }) {
+                guard case .changes(let name) = BackupObjectName(object.name), listing.sizes[object.name] == nil else { continue }
+                listing.sizes[object.name] = object.bytes
+                listing.changeFiles.append(name)
+            }
+        }
+        if let uid { listing.keep(uid: uid) }
+        return listing
     }
+
+    private func addManifest(_ name: BackupName, to listing: inout BackupListing) throws(ArchiveError) {
+        guard let bytes = try readIfExists(name.manifest, BackupManifest.bytesMax) else { return }
+        // The parser's details would not help anyone to repair the file.
+        guard let json = try? JSONValue(parsing: bytes) else { return listing.unreadable.append("\(name.manifest) is damaged") }
+        let manifest: BackupManifest
+        do throws(BackupManifest.ParseError) { manifest = try BackupManifest(json, of: name) } catch {
+            return listing.unreadable.append(error.description)
+        }
+        do throws(BackupTrust.Rejection) {
+            try trust.check(json)
+            listing.manifests.append(manifest)
+        } catch { listing.rejected.append(.init(manifest, reason: error.reason)) }
+    }
+
+    private func heartbeat(of timeline: BackupTimeline) throws(ArchiveError) -> ChangeSegmentHeader? {
+        guard let line = try readIfExists(timeline.heartbeatPath, ChangeSegmentHeader.bytesMax) else { return nil }
+        // Without a valid heartbeat, the backup only seems older than it is.
+        let header = try? ChangeSegment(line: line, in: timeline.heartbeatPath, trust).header
+        return header?.timeline == timeline && header?.content == nil ? header : nil
+    }
+
+    /// Nil if it was pruned since the listing.
+    private func readIfExists(_ name: String, _ bytesMax: Int) throws(ArchiveError) -> [UInt8]? {
+        do throws(TargetError) { return try target.read(name, at: 0, count: bytesMax) } catch {
+            guard error.kind == .missing else { throw .target(error) }
+            return nil
+        }
+    }
+
+    // MARK: Verifying
+
+    /// How far the changes really lead. It reads them all, and needs no decryption key.
+    package func reach(of chain: RestoreChain) throws(ArchiveError) -> ChangeStream.End { try stream.read(chain) { _ in true } }
+
+    /// Compares the files of a full backup with its manifest. It needs no decryption key.
+    package func verifyFiles(of manifest: BackupManifest) throws(ArchiveError) {
+        for (name, wanted) in [(manifest.snapshotName, manifest.stored), (manifest.operatorName, manifest.operatorBundle)] {
+            guard let wanted else { continue }
+            let (reader, digest) = (TargetFileReader(target, name), SHA256Digest())
+            var bytes: Int64 = 0
+            while case let chunk = try reader.read(1 << 20), !chunk.isEmpty, bytes <= wanted.bytes {
+                digest.update(chunk)
+                bytes += Int64(chunk.count)
+            }
+            try compare(.init(bytes: bytes, sha256: Hexadecimal.encode(digest.finish())), wanted, name)
+        }
+    }
+
+    private func compare(_ found: BackupManifest.StoredFile?, _ wanted: BackupManifest.StoredFile, _ name: String) throws(ArchiveError) {
+        guard let found, found.bytes == wanted.bytes else {
+            throw .damaged(name: name, what: "it has \(found?.bytes ?? 0) bytes instead of \(wanted.bytes)")
+        }
+        guard found.sha256 == wanted.sha256 else { throw .damaged(name: name, what: "its content differs from its manifest") }
+    }
+
+    // MARK: Restoring
 
     package typealias Progress = (_ done: Int64, _ all: Int64) throws(ArchiveError) -> Void
 
@@ -106,66 +119,68 @@ package final class BackupArchive {
     package func restore(
         _ chain: RestoreChain, with identities: [AgeIdentity], to path: String, progress: Progress = { _, _ in }
     ) throws(ArchiveError) -> Restored {
-        let manifest = chain.base
-        if chain.segments.isEmpty {
-            let file = try fetch(manifest, with: identities, to: path, progress)
-            return Restored(path: path, revision: manifest.facts.revision, moment: manifest.name.taken, changes: 0, file: file)
+        if chain.base.isEncrypted && identities.isEmpty { throw .needsKey(name: chain.base.name.short, recipients: chain.base.recipients) }
+        // The changes come first, so that a gap is found before a large download.
+        let changes = try ReplayedChanges(chain, near: path)
+        let restored = try replay(chain, into: changes, with: identities)
+        guard changes.count > 0 || !changes.state.buckets.isEmpty else {
+            try fetch(chain.base, with: identities, to: path, progress)
+            return restored
         }
         let basePath = path + ".base"
         defer { FileSystem.removeBestEffort(basePath) }
-        _ = try fetch(manifest, with: identities, to: basePath, progress)
-        let changes = try ReplayedChanges(after: manifest.facts.revision, chain.restorePoint, near: path)
-        for segment in chain.segments where !changes.isComplete { try add(segment, with: identities, changes) }
-        if case .revision(let wanted) = chain.restorePoint, changes.revision != wanted {
-            throw .chain(.missing(after: changes.revision, chain.restorePoint))
-        }
-        let file = try PointInTimeSnapshot.write(try DatabaseFile(basePath), changes, to: path)
-        return Restored(
-            path: path, revision: changes.revision, moment: changes.moment ?? manifest.name.taken, changes: changes.count, file: file)
+        try fetch(chain.base, with: identities, to: basePath, progress)
+        try PointInTimeSnapshot.write(try DatabaseFile(basePath), changes, to: path)
+        return restored
     }
 
-    /// Fetches a full backup and compares it with its manifest.
-    private func fetch(
-        _ manifest: BackupManifest, with identities: [AgeIdentity], to path: String, _ progress: Progress
-    ) throws(ArchiveError) -> BackupManifest.StoredFile {
-        if manifest.isEncrypted && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
+    private func replay(_ chain: RestoreChain, into changes: ReplayedChanges, with identities: [AgeIdentity]) throws(ArchiveError) -> Restored
+    {
+        let wanted: BackupTimestamp? = if case .moment(let moment) = chain.restorePoint { moment } else { nil }
+        // The last time up to the wanted one at which the cluster was observed.
+        var observed = chain.base.taken
+        let end = try stream.read(chain) { segment throws(ArchiveError) in
+            // One more segment is read, because the state of a revision may be recorded after later revisions.
+            let isLast = changes.isComplete || wanted.map { observed >= $0 } == true
+            try changes.add(segment, with: identities)
+            if let wanted, segment.header.since <= wanted { observed = max(observed, min(segment.header.complete, wanted)) }
+            return !isLast
+        }
+        var restored = Restored(point: RecoveryPoint(revision: changes.revision, moment: changes.moment), changes: changes.count)
+        var isReached = true
+        switch chain.restorePoint {
+        case .backup: break
+        case .revision(let revision): isReached = changes.revision == revision
+        case .newest:
+            restored.point = end.point
+            isReached = end.point.revision >= chain.promised.revision && end.point.moment >= chain.promised.moment
+        case .moment(let moment):
+            (restored.point.moment, restored.isEarlier) = (max(observed, changes.moment), observed < moment)
+            isReached = observed >= moment || end.damage.isEmpty && end.point.moment > moment
+        }
+        guard isReached else {
+            let point = wanted == nil ? end.point : restored.point
+            let isCut = chain.promised.revision > end.point.revision || chain.promised.moment > end.point.moment
+            let gap = isCut ? "the changes that follow are missing, although later ones exist" : "no later changes were uploaded"
+            throw .endsEarly(chain.base.name.timeline, point, reason: end.damage.first?.description ?? gap)
+        }
+        return restored
+    }
+
+    /// Fetches a full backup. The file appears only if it matches the manifest.
+    private func fetch(_ manifest: BackupManifest, with identities: [AgeIdentity], to path: String, _ progress: Progress) throws(ArchiveError)
+    {
         let reader = PackedFileReader(target, manifest.snapshotName, with: identities)
         let file = try HashingFileWriter(path)
         var done: Int64 = 0
         while let chunk = try reader.next() {
-            try file.append(chunk)
             done += Int64(chunk.count)
+            guard done <= manifest.snapshot.bytes else { throw .damaged(name: manifest.snapshotName, what: "it is too large") }
+            try file.append(chunk)
             try progress(done, manifest.snapshot.bytes)
         }
         try compare(reader.stored, manifest.stored, manifest.snapshotName)
-        let found = try file.finish()
-        try compare(found, manifest.snapshot, path)
-        return found
-    }
-
-    private func compare(_ found: BackupManifest.StoredFile?, _ wanted: BackupManifest.StoredFile, _ name: String) throws(ArchiveError) {
-        guard let found, found.bytes == wanted.bytes else {
-            throw .differs(name: name, what: "it has \(found?.bytes ?? 0) bytes instead of \(wanted.bytes)")
-        }
-        guard found.sha256 == wanted.sha256 else { throw .differs(name: name, what: "its SHA-256 is different") }
-    }
-
-    private func add(_ segment: ChangeSegmentName, with identities: [AgeIdentity], _ changes: ReplayedChanges) throws(ArchiveError) {
-        if segment.isEncrypted && identities.isEmpty { throw .needsKey(name: "\(segment)", recipients: ["the cluster's recipients"]) }
-        let packed = PackedFileReader(target, "\(segment)", with: identities)
-        var reader = ChangeSegmentReader(segment)
-        changes.beginSegment()
-        while let chunk = try packed.next() {
-            reader.feed(chunk.rawSpan)
-            while let record = try Self.next(&reader, segment) { try changes.add(record) }
-        }
-        do throws(ChangeSegmentCorruption) { try reader.finish() } catch { throw .segment(name: "\(segment)", error) }
-    }
-
-    private static func next(_ reader: inout ChangeSegmentReader, _ segment: ChangeSegmentName) throws(ArchiveError) -> ChangeSegmentReader
-        .Record?
-    {
-        do throws(ChangeSegmentCorruption) { return try reader.next() } catch { throw .segment(name: "\(segment)", error) }
+        try compare(try file.finish(), manifest.snapshot, path)
     }
 
     private static func opened(_ encrypted: [UInt8], _ identities: [AgeIdentity]) throws(AgeError) -> [OperatorBundleFile]? {
@@ -185,11 +200,11 @@ package final class BackupArchive {
         while let chunk = try reader.next() {
             bytes += chunk
             guard bytes.count <= OperatorBundleFile.bytesMax else {
-                throw .differs(name: manifest.operatorName, what: "it exceeds the size limit")
+                throw .damaged(name: manifest.operatorName, what: "it exceeds the size limit")
             }
         }
         try compare(reader.stored, stored, manifest.operatorName)
-        guard let files = OperatorBundleFile.read(bytes) else { throw .differs(name: manifest.operatorName, what: "it is not an archive") }
+        guard let files = OperatorBundleFile.read(bytes) else { throw .damaged(name: manifest.operatorName, what: "it is not an archive") }
         guard let encrypted = files.first(where: { $0.name == OperatorBundleFile.encryptedCAs }) else { return files }
         // The CA archive is encrypted separately, and the verification key cannot decrypt it. In that case it is returned as it is.
         guard let caSet = try? Self.opened(encrypted.bytes, identities) else { return files }

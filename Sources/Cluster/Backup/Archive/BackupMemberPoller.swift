@@ -70,7 +70,7 @@ final class BackupMemberPoller: Sendable {
     /// Returns the endpoint to back up, which is this host's member, and all voters. Throws if that member is unreachable or lags behind.
     func source() async throws(ArchiveError) -> (endpoint: String, voters: [String]) {
         let seen = current
-        guard let source = seen.own else { throw .cluster("\(host) has no voting member to back up") }
+        guard let source = seen.own else { throw .failed("\(host) has no voting member to back up") }
         var (own, newest, isReplaced): (UInt64, UInt64, Bool) = (0, 0, false)
         for endpoint in seen.voters {
             do throws(ClientError) {
@@ -81,13 +81,13 @@ final class BackupMemberPoller: Sendable {
                 if endpoint == source { own = status.raftAppliedIndex }
             } catch {
                 // Only the local member must respond. Backups must continue while other members are down.
-                if endpoint == source { throw .cluster("the member of \(host) is unreachable: \(error)") }
+                if endpoint == source { throw .failed("the member of \(host) is unreachable: \(error)") }
             }
         }
         // The revisions of different timelines must never be mixed.
-        guard !isReplaced else { throw .cluster("members report another cluster ID: the cluster was restored or recreated") }
+        guard !isReplaced else { throw .failed("members report another cluster ID: the cluster was restored or recreated") }
         guard own + Self.lagMax >= newest else {
-            throw .cluster("the member of \(host) is \(newest - own) entries behind the others; the backup waits until it has caught up")
+            throw .failed("the member of \(host) is \(newest - own) entries behind the others; the backup waits until it has caught up")
         }
         return (source, seen.voters)
     }

@@ -7,6 +7,8 @@ import Inventory
 extension BackupRunner {
     package struct Settings: Sendable {
         package var cluster: String
+        package var uid: String
+        package var credentials: BackupCredentials
         package var backup: BackupSettings
         /// The name of this host, which is also the name of its member.
         package var host: String
@@ -24,14 +26,16 @@ extension BackupRunner {
         package var inventoryGeneration: Int64
         /// Returns the files other than the data that are needed to rebuild the cluster. Called for each backup, because they change.
         package var operatorFiles: @Sendable () -> [OperatorBundleFile] = { [] }
+        /// Returns when the timeline with this cluster ID began, and where it has branched off.
+        package var origin: @Sendable (UInt64) -> (started: BackupTimestamp, branch: BackupManifest.Branch?)? = { _ in nil }
         /// How many bytes must stay free on the disk.
         package var bytesFree: Int64 = 1 << 30
 
         package init(
-            cluster: String, backupSettings: BackupSettings, host: String, endpoints: [String], tls: ClientConfiguration.TLS?,
+            cluster: String, uid: String, _ credentials: BackupCredentials, backupSettings: BackupSettings, host: String, endpoints: [String], tls: ClientConfiguration.TLS?,
             directory: String, binary: String, coveyVersion: String, inventoryDigest: String, inventoryGeneration: Int64
         ) {
-            self.cluster = cluster
+            (self.cluster, self.uid, self.credentials) = (cluster, uid, credentials)
             self.backup = backupSettings
             self.host = host
             self.endpoints = endpoints

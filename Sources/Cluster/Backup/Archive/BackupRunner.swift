@@ -2,9 +2,10 @@
 // each is verified before it counts. This runs in its own process, so that slow or large work does not affect the agent.
 //
 //     due -> snapshot the local member -> collect the voters' hashes -> encrypt, upload, read back (each target) -> test restore
-//         -> verified -> prune
+//         -> verified -> replay, scrub, prune and merge (`TargetMaintainer`)
 
 import BackupModel
+import BackupTargets
 import CoveyClient
 import Crypto
 import Glibc
@@ -17,22 +18,30 @@ import WAL
 package final class BackupRunner: Sendable {
     /// A file with this name in the directory requests a backup now. It is deleted when the backup starts.
     package static let requestFileName = "now"
+    /// The content of a request for a pinned backup.
+    package static let pinRequest = Array("pin".utf8)
     /// While a file with this name exists, no backup begins, because members are being changed or defragmented.
     package static let holdName = "hold"
     package static let reportName = "report.json"
     /// The file name prefix of local snapshot copies.
-    private static let copies = "snapshot-"
+    static let copies = "snapshot-"
+    static let replayDirectory = "/again"
 
     private let settings: Settings
     private let client: Client
-    private let recipients: [AgeRecipient]
+    private let fullBackup: FullBackup
     private let targets: [TargetState]
     private let timeline: BackupTimeline
     private let log: @Sendable (String) -> Void
     private let reportFile: BackupReportFile
     private let poller: BackupMemberPoller
-    /// The cluster's auth revision, which is polled because watches do not report user or role changes. 0 means unknown.
-    private let authRevision = Mutex<Int64>(0)
+    /// Polled if the change stream lacks users and roles. Nil while it is unknown.
+    private let access = Mutex<AccessControl?>(nil)
+
+    private struct AccessControl {
+        var isEnabled: Bool
+        var revision: Int64
+    }
 
     /// A target and its state.
     private final class TargetState: Sendable {
@@ -42,13 +51,19 @@ package final class BackupRunner: Sendable {
         let recorder: Mutex<ChangeRecorder?> = Mutex(nil)
         /// When the target last failed. It is retried after `retrySeconds`.
         let failedAt: Mutex<Int64> = Mutex(0)
-        let lastAuthRevision: Mutex<Int64?> = Mutex(nil)
+        /// The newest backup that a restore could start from, and its changes.
+        let chain: Mutex<RestoreChain?> = Mutex(nil)
+        let maintainer: TargetMaintainer
+        /// The verified backup that the maintainer has not seen yet.
+        let unmaintained: Mutex<BackupManifest?> = Mutex(nil)
         /// Whether the target is being listed, or a backup is being uploaded to it.
         let isBusy = Mutex(false)
         var isFree: Bool { !isBusy.withLock { $0 } }
         var name: String { thread.settings.name }
 
-        init(_ settings: TargetSettings) { (thread, changes) = (BackupTargetThread(settings), BackupTargetThread(settings)) }
+        init(_ target: TargetSettings, _ maintainer: TargetMaintainer) {
+            (thread, changes, self.maintainer) = (BackupTargetThread(target), BackupTargetThread(target), maintainer)
+        }
     }
 
     /// A target that failed is tried again after this long, or when the next backup is due.
@@ -63,7 +78,7 @@ package final class BackupRunner: Sendable {
             let client = try Client(configuration)
             let members = try await client.cluster.memberList(MemberListRequest(linearizable: true))
             return BackupRunner(settings, client, BackupTimeline(cluster: settings.cluster, id: members.header?.clusterId ?? 0), log)
-        } catch { throw .cluster("\(error)") }
+        } catch { throw .failed("\(error)") }
     }
 
     private init(_ settings: Settings, _ client: Client, _ timeline: BackupTimeline, _ log: @escaping @Sendable (String) -> Void) {
@@ -72,8 +87,11 @@ package final class BackupRunner: Sendable {
         self.timeline = timeline
         self.log = log
         poller = BackupMemberPoller(client, host: settings.host, timeline)
-        recipients = settings.backup.recipients.compactMap { AgeRecipient($0) }
-        targets = settings.backup.targets.map { TargetState($0) }
+        let ownKey = AgeIdentity.generate()
+        fullBackup = FullBackup(
+            to: settings.backup.recipients.compactMap { AgeRecipient($0) }, ownKey: ownKey, settings.credentials,
+            rateBytesMax: settings.backup.rateBytesMax)
+        targets = settings.backup.targets.map { TargetState($0, TargetMaintainer(settings, $0, ownKey: ownKey)) }
         reportFile = BackupReportFile(settings)
     }
 
@@ -85,7 +103,7 @@ package final class BackupRunner: Sendable {
         for name in bestEffort({ try FileSystem.names(in: directory) }) ?? [] where name.hasPrefix(copies) {
             FileSystem.removeBestEffort(directory + "/" + name)
         }
-        TestRestore(binary: "", directory: directory + "/trial").removeDirectory()
+        for name in ["/trial", replayDirectory] { TestRestore(binary: "", directory: directory + name).removeDirectory() }
     }
 
     // MARK: The loop
@@ -138,18 +156,19 @@ package final class BackupRunner: Sendable {
     /// Takes backups for as long as this host is the elected backup host.
     private func work(_ group: inout DiscardingTaskGroup) async {
         reportFile.phase("idle")
-        let recorders = targets.map { place in Task { await record(place) } }
+        let tasks = targets.flatMap { place in [Task { await record(place) }, Task { await maintain(place) }] }
         defer {
-            for recorder in recorders { recorder.cancel() }
+            for task in tasks { task.cancel() }
             for place in targets { place.recorder.withLock { $0 = nil } }
         }
         var tick = 0
         while !Task.isCancelled && poller.isBackupHost {
-            if tick % 60 == 0 { await pollAuthRevision() }
+            if tick % 5 == 0 { await pollAccessControl() }
             let free = targets.filter(\.isFree)
             if !free.isEmpty && !FileSystem.mayExist(settings.directory + "/" + Self.holdName) {
-                let due = consumeRequest() ? free : free.filter(isDue)
-                if !due.isEmpty { await backUp(due, &group) }
+                let request = consumeRequest()
+                let due = request != nil ? free : free.filter(isDue)
+                if !due.isEmpty { await backUp(due, pins: request == Self.pinRequest, &group) }
             }
             if tick % 10 == 9 { await poller.poll() }
             tick += 1
@@ -168,44 +187,67 @@ package final class BackupRunner: Sendable {
 
     /// Reads which backups and changes the target already has.
     private func refresh(_ place: TargetState) async {
-        let timeline = timeline
+        let settings = settings
         // The change recorder must not start until the target's last revision is known.
-        reportFile.update(place.name) { $0.changesRevision = 0 }
+        place.chain.withLock { $0 = nil }
         do throws(ArchiveError) {
-            let contents = try await place.thread.run { target throws(ArchiveError) in
-                try BackupArchive(target).contents(of: timeline.cluster)
+            let listing = try await place.thread.run { target throws(ArchiveError) in
+                try BackupArchive(target, settings.credentials.trust).listing(of: settings.cluster, uid: settings.uid)
             }
-            let own = contents.manifests.filter { $0.name.timeline == timeline && !$0.state.isSuspect }.sorted { $0.name < $1.name }
-            place.lastAuthRevision.withLock { $0 = own.last?.facts.authRevision }
+            let (verified, chain) = (listing.bases(of: timeline).last, listing.chains(to: .newest, in: timeline).first)
             reportFile.update(place.name) { target in
-                target.taken = own.last?.name
-                target.verified = own.last { $0.state.isVerified }?.name
-                target.storedBytes = contents.manifests.reduce(0) { $0 + $1.stored.bytes }
-                // If no restore chain exists, the next full backup starts a new one.
-                let chain = try? contents.chain(.newest, in: timeline, acceptsUnverified: true)
-                target.changesRevision = chain?.revision ?? 0
-                let known = contents.heartbeats[timeline].flatMap { $0.revision <= target.changesRevision ? $0.moment : nil }
-                target.changesMoment = [target.changesMoment, known, chain?.segments.last?.complete].compactMap { $0 }.max()
-                target.failure = nil
+                (target.taken, target.verified, target.hasCAKeys) = (verified?.name, verified?.name, verified?.hasCAKeys == true)
+                target.storedBytes = listing.sizes.values.reduce(0) { $0 + min(max(0, $1), 1 << 44) }
+                (target.changesRevision, target.changesMoment, target.failure) = (chain?.reach.revision ?? 0, chain?.reach.moment, nil)
             }
+            place.chain.withLock { $0 = chain }
         } catch { failed(place, error) }
     }
 
+    /// Continues from what the target really has, so a damaged end is replaced from the cluster's history.
     private func record(_ place: TargetState) async {
-        guard settings.backup.changesSeconds > 0 else { return }
-        // Before the first full backup there is nothing to continue from.
-        while reportFile.targetReport(place.name).changesRevision == 0 {
-            if Task.isCancelled { return }
-            // Cancellation is checked above.
+        while settings.backup.changesSeconds > 0, !Task.isCancelled {
+            // Before the first full backup there is nothing to continue from.
+            if let chain = place.chain.withLock({ $0 }) {
+                do throws(ArchiveError) {
+                    let end = try await place.changes.run { [settings] target throws(ArchiveError) in
+                        try BackupArchive(target, settings.credentials.trust).reach(of: chain)
+                    }
+                    report(damage: end.damage.map(\.description), place)
+                    let recorderSettings = ChangeRecorder.Settings(
+                        .init(timeline, host: settings.host, coveyVersion: settings.coveyVersion), recipients: fullBackup.allRecipients,
+                        settings.credentials, everySeconds: settings.backup.changesSeconds, endpoint: poller.current.own)
+                    let recorder = ChangeRecorder(client, place.changes, recorderSettings, poller.clock, after: end.point)
+                    if Task.isCancelled { return }
+                    place.recorder.withLock { $0 = recorder }
+                    return await recorder.run()
+                } catch { reportFile.update(place.name) { $0.changesFailure = "\(error)" } }
+            }
+            // Cancellation ends the loop through its condition.
             try? await Task.sleep(nanoseconds: 500_000_000)
         }
-        let recorderSettings = ChangeRecorder.Settings(
-            timeline, host: settings.host, coveyVersion: settings.coveyVersion, recipients: recipients,
-            everySeconds: settings.backup.changesSeconds, poller.clock, endpoint: poller.current.own)
-        let known = reportFile.targetReport(place.name)
-        let recorder = ChangeRecorder(client, place.changes, recorderSettings, after: known.changesRevision, moment: known.changesMoment)
-        place.recorder.withLock { $0 = recorder }
-        await recorder.run()
+    }
+
+    private func maintain(_ place: TargetState) async {
+        while !Task.isCancelled {
+            // Cancellation ends the loop through its condition.
+            try? await Task.sleep(nanoseconds: 200_000_000)
+            guard let backup = place.unmaintained.withLock({ $0 }) else { continue }
+            // The replay needs the changes up to the backup, which are uploaded a little later.
+            let recorded = place.recorder.withLock { $0?.progress }.map { $0.continuousSince..<max($0.continuousSince, $0.point.revision + 1) }
+            let isLate = Self.now.seconds > backup.taken.seconds + 60 + 2 * settings.backup.changesSeconds
+            guard isLate || recorded.map({ $0.upperBound > backup.facts.revision }) != false else { continue }
+            place.unmaintained.withLock { if $0 == backup { $0 = nil } }
+            do throws(ArchiveError) {
+                let damage = try await place.maintainer.run(after: backup, recorded: recorded ?? 0..<0) { [log] in log("\(place.name): \($0)") }
+                report(damage: damage, place)
+            } catch { failed(place, error) }
+        }
+    }
+
+    private func report(damage: [String], _ place: TargetState) {
+        for text in damage.prefix(10) { log("\(place.name): \(text)") }
+        if let first = damage.first { reportFile.update(place.name) { $0.damage = first } }
     }
 
     private func isDue(_ place: TargetState) -> Bool {
@@ -217,25 +259,32 @@ package final class BackupRunner: Sendable {
             return true
         }
         if place.recorder.withLock({ $0?.progress.gap }) != nil { return true }
-        let (users, saved) = (authRevision.withLock { $0 }, place.lastAuthRevision.withLock { $0 })
-        if let saved, users > saved { return true }
+        if let current = access.withLock({ $0 }), let saved = place.chain.withLock({ $0?.base.facts }),
+            current.revision > max(1, saved.authRevision) || current.revision == saved.authRevision && current.isEnabled && !saved.usesAuth
+        {
+            return true
+        }
         return last.map { $0 > taken.taken.seconds } ?? false
     }
 
-    /// Only full backups contain users and roles, so a change of these needs a new full backup.
-    private func pollAuthRevision() async {
+    /// If only full backups contain users and roles, a change of these needs a new one.
+    private func pollAccessControl() async {
+        access.withLock { $0 = nil }
+        if targets.contains(where: { $0.recorder.withLock { $0?.progress.streamsAccessControl } == true }) { return }
+        // etcd 3.4 lacks this call. Other failures are retried.
         guard let response = try? await client.auth.status(AuthStatusRequest()) else { return }
-        authRevision.withLock { $0 = Int64(clamping: response.authRevision) }
+        access.withLock { $0 = AccessControl(isEnabled: response.enabled, revision: Int64(clamping: response.authRevision)) }
     }
 
-    private func consumeRequest() -> Bool {
+    /// Returns the content of the request, if there is one.
+    private func consumeRequest() -> [UInt8]? {
         let path = settings.directory + "/" + Self.requestFileName
         // A request that cannot be removed is not served, because it would cause a backup every second.
-        return bestEffort {
-            guard try FileSystem.entryExists(path) else { return false }
+        return bestEffort { () throws(SystemError) -> [UInt8]? in
+            guard let request = try FileSystem.readIfExists(path) else { return nil }
             try FileSystem.remove(path)
-            return true
-        } ?? false
+            return request
+        } ?? nil
     }
 
     // MARK: A full backup
@@ -248,7 +297,8 @@ package final class BackupRunner: Sendable {
     }
 
     /// Returns after the test restore of the copy. The uploads continue in the background, independently for each target.
-    private func backUp(_ due: [TargetState], _ group: inout DiscardingTaskGroup) async {
+    private func backUp(_ due: [TargetState], pins: Bool, _ group: inout DiscardingTaskGroup) async {
+        for place in due { place.recorder.withLock { $0 }?.beginRun() }
         let copy = LocalCopy(settings.directory)
         let staged: StagedSnapshot
         let verifier: VoterHashVerifier
@@ -256,11 +306,12 @@ package final class BackupRunner: Sendable {
             for place in due { failed(place, error) }
             return reportPhase()
         }
-        let verdict = Task { await testRestore(staged, verifier) }
+        let testRestore = TestRestore(binary: settings.binary, directory: settings.directory + "/trial")
+        let verdict = Task { await testRestore.difference(of: staged.path, from: staged.facts) }
         with(due, &group) { work, place in
             do throws(ArchiveError) {
                 let manifest = try await work.send(staged, verifier, place)
-                await work.finalize(place, manifest, await verdict.value)
+                await work.finalize(place, manifest, pins: pins, await verdict.value)
             } catch { work.failed(place, error) }
             work.reportPhase(done: place)
             withExtendedLifetime(copy) {}
@@ -288,23 +339,25 @@ package final class BackupRunner: Sendable {
                 return (staged, verifier)
             } catch {
                 // The revision was compacted during the copy. Retry with a fresh copy.
-                guard error == .compacted, !isLast else { throw .cluster("\(error)") }
+                guard error == .compacted, !isLast else { throw .failed("\(error)") }
             }
         }
-        throw .cluster("the cluster compacts faster than its store can be copied")
+        throw .failed("the cluster compacts faster than its store can be copied")
     }
 
     private func send(
         _ staged: StagedSnapshot, _ verifier: VoterHashVerifier, _ place: TargetState
     ) async throws(ArchiveError) -> BackupManifest {
-        let backup = FullBackup(to: recipients, rateBytesMax: settings.backup.rateBytesMax)
-        let (timeline, settings) = (timeline, settings)
+        let (backup, timeline, settings) = (fullBackup, timeline, settings)
+        let streamsAccessControl = place.recorder.withLock { $0?.progress.streamsAccessControl } == true
         let source = poller.current.own
         let version = (try? await client.maintenance.status(StatusRequest(), CallOptions(endpoint: source)))?.version ?? ""
         let manifest = try await place.thread.run { target throws(ArchiveError) in
             let manifest = try backup.take(staged, in: timeline, into: target, host: settings.host, operatorFiles: settings.operatorFiles())
             {
-                $0.verifiedBy = verifier.endpoints
+                let origin = settings.origin(timeline.id)
+                ($0.uid, $0.timelineStarted, $0.branch) = (settings.uid, origin?.started, origin?.branch)
+                ($0.verifiedBy, $0.streamsAccessControl) = (verifier.endpoints, streamsAccessControl)
                 ($0.serverVersion, $0.coveyVersion) = (version, settings.coveyVersion)
                 ($0.inventoryDigest, $0.inventoryGeneration) = (settings.inventoryDigest, settings.inventoryGeneration)
             }
@@ -312,47 +365,37 @@ package final class BackupRunner: Sendable {
                 // The backup stays, marked as suspect.
                 var suspect = manifest
                 suspect.state = .suspect("\(error)")
-                try? FullBackup.write(suspect, target)
+                try? backup.write(suspect, target)
                 throw error
             }
             return manifest
         }
-        place.lastAuthRevision.withLock { $0 = manifest.facts.authRevision }
-        reportFile.update(place.name) { target in
-            (target.taken, target.storedBytes) = (manifest.name, target.storedBytes + manifest.stored.bytes)
-            target.changesRevision = max(target.changesRevision, manifest.facts.revision)
-        }
-        place.recorder.withLock { $0 }?.skip(to: manifest.facts.revision)
+        reportFile.update(place.name) { ($0.taken, $0.storedBytes) = (manifest.name, $0.storedBytes + manifest.stored.bytes) }
         return manifest
     }
 
-    /// Runs a test restore of the copy. Returns how it differs from the cluster; nil if it matches.
-    private func testRestore(_ staged: StagedSnapshot, _ verifier: VoterHashVerifier) async -> String? {
-        let testRestore = TestRestore(binary: settings.binary, directory: settings.directory + "/trial")
-        do throws(TestRestore.Failure) {
-            let outcome = try await testRestore.run(
-                staged.path, revision: verifier.revision, compactRevision: verifier.compactRevision, usesAuth: staged.facts.usesAuth)
-            return verifier.difference(outcome)
-        } catch { return "\(error)" }
-    }
-
-    private func finalize(_ place: TargetState, _ manifest: BackupManifest, _ problem: String?) async {
-        var manifest = manifest
+    private func finalize(_ place: TargetState, _ taken: BackupManifest, pins: Bool, _ problem: String?) async {
+        var manifest = taken
         manifest.state = problem.map { .suspect($0) } ?? .verified(Self.now)
-        let (settled, timeline, retention, now) = (manifest, timeline, settings.backup.retention, Self.now)
         do throws(ArchiveError) {
-            let pruned = try await place.thread.run { target throws(ArchiveError) in
-                try FullBackup.write(settled, target)
-                return problem == nil ? try BackupPruner.run(target, timeline, retention, now: now) : BackupPruner.Result()
+            try await place.thread.run { [manifest, fullBackup] target throws(ArchiveError) in
+                if pins { try onTarget { () throws(TargetError) in try target.writeAll(manifest.name.pin, []) } }
+                try fullBackup.write(manifest, target)
             }
-            if let problem { throw .differs(name: manifest.name.short, what: problem) }
-            place.failedAt.withLock { $0 = 0 }
-            reportFile.update(place.name) { target in (target.verified, target.failure) = (manifest.name, nil) }
-            log(
-                "backup \(manifest.name.short) of \(settings.cluster) is in \(place.name), verified: revision \(manifest.facts.revision), "
-                    + "\(manifest.facts.keys) keys, \(manifest.stored.bytes) bytes"
-                    + (pruned.backups.isEmpty ? "" : "; \(pruned.backups.count) old backups pruned"))
-        } catch { failed(place, error) }
+            if let problem { throw .failed("backup \(manifest.name.short) is suspect: \(problem)") }
+        } catch { return failed(place, error) }
+        let verified = manifest
+        place.failedAt.withLock { $0 = 0 }
+        place.recorder.withLock { $0 }?.closeGap(with: verified)
+        place.chain.withLock { $0 = RestoreChain(.newest, base: verified, runs: []) }
+        reportFile.update(place.name) { target in
+            (target.verified, target.hasCAKeys, target.failure, target.damage) = (verified.name, verified.hasCAKeys, nil, nil)
+            target.changesRevision = max(target.changesRevision, verified.facts.revision)
+        }
+        place.unmaintained.withLock { $0 = verified }
+        log(
+            "backup \(verified.name.short) of \(settings.cluster) is in \(place.name), verified: revision \(verified.facts.revision), "
+                + "\(verified.facts.keys) keys, \(verified.stored.bytes) bytes")
     }
 
     private func failed(_ place: TargetState, _ error: ArchiveError) {
@@ -366,17 +409,18 @@ package final class BackupRunner: Sendable {
     private func report() async {
         while !Task.isCancelled {
             writeReport()
-            try? await Task.sleep(nanoseconds: 5_000_000_000)
+            try? await Task.sleep(nanoseconds: 1_000_000_000)
         }
     }
 
     private func writeReport() {
         for place in targets {
-            guard let progress = place.recorder.withLock({ $0?.progress }) else { continue }
+            guard let recorder = place.recorder.withLock({ $0 }) else { continue }
+            let progress = recorder.progress
+            report(damage: [recorder.takeDamage()].compactMap { $0 }, place)
             reportFile.update(place.name) { target in
-                target.changesRevision = max(target.changesRevision, progress.revision)
-                target.changesMoment = progress.moment ?? target.changesMoment
-                target.changesFailure = progress.failure
+                target.changesRevision = max(target.verified?.revision ?? 0, progress.point.revision)
+                (target.changesMoment, target.changesFailure) = (progress.point.moment, progress.uploadFailure ?? progress.readFailure)
             }
         }
         reportFile.write()

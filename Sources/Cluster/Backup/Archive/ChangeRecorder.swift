@@ -1,8 +1,8 @@
 // Streams changes to one target between full backups, as a new segment every few seconds. Covey members return their stored changes in 1
 // MiB batches, which barely loads their event loop. With etcd members, a watch on all keys is used instead.
 //
-// The cluster's history is the queue: after a failure, reading resumes at the target's last revision. If that revision has been compacted
-// there is a gap, which only a full backup closes.
+// While the target fails, a bounded amount is buffered, and the cluster's history holds the rest. If that is compacted first there is a
+// gap, which only a full backup closes.
 
 import BackupModel
 import BackupTargets
@@ -14,320 +14,224 @@ import Protobuf
 
 package final class ChangeRecorder: Sendable {
     package struct Settings: Sendable {
-        package var timeline: BackupTimeline
-        package var host: String
-        package var coveyVersion: String
+        package var buffer: ChangeBuffer.Origin
         package var recipients: [AgeRecipient]
+        package var credentials: BackupCredentials
         package var everySeconds: Int64
-        package var clock: ClusterRevisionClock
         /// The only member to read from; nil for any.
         package var endpoint: String?
 
         package init(
-            _ timeline: BackupTimeline, host: String, coveyVersion: String, recipients: [AgeRecipient], everySeconds: Int64,
-            _ clock: ClusterRevisionClock, endpoint: String?
+            _ buffer: ChangeBuffer.Origin, recipients: [AgeRecipient], _ credentials: BackupCredentials, everySeconds: Int64,
+            endpoint: String?
         ) {
-            self.endpoint = endpoint
-            self.timeline = timeline
-            self.host = host
-            self.coveyVersion = coveyVersion
-            self.recipients = recipients
-            self.everySeconds = everySeconds
-            self.clock = clock
+            (self.buffer, self.recipients, self.credentials) = (buffer, recipients, credentials)
+            (self.everySeconds, self.endpoint) = (everySeconds, endpoint)
         }
     }
 
-    /// What the target has received.
     package struct Progress: Equatable, Sendable {
-        /// The target has every change up to this revision.
-        package var revision: Int64
-        /// The time up to which the target is known to have every change.
-        package var moment: BackupTimestamp?
-        /// Revisions that were compacted before they were read. A full backup is needed after them.
-        package var gap: ClosedRange<Int64>?
-        /// The error that currently prevents uploading changes, or nil.
-        package var failure: String?
-    }
-
-    private struct State: Sendable {
-        /// The number of the current reader. The results of earlier readers are ignored.
-        var reader = 0
-        /// All changes made before this time have been read. Nil if that is not known yet, or if changes are streamed by a watch.
-        var readUntil: BackupTimestamp?
-        var segment: ChangeSegmentWriter
-        /// The collected changes are being sent.
-        var isSending = false
-        /// The leases of changed keys whose TTLs have not been fetched yet.
-        var leases: Set<Int64> = []
-        /// When the first change of the segment arrived.
-        var begun: UInt64 = 0
-        /// Why the reader has ended.
-        var failure: ArchiveError?
-        var progress: Progress
+        /// What has been uploaded and read back. It does not advance beyond a gap.
+        package var point: RecoveryPoint
+        /// The last revision that was compacted before it was read. A full backup is needed after it.
+        package var gap: Int64?
+        /// This recorder has every change after this revision.
+        package var continuousSince: Int64
+        package var uploadFailure: String?
+        package var readFailure: String?
+        /// A file that was intact when it was written, but not an interval later.
+        package var damage: String?
+        package var streamsAccessControl = false
     }
 
     private let client: Client
     private let target: BackupTargetThread
     private let settings: Settings
-    private let state: Mutex<State>
+    private let clock: ClusterRevisionClock
+    private let buffer: Mutex<ChangeBuffer>
+    private let status: Mutex<Progress>
 
     /// Reading pauses when this many bytes are buffered.
-    private static let waitingBytesMax = 32 << 20
-    /// How often the recorder writes a heartbeat for an idle cluster.
-    private static let quietNanoseconds: UInt64 = 60_000_000_000
+    private static let bufferedBytesMax = 32 << 20
+    /// The pause after a response without changes. Timestamps are only as exact as this.
+    private static let pause = Duration.milliseconds(100)
+    private static let retryPause = Duration.seconds(2)
 
-    /// `revision`: the target already has everything up to it. `moment`: the time up to which the target is complete.
+    /// The target already has everything up to `point`.
     package init(
-        _ client: Client, _ target: BackupTargetThread, _ recorderSettings: Settings, after revision: Int64, moment: BackupTimestamp?
+        _ client: Client, _ target: BackupTargetThread, _ settings: Settings, _ clock: ClusterRevisionClock, after point: RecoveryPoint
     ) {
-        self.client = client
-        self.target = target
-        self.settings = recorderSettings
-        state = Mutex(State(segment: Self.segment(recorderSettings), progress: Progress(revision: revision, moment: moment)))
+        (self.client, self.target, self.settings, self.clock) = (client, target, settings, clock)
+        buffer = Mutex(ChangeBuffer(settings.buffer, run: Self.newRun(), after: point.revision))
+        status = Mutex(Progress(point: point, continuousSince: point.revision))
     }
 
-    package var progress: Progress { state.withLock { $0.progress } }
+    private static func newRun() -> String { Hexadecimal.encode(SecureRandom.bytes(4)) }
 
-    /// Called after a full backup, which contains everything up to this revision.
-    package func skip(to revision: Int64) {
-        state.withLock { state in
-            if let hole = state.progress.gap, hole.upperBound <= revision { state.progress.gap = nil }
+    package var progress: Progress { status.withLock { $0 } }
+
+    /// Called before a full backup, so that a restore from it need not read older segments.
+    package func beginRun() { buffer.withLock { $0.beginRun(Self.newRun()) } }
+
+    /// Called when a full backup is verified.
+    package func closeGap(with backup: BackupManifest) {
+        status.withLock { status in
+            guard let gap = status.gap, gap <= backup.facts.revision else { return }
+            (status.gap, status.point) = (nil, RecoveryPoint(revision: backup.facts.revision, moment: backup.taken))
         }
     }
 
-    private static func segment(_ recorderSettings: Settings) -> ChangeSegmentWriter {
-        ChangeSegmentWriter(recorderSettings.timeline, host: recorderSettings.host, coveyVersion: recorderSettings.coveyVersion)
-    }
+    package func takeDamage() -> String? { status.withLock { exchange(&$0.damage, with: nil) } }
 
     /// Runs until the task is cancelled.
     package func run() async {
-        while !Task.isCancelled {
-            do throws(ArchiveError) {
-                try await follow()
-            } catch {
-                if Task.isCancelled { return }
-                state.withLock { $0.progress.failure = "\(error)" }
-                try? await Task.sleep(nanoseconds: 5_000_000_000)
-            }
+        await withDiscardingTaskGroup { group in
+            group.addTask { await self.readChanges() }
+            group.addTask { await self.readStates() }
+            await upload()
         }
     }
 
-    /// Continues from the last revision in the target until something fails.
-    private func follow() async throws(ArchiveError) {
-        let (next, number) = state.withLock { state in
-            (state.segment, state.isSending, state.leases, state.failure) = (Self.segment(settings), false, [], nil)
-            state.readUntil = nil
-            state.reader += 1
-            return (state.progress.revision + 1, state.reader)
-        }
-        let reader = Task { await read(from: next, number) }
-        defer { reader.cancel() }
-        // Zero makes the first heartbeat immediate, so that an idle cluster's target is known to be current.
-        var lastWord: UInt64 = 0
-        while !Task.isCancelled {
-            // Cancellation ends the loop through its condition.
-            try? await Task.sleep(nanoseconds: 200_000_000)
-            if let failure = state.withLock({ $0.failure }) { throw failure }
-            if isDue {
-                try await send()
-                lastWord = Clock.monotonic()
-            } else if Clock.monotonic() - lastWord > Self.quietNanoseconds {
-                try await writeHeartbeat()
-                lastWord = Clock.monotonic()
-            }
-        }
-    }
+    /// Cancellation ends the callers' loops through their conditions.
+    private func sleep(_ duration: Duration) async { try? await Task.sleep(for: duration) }
 
     // MARK: From the cluster
 
-    private func read(from first: Int64, _ number: Int) async {
-        let failure: ArchiveError
-        do throws(ArchiveError) {
-            try await readStored(from: first, number)
-            try await watch(from: first, number)
-            failure = .cluster("cannot follow changes: the watch has ended")
-        } catch { failure = error }
-        state.withLock { if $0.reader == number { $0.failure = failure } }
+    private func readChanges() async {
+        while !Task.isCancelled {
+            do {
+                try await readStored()
+                try await watch()
+            } catch { status.withLock { $0.readFailure = "cannot follow changes: \(error)" } }
+            await sleep(Self.retryPause)
+        }
     }
 
-    /// The pause after a response without changes. Changes that are compacted in the meantime are lost, and timestamps are only as exact as
-    /// this pause.
-    private static let pauseNanoseconds: UInt64 = 100_000_000
-
     /// Returns if the member is not Covey, in which case the caller uses a watch.
-    private func readStored(from first: Int64, _ number: Int) async throws(ArchiveError) {
-        var next = first
-        // A revision and a time at which it was current. After reading up to that revision, all changes up to that time have been read.
-        var wanted: (revision: Int64, moment: BackupTimestamp)?
+    private func readStored() async throws {
         while !Task.isCancelled {
-            let requestedAt = ClusterRevisionClock.now
+            let next = buffer.withLock { $0.revision + 1 }
             let response: CoveyPB.ChangesResponse
             do throws(ClientError) {
                 response = try await client.changes.read(.init(firstRevision: next), CallOptions(endpoint: settings.endpoint))
             } catch {
                 if error.code == .unimplemented { return }
-                throw .cluster("cannot follow changes: \(error)")
+                throw error
             }
             // Record the current revision now, because changes reach the member's store only some time after they are committed.
-            settings.clock.record(response.currentRevision)
+            clock.record(response.currentRevision)
             if response.compactRevision > next {
-                await skip(next...response.compactRevision - 1, number)
-                next = response.compactRevision
+                skip(through: response.compactRevision)
                 continue
             }
-            try buffer(response.records, number)
-            next = max(next, response.lastRevision + 1)
-            if wanted == nil { wanted = (response.currentRevision, requestedAt) }
-            if let checkpoint = wanted, checkpoint.revision < next {
-                state.withLock { if $0.reader == number { $0.readUntil = checkpoint.moment } }
-                wanted = nil
-            }
-            await waitForBufferSpace(number)
-            // Cancellation ends the loop through its condition.
-            if !response.more { try? await Task.sleep(nanoseconds: Self.pauseNanoseconds) }
+            try buffer.withLock { try $0.add(records: response.records, timestamp: clock.moment(of:)) }
+            await waitForBufferSpace()
+            if !response.more { await sleep(Self.pause) }
         }
     }
 
-    private func buffer(_ records: [UInt8], _ number: Int) throws(ArchiveError) {
-        if records.isEmpty { return }
-        do throws(ChangeSegmentCorruption) {
-            try state.withLock { state throws(ChangeSegmentCorruption) in
-                guard state.reader == number else { return }
-                if state.segment.isEmpty { state.begun = Clock.monotonic() }
-                try state.segment.add(records: records, leases: &state.leases) { settings.clock.moment(of: $0) }
-            }
-        } catch { throw .cluster("cannot follow changes: \(error.what)") }
-    }
-
-    /// Waits while too much is queued. The member keeps the remaining changes until then.
-    private func waitForBufferSpace(_ number: Int) async {
-        while state.withLock({ $0.reader == number && $0.segment.bytes.count > Self.waitingBytesMax }), !Task.isCancelled {
-            try? await Task.sleep(nanoseconds: 20_000_000)
-        }
-    }
-
-    private func watch(from first: Int64, _ number: Int) async throws(ArchiveError) {
+    private func watch() async throws {
         if Task.isCancelled { return }
-        do throws(ClientError) {
-            let watch = try await client.watch(.all, from: first)
-            defer { watch.cancel() }
-            while let event = try await watch.next() {
-                switch event {
-                case .progress: break
-                case .gap(let revisions): await skip(revisions, number)
-                case .changes(let changes):
-                    buffer(changes, number)
-                    await waitForBufferSpace(number)
-                }
+        let watch = try await client.watch(.all, from: buffer.withLock { $0.revision + 1 })
+        defer { watch.cancel() }
+        while let event = try await watch.next() {
+            switch event {
+            case .progress: break
+            case .gap(let revisions): skip(through: revisions.upperBound + 1)
+            case .changes(let changes):
+                let records = changes.map(Self.record)
+                clock.record(records.last?.revision ?? 0)
+                buffer.withLock { $0.add(records, timestamp: clock.moment(of:)) }
+                await waitForBufferSpace()
             }
-        } catch { throw .cluster("cannot follow changes: \(error)") }
-    }
-
-    /// Records a gap of revisions that can no longer be read. A segment must not contain a gap, so the changes collected so far are
-    /// uploaded first.
-    private func skip(_ revisions: ClosedRange<Int64>, _ number: Int) async {
-        while state.withLock({ $0.reader == number && (!$0.segment.isEmpty || $0.isSending) }), !Task.isCancelled {
-            try? await Task.sleep(nanoseconds: 50_000_000)
-        }
-        state.withLock { state in
-            guard state.reader == number, state.segment.isEmpty, !state.isSending else { return }
-            state.progress.gap = (state.progress.gap?.lowerBound ?? revisions.lowerBound)...revisions.upperBound
-            state.progress.revision = max(state.progress.revision, revisions.upperBound)
         }
     }
 
-    private func buffer(_ changes: [KeyChange], _ number: Int) {
-        var (records, leases) = ([ChangeRecord](), Set<Int64>())
-        for change in changes {
-            let pair = change.pair
-            let wire =
-                change.kind == .delete
-                ? KeyValue(key: pair.key.bytes, modRevision: pair.modRevision)
-                : KeyValue(
-                    key: pair.key.bytes, createRevision: pair.createRevision, modRevision: pair.modRevision, version: pair.version,
-                    value: pair.value.bytes, lease: pair.lease?.number ?? 0)
-            if wire.lease != 0 { leases.insert(wire.lease) }
-            records.append(ChangeRecord(change.kind == .put ? .put : .delete, revision: pair.modRevision, pair: wire.encoded()))
-        }
-        let (all, referred) = (records, leases)
-        state.withLock { state in
-            guard state.reader == number else { return }
-            if state.segment.isEmpty { state.begun = Clock.monotonic() }
-            var start = 0
-            while start < all.count {
-                let end = all[start...].firstIndex { $0.revision != all[start].revision } ?? all.count
-                state.segment.add(Array(all[start..<end]), timestamp: settings.clock.moment(of: all[start].revision).moment)
-                start = end
-            }
-            state.leases.formUnion(referred)
+    private static func record(_ change: KeyChange) -> ChangeRecord {
+        let pair = change.pair
+        var wire = KeyValue(key: pair.key.bytes, modRevision: pair.modRevision)
+        guard change.kind == .put else { return ChangeRecord(.delete, revision: pair.modRevision, pair: wire.encoded()) }
+        (wire.createRevision, wire.version, wire.value, wire.lease) = (pair.createRevision, pair.version, pair.value.bytes, pair.lease?.number ?? 0)
+        return ChangeRecord(.put, revision: pair.modRevision, pair: wire.encoded())
+    }
+
+    private func skip(through revision: Int64) {
+        status.withLock { ($0.gap, $0.continuousSince) = (revision, revision) }
+        buffer.withLock { $0.beginRun(Self.newRun(), after: revision) }
+    }
+
+    private func waitForBufferSpace() async {
+        while buffer.withLock({ $0.bytes > Self.bufferedBytesMax }), !Task.isCancelled { await sleep(.milliseconds(20)) }
+    }
+
+    private func readStates() async {
+        var poller = StatePoller(client, endpoint: settings.endpoint)
+        while !Task.isCancelled {
+            do throws(ClientError) {
+                var checkpoint = try await poller.poll()
+                // The changes that the state depends on must not get a later time than the state.
+                clock.record(checkpoint.revision)
+                checkpoint.received = ClusterRevisionClock.now
+                buffer.withLock { [checkpoint] in $0.add(checkpoint) }
+                let isComplete = checkpoint.state.buckets.count > 1
+                let isCaughtUp = buffer.withLock { $0.isCaughtUp }
+                status.withLock { ($0.streamsAccessControl, $0.readFailure) = (isComplete, isCaughtUp ? nil : $0.readFailure) }
+            } catch { status.withLock { $0.readFailure = "cannot read leases and users: \(error)" } }
+            await sleep(poller.pause)
+            await waitForBufferSpace()
         }
     }
 
     // MARK: To the target
 
-    private var isDue: Bool {
-        state.withLock { state in
-            guard !state.segment.isEmpty else { return false }
-            return Clock.monotonic() - state.begun >= UInt64(settings.everySeconds) * 1_000_000_000
-                || state.segment.bytes.count > Self.waitingBytesMax / 2
-        }
-    }
-
-    private func send() async throws(ArchiveError) {
-        var (segment, leases, now) = state.withLock { state in
-            defer { (state.segment, state.leases, state.isSending) = (Self.segment(settings), [], true) }
-            return (state.segment, state.leases, state.readUntil ?? ClusterRevisionClock.now)
-        }
-        for lease in await lifetimes(leases) { segment.add(lease) }
-        guard let revisions = segment.revisions else { return }
-        let (bytes, recipients) = (segment.finish(), settings.recipients)
-        // After an outage of the target there is a backlog, so this segment may end before the present.
-        let end = settings.clock.end(of: revisions.upperBound, now: now) ?? progress.moment ?? BackupTimestamp(seconds: 0)
-        let name = ChangeSegmentName(settings.timeline, revisions, complete: end, isEncrypted: !recipients.isEmpty)
-        try await target.run { target throws(ArchiveError) in
-            let writer = try PackedFileWriter(target, "\(name)", to: recipients, level: 1)
+    private func upload() async {
+        let interval = UInt64(settings.everySeconds) * 1_000_000_000
+        var (lastUpload, unconfirmed) = (Clock.monotonic(), ChangeSegment?.none)
+        while !Task.isCancelled {
+            let age = Clock.monotonic() - lastUpload
+            let isQuiet = age > min(12 * interval, 60_000_000_000)
             do throws(ArchiveError) {
-                try writer.append(bytes)
-                _ = try writer.finish()
+                if let segment = unconfirmed, age >= interval {
+                    try await confirm(segment)
+                    unconfirmed = nil
+                }
+                guard let next = buffer.withLock({ $0.next(isDue: age >= interval, orHeartbeat: isQuiet) }) else {
+                    await sleep(Self.pause)
+                    continue
+                }
+                let segment = try await send(next)
+                buffer.withLock { $0.remove(next.header) }
+                (lastUpload, unconfirmed) = (Clock.monotonic(), next.content == nil ? nil : segment)
+                status.withLock { status in
+                    if status.gap == nil { status.point.advance(to: next.header.last, next.header.complete) }
+                    status.uploadFailure = nil
+                }
             } catch {
-                writer.abandon()
-                throw error
+                status.withLock { $0.uploadFailure = "\(error)" }
+                await sleep(Self.retryPause)
             }
-        }
-        state.withLock { state in
-            state.isSending = false
-            (state.progress.revision, state.progress.moment, state.progress.failure) = (revisions.upperBound, end, nil)
         }
     }
 
-    /// Leases that have already expired are left out. A restore gives them a TTL of one minute.
-    private func lifetimes(_ leases: Set<Int64>) async -> [LeaseRecord] {
-        var found: [LeaseRecord] = []
-        for id in leases.sorted() {
-            // A failed lease lookup must not prevent saving the changes.
-            guard let response = try? await client.leases.timeToLive(LeaseTimeToLiveRequest(id: id)), response.grantedTTL > 0 else {
-                continue
-            }
-            found.append(LeaseRecord(id: id, grantedSeconds: response.grantedTTL))
+    private func send(_ next: ChangeBuffer.Segment) async throws(ArchiveError) -> ChangeSegment {
+        try await target.run { [settings] target throws(ArchiveError) in
+            var header = next.header
+            header.isEncrypted = !settings.recipients.isEmpty
+            let content = try next.content.map { content throws(ArchiveError) in try PackedFileWriter.pack(content, to: settings.recipients) }
+            let segment = try ChangeSegment(header, content: content, settings.credentials)
+            try segment.upload(to: target)
+            return segment
         }
-        return found
     }
 
-    /// Writes a heartbeat which records that there have been no changes.
-    private func writeHeartbeat() async throws(ArchiveError) {
-        let now = ClusterRevisionClock.now
-        let revision: Int64
-        do throws(ClientError) {
-            var request = RangeRequest(key: [0], rangeEnd: [0])
-            (request.countOnly, request.limit) = (true, 1)
-            revision = try await client.kv.range(request).header?.revision ?? 0
-        } catch { throw .cluster("cannot read the current revision: \(error)") }
-        // A higher revision means that the cluster is not idle and a segment will follow, so no heartbeat is written.
-        guard revision == progress.revision else { return }
-        let (name, text) = (settings.timeline.heartbeatPath, ChangeRecorderHeartbeat(revision: revision, moment: now).text)
-        try await target.run { target throws(ArchiveError) in
-            do throws(TargetError) { try target.writeAll(name, Array(text.utf8)) } catch { throw .target(error) }
+    /// Reads the last segment once more, because a target may return a write from its cache and lose it afterwards.
+    private func confirm(_ segment: ChangeSegment) async throws(ArchiveError) {
+        do throws(ArchiveError) { try await target.run { target throws(ArchiveError) in try segment.compare(with: target) } } catch {
+            guard error.isDamage else { throw error }
+            // Files of an earlier run may have been merged since.
+            guard buffer.withLock({ $0.run }) == segment.header.run else { return }
+            status.withLock { $0.damage = "\(error); it was written again" }
+            try await target.run { target throws(ArchiveError) in try segment.upload(to: target) }
         }
-        state.withLock { ($0.progress.moment, $0.progress.failure) = (now, nil) }
     }
 }

@@ -20,7 +20,4 @@ package final class ClusterRevisionClock: Sendable {
         let now = Self.now
         return clock.withLock { ($0.moment(of: revision, now: now), $0.through(revision)) }
     }
-
-    /// Returns the latest time at which `revision` is known to have been the newest one, or nil if there is no such observation.
-    func end(of revision: Int64, now: BackupTimestamp) -> BackupTimestamp? { clock.withLock { $0.end(of: revision, now: now) } }
 }

@@ -6,6 +6,7 @@ import BackupModel
 import BackupTargets
 import Crypto
 import Digest
+import JSON
 import Linux
 import Primitives
 
@@ -13,14 +14,14 @@ package struct FullBackup: Sendable {
     package let recipients: [AgeRecipient]
     package let rateBytesMax: Int64
     /// The ephemeral key with which this backup is read back.
-    private let ownKey = AgeIdentity.generate()
+    private let ownKey: AgeIdentity
+    private let credentials: BackupCredentials
 
-    package init(to recipients: [AgeRecipient], rateBytesMax: Int64) {
-        self.recipients = recipients
-        self.rateBytesMax = rateBytesMax
+    package init(to recipients: [AgeRecipient], ownKey: AgeIdentity, _ credentials: BackupCredentials, rateBytesMax: Int64) {
+        (self.recipients, self.ownKey, self.credentials, self.rateBytesMax) = (recipients, ownKey, credentials, rateBytesMax)
     }
 
-    private var allRecipients: [AgeRecipient] { recipients.isEmpty ? [] : recipients + [ownKey.recipient] }
+    var allRecipients: [AgeRecipient] { recipients.isEmpty ? [] : recipients + [ownKey.recipient] }
 
     /// `complete` fills in the manifest's remaining fields. When this returns, the backup is `taken`.
     package func take(
@@ -45,20 +46,22 @@ package struct FullBackup: Sendable {
         }
         var manifest = BackupManifest(
             name, staged.facts, stored: stored, snapshot: staged.file, recipients: recipients.map(\.description), host: host)
+        manifest.taken = staged.taken
+        manifest.hasCAKeys = operatorFiles.contains { $0.name == OperatorBundleFile.encryptedCAs }
         if !operatorFiles.isEmpty {
             manifest.operatorBundle = try send(name.operatorBundle(isEncrypted: isEncrypted), target) { writer throws(ArchiveError) in
                 try writer.append(OperatorBundleFile.write(operatorFiles, at: name.taken))
             }
         }
         complete(&manifest)
-        try Self.write(manifest, target)
+        try write(manifest, target)
         return manifest
     }
 
     private func send(
         _ name: String, _ target: any BackupTarget, _ fill: (PackedFileWriter) throws(ArchiveError) -> Void
     ) throws(ArchiveError) -> BackupManifest.StoredFile {
-        let writer = try PackedFileWriter(target, name, to: allRecipients)
+        let writer = PackedFileWriter(try onTarget { () throws(TargetError) in try target.write(name) }, to: allRecipients)
         do throws(ArchiveError) {
             try fill(writer)
             return try writer.finish()
@@ -80,16 +83,22 @@ package struct FullBackup: Sendable {
             limiter.block(after: chunk.count)
         }
         guard reader.stored == manifest.stored else {
-            throw .differs(name: manifest.snapshotName, what: "the \(reader.stored?.bytes ?? 0) bytes read back differ from those written")
+            throw .damaged(name: manifest.snapshotName, what: "the \(reader.stored?.bytes ?? 0) bytes read back differ from those written")
         }
         guard manifest.snapshot == BackupManifest.StoredFile(bytes: bytes, sha256: Hexadecimal.encode(digest.finish())) else {
-            throw .differs(name: manifest.snapshotName, what: "its content is different")
+            throw .damaged(name: manifest.snapshotName, what: "its content is different")
         }
         guard manifest.operatorBundle != nil else { return }
-        _ = try BackupArchive(target).operatorFiles(of: manifest, with: [ownKey])
+        _ = try BackupArchive(target, credentials.trust).operatorFiles(of: manifest, with: [ownKey])
     }
 
-    package static func write(_ manifest: BackupManifest, _ target: any BackupTarget) throws(ArchiveError) {
-        do throws(TargetError) { try target.writeAll(manifest.name.manifest, Array(manifest.text.utf8)) } catch { throw .target(error) }
+    /// Signs the manifest, and writes it with one field per line.
+    package func write(_ manifest: BackupManifest, _ target: any BackupTarget) throws(ArchiveError) {
+        let lines = (try credentials.sign(manifest.json).members ?? []).map { "  \"\($0.name)\": \($0.value.text())" }
+        let bytes = Array(("{\n" + lines.joined(separator: ",\n") + "\n}\n").utf8)
+        try onTarget { () throws(TargetError) in try target.writeAll(manifest.name.manifest, bytes) }
+        guard try TargetFileReader(target, manifest.name.manifest).read(bytes.count + 1) == bytes else {
+            throw .damaged(name: manifest.name.manifest, what: "it differs from what was written")
+        }
     }
 }

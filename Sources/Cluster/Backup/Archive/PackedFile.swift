@@ -18,10 +18,25 @@ package final class PackedFileWriter {
     private var output: [UInt8] = []
 
     /// Without recipients the file is only compressed.
-    package init(_ target: any BackupTarget, _ name: String, to recipients: [AgeRecipient], level: Int = 3) throws(ArchiveError) {
-        do throws(TargetError) { upload = try target.write(name) } catch { throw .target(error) }
+    package init(_ upload: any TargetUpload, to recipients: [AgeRecipient], level: Int = 3) {
+        self.upload = upload
         compressor = ZstandardCompressor(level: level)
         encryptor = recipients.isEmpty ? nil : AgeEncryptor(to: recipients)
+    }
+
+    /// Packs bytes in memory, quickly.
+    package static func pack(_ bytes: [UInt8], to recipients: [AgeRecipient]) throws(ArchiveError) -> [UInt8] {
+        final class Memory: TargetUpload {
+            var bytes: [UInt8] = []
+            func append(_ more: RawSpan) { bytes.append(more) }
+            func finish() {}
+            func abandon() {}
+        }
+        let memory = Memory()
+        let writer = PackedFileWriter(memory, to: recipients, level: 1)
+        try writer.append(bytes)
+        _ = try writer.finish()
+        return memory.bytes
     }
 
     package func append(_ chunk: [UInt8]) throws(ArchiveError) {
@@ -69,7 +84,7 @@ package final class PackedFileWriter {
 
 /// Reads a file back from a target.
 package final class PackedFileReader {
-    private let target: any BackupTarget
+    private let read: (_ offset: Int64, _ count: Int) throws(TargetError) -> [UInt8]
     private let name: String
     private let decryptor: AgeDecryptor?
     private let decompressor = ZstandardDecompressor()
@@ -84,9 +99,16 @@ package final class PackedFileReader {
     package private(set) var stored: BackupManifest.StoredFile?
 
     package init(_ target: any BackupTarget, _ name: String, with identities: [AgeIdentity]) {
-        self.target = target
+        read = { (offset, count) throws(TargetError) in try target.read(name, at: offset, count: count) }
         self.name = name
         decryptor = name.hasSuffix(".age") ? AgeDecryptor(identities) : nil
+    }
+
+    /// `identities` is nil if the bytes are not encrypted.
+    init(_ bytes: [UInt8], _ name: String, with identities: [AgeIdentity]?) {
+        read = { offset, count in Array(bytes.dropFirst(Int(offset)).prefix(count)) }
+        self.name = name
+        decryptor = identities.map { AgeDecryptor($0) }
     }
 
     /// Returns up to 128 KiB; nil at the end, after everything was found intact.
@@ -96,12 +118,12 @@ package final class PackedFileReader {
             let isMore: Bool
             let input = opened
             do throws(ZstandardError) { isMore = try decompressor.decompress(input.rawSpan, at: &taken, into: &chunk) } catch {
-                throw .compressed(name: name, error)
+                throw .damaged(name: name, what: "\(error)")
             }
             if !chunk.isEmpty { return chunk }
             if isMore { continue }
             if isAtEnd {
-                do throws(ZstandardError) { try decompressor.finish() } catch { throw .compressed(name: name, error) }
+                do throws(ZstandardError) { try decompressor.finish() } catch { throw .damaged(name: name, what: "\(error)") }
                 return nil
             }
             try fetch()
@@ -112,7 +134,7 @@ package final class PackedFileReader {
         opened.removeAll(keepingCapacity: true)
         taken = 0
         let chunk: [UInt8]
-        do throws(TargetError) { chunk = try target.read(name, at: offset, count: Self.chunkBytes) } catch { throw .target(error) }
+        do throws(TargetError) { chunk = try read(offset, Self.chunkBytes) } catch { throw .target(error) }
         offset += Int64(chunk.count)
         digest.update(chunk)
         do throws(AgeError) {

@@ -14,7 +14,7 @@ import Protobuf
 enum PointInTimeSnapshot {
     private typealias Pair = (_ key: RawSpan, _ value: RawSpan) throws(ArchiveError) -> Void
 
-    static func write(_ base: DatabaseFile, _ changes: ReplayedChanges, to path: String) throws(ArchiveError) -> BackupManifest.StoredFile {
+    static func write(_ base: DatabaseFile, _ changes: ReplayedChanges, to path: String) throws(ArchiveError) {
         var plan = BoltLayoutPlanner()
         try visit(base, changes, open: { plan.open($0) }) { key, value in plan.add(keyBytes: key.byteCount, valueBytes: value.byteCount) }
         var writer = BoltImageWriter(plan.finish())
@@ -33,7 +33,7 @@ enum PointInTimeSnapshot {
         writer.finish()
         try flush(atLeast: 0)
         try file.append(digest.finish())
-        return try file.finish()
+        _ = try file.finish()
     }
 
     /// Visits all pairs of the new database in order.
@@ -48,11 +48,14 @@ enum PointInTimeSnapshot {
         guard buckets.contains(where: { $0.name == "key" }) else {
             throw .database(path: base.path, BoltDamage("not an etcd database: the key bucket is missing"))
         }
-        if !buckets.contains(where: { $0.name == "lease" }) { buckets.append(("lease", nil)) }
+        let state = changes.state.buckets
+        for name in Set(state.keys).union([ClusterState.leases]).subtracting(buckets.map(\.name)) { buckets.append((name, nil)) }
         for (name, bucket) in buckets.sorted(by: { $0.name.utf8.lexicographicallyPrecedes($1.name.utf8) }) {
             open(name)
-            let added = name == "lease" ? leases(changes) : []
-            try merge(image, bucket, added, base.path, body)
+            var added = state[name] ?? [:]
+            if name == ClusterState.leases { added.merge(changes.referencedLeases) { recorded, _ in recorded } }
+            let sorted = added.sorted { $0.key.lexicographicallyPrecedes($1.key) }
+            try merge(image, state[name] == nil ? bucket : nil, sorted, base.path, body)
             if name == "key" { try changes.pairs.forEach(body) }
         }
     }
@@ -84,12 +87,5 @@ enum PointInTimeSnapshot {
         }
         for pair in added[next...] { give(pair.key.rawSpan, pair.value.rawSpan) }
         if let failure { throw failure }
-    }
-
-    private static func leases(_ changes: ReplayedChanges) -> [(key: [UInt8], value: [UInt8])] {
-        changes.leases.sorted { $0.key < $1.key }.map { id, seconds in
-            let key = (0..<8).map { UInt8(truncatingIfNeeded: id >> Int64(56 - 8 * $0)) }
-            return (key, LeasePB.Lease(id: id, ttl: seconds).encoded())
-        }
     }
 }

@@ -37,7 +37,7 @@ package struct StagedSnapshot: Sendable {
         while true {
             let chunk: SnapshotResponse?
             do throws(ClientError) { chunk = try await stream.next() } catch {
-                throw .cluster("the snapshot of \(endpoint) was interrupted: \(error)")
+                throw .failed("the snapshot of \(endpoint) was interrupted: \(error)")
             }
             guard let chunk else { break }
             if taken == nil {
@@ -49,7 +49,7 @@ package struct StagedSnapshot: Sendable {
             check.update(chunk.blob)
             await limiter.wait(after: chunk.blob.count)
         }
-        if let damage = check.damage() { throw .cluster("the snapshot of \(endpoint) \(damage)") }
+        if let damage = check.damage() { throw .failed("the snapshot of \(endpoint) \(damage)") }
         let stored = try file.finish()
         let facts = try DatabaseFile(path).facts()
         return StagedSnapshot(path: path, file: stored, facts: facts, taken: taken ?? BackupTimestamp(nanoseconds: Int64(Clock.wall())))

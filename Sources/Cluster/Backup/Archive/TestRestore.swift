@@ -3,6 +3,7 @@
 //
 // The server is always Covey, whichever engine the cluster runs; it reads etcd's snapshots exactly as etcd does.
 
+import BackupModel
 import CoveyClient
 import Glibc
 import LMDB
@@ -26,30 +27,41 @@ package struct TestRestore {
     }
 
     /// What the restored member reports.
-    package struct Outcome: Equatable, Sendable {
-        package var hash: UInt32
-        package var compactRevision: Int64
-        package var keys: Int64
-        package var version: String
+    private struct Outcome {
+        var hash: UInt32
+        var compactRevision: Int64
+        var keys: Int64
     }
 
-    package struct Failure: Error, Equatable, Sendable, CustomStringConvertible {
-        package var description: String
-        package init(_ description: String) { self.description = description }
+    private struct Failure: Error, CustomStringConvertible {
+        var description: String
+        init(_ description: String) { self.description = description }
+    }
+
+    /// How a member that is started on the snapshot differs from the cluster at the revision of `facts`; nil if it matches.
+    package func difference(of snapshot: String, from facts: SnapshotSummary) async -> String? {
+        do throws(Failure) {
+            let outcome = try await run(snapshot, revision: facts.revision, compactRevision: facts.compactRevision)
+            guard outcome.compactRevision == facts.compactRevision else {
+                return "the test restore is compacted at revision \(outcome.compactRevision), the cluster at \(facts.compactRevision)"
+            }
+            guard outcome.hash == facts.hashKV else {
+                return "the test restore has the hash \(String(outcome.hash, radix: 16)), the cluster \(String(facts.hashKV ?? 0, radix: 16))"
+            }
+            return outcome.keys == facts.keys ? nil : "the test restore has \(outcome.keys) keys, the cluster \(facts.keys)"
+        } catch { return "\(error)" }
     }
 
     /// `compactRevision`: the cluster's compaction revision. The restored member compacts to it too, because the hash depends on it. 0
     /// leaves the backup as it is.
-    package func run(
-        _ snapshot: String, revision: Int64, compactRevision: Int64, usesAuth: Bool
-    ) async throws(Failure) -> Outcome {
+    private func run(_ snapshot: String, revision: Int64, compactRevision: Int64) async throws(Failure) -> Outcome {
         try makeDirectory()
         defer { removeDirectory() }
         let data = directory + "/data"
         let name = ["--name=trial", "--initial-cluster=trial=http://localhost:2380", "--initial-advertise-peer-urls=http://localhost:2380"]
         try await finish(start("restore", ["util", "snapshot", "restore", snapshot, "--data-dir=\(data)"] + name), "restore")
         // The passwords are unknown here, and no other user can reach this member.
-        if usesAuth { try switchOffAuth(data + "/member/store") }
+        try switchOffAuth(data + "/member/store")
         let server = try start(
             "server",
             [
@@ -63,7 +75,7 @@ package struct TestRestore {
         let client: Client
         do throws(ClientError) { client = try Client(configuration) } catch { throw Failure("\(error)") }
         defer { client.close() }
-        let version = try await serving(client, server)
+        try await waitUntilServing(client, server)
         do throws(ClientError) {
             if compactRevision > 0, try await compacted(client, revision) < compactRevision {
                 _ = try await client.kv.compact(CompactionRequest(revision: compactRevision, physical: true))
@@ -72,7 +84,7 @@ package struct TestRestore {
             let keys = try await VoterHashVerifier.counted(client, revision)
             // Also read some keys, because a correct count does not prove that they are readable.
             _ = try await client.kv.range(RangeRequest(key: [0], rangeEnd: [0], limit: 1000))
-            return Outcome(hash: response.hash, compactRevision: max(0, response.compactRevision), keys: keys, version: version)
+            return Outcome(hash: response.hash, compactRevision: max(0, response.compactRevision), keys: keys)
         } catch { throw Failure("test restore: a request failed: \(error)") }
     }
 
@@ -80,7 +92,7 @@ package struct TestRestore {
         try await client.maintenance.hashKV(HashKVRequest(revision: revision)).compactRevision
     }
 
-    private func serving(_ client: Client, _ server: SupervisedProcess) async throws(Failure) -> String {
+    private func waitUntilServing(_ client: Client, _ server: SupervisedProcess) async throws(Failure) {
         let end = Clock.monotonic() + startSeconds * 1_000_000_000
         while Clock.monotonic() < end {
             if let exit = server.exit() { throw Failure("test restore: the member failed to start: \(exit): \(logTail("server"))") }
@@ -88,7 +100,7 @@ package struct TestRestore {
             if let status = try? await client.maintenance.status(StatusRequest(), CallOptions(deadline: .after(.seconds(5)))),
                 status.leader != 0
             {
-                return status.version
+                return
             }
             try? await Task.sleep(nanoseconds: 50_000_000)
         }

@@ -30,17 +30,6 @@ package struct VoterHashVerifier: Equatable, Sendable {
         }
     }
 
-    /// How a member restored from the backup differs from the cluster; nil if it matches.
-    package func difference(_ outcome: TestRestore.Outcome) -> String? {
-        guard outcome.compactRevision == compactRevision else {
-            return "the test restore is compacted at revision \(outcome.compactRevision), the cluster at \(compactRevision)"
-        }
-        guard outcome.hash == hash else {
-            return "the test restore has the hash \(String(outcome.hash, radix: 16)), the cluster \(String(hash, radix: 16))"
-        }
-        return outcome.keys == keys ? nil : "the test restore has \(outcome.keys) keys, the cluster \(keys)"
-    }
-
     /// Queries all reachable members, and retries if one of them compacted in between.
     package static func collect(_ client: Client, _ endpoints: [String], revision: Int64) async throws(Failure) -> VoterHashVerifier {
         var last = ""

@@ -36,7 +36,25 @@ package struct BackupManifest: Equatable, Sendable {
         }
     }
 
+    /// Where a timeline has branched off another one.
+    package struct Branch: Equatable, Sendable {
+        package var parent: UInt64
+        package var revision: Int64
+
+        package init(parent: UInt64, revision: Int64) { (self.parent, self.revision) = (parent, revision) }
+    }
+
     package var name: BackupName
+    /// The time of the copy, which the name has only to the second.
+    package var taken: BackupTimestamp
+    /// The cluster's UID; empty in a backup of release 0.1.
+    package var uid = ""
+    /// Nil if the timeline began with an empty cluster or a snapshot file.
+    package var branch: Branch?
+    package var timelineStarted: BackupTimestamp?
+    package var hasCAKeys = false
+    /// Whether users and roles are in the change stream too, which they are not with the etcd engine.
+    package var streamsAccessControl = false
     /// The state of the store when it was copied.
     package var facts: SnapshotSummary
     /// The size and digest of the encrypted file (`stored`), and of the snapshot inside it, including its trailing digest.
@@ -63,7 +81,7 @@ package struct BackupManifest: Equatable, Sendable {
     package init(
         _ name: BackupName, _ facts: SnapshotSummary, stored: StoredFile, snapshot: StoredFile, recipients: [String], host: String
     ) {
-        self.name = name
+        (self.name, taken) = (name, name.taken)
         self.facts = facts
         self.stored = stored
         self.snapshot = snapshot
@@ -101,7 +119,7 @@ package struct SnapshotSummary: Equatable, Sendable {
 // MARK: JSON
 
 extension BackupManifest {
-    package static let schemaVersion: Int64 = 1
+    package static let schemaVersion: Int64 = 2
     /// The maximum size of a manifest.
     package static let bytesMax = 1 << 20
 
@@ -112,12 +130,16 @@ extension BackupManifest {
         var members: [JSONValue.Member] = [
             .init("schemaVersion", .number(Self.schemaVersion)), .init("kind", .string("covey-backup")),
             .init("cluster", .string(name.timeline.cluster)), .init("clusterID", .string(ClusterIDText.text(name.timeline.id))),
-            .init("state", .string(state.label)),
+            .init("uid", .string(uid)), .init("state", .string(state.label)),
         ]
+        if let timelineStarted { members.append(.init("timelineStartedAt", .string("\(timelineStarted)"))) }
+        if let branch {
+            members += [.init("parentID", .string(ClusterIDText.text(branch.parent))), .init("branchRevision", .number(branch.revision))]
+        }
         if case .verified(let at) = state { members.append(.init("verifiedAt", .string("\(at)"))) }
         if case .suspect(let why) = state { members.append(.init("suspectBecause", .string(why))) }
         members += [
-            .init("takenAt", .string("\(name.taken)")), .init("revision", .number(facts.revision)),
+            .init("takenAt", .string("\(taken)")), .init("revision", .number(facts.revision)),
             .init("compactRevision", .number(facts.compactRevision)), .init("hashKV", facts.hashKV.map { .number($0) } ?? .null),
             .init("keys", .number(facts.keys)), .init("records", .number(facts.records)), .init("leases", .number(facts.leases)),
             .init("auth", .bool(facts.usesAuth)), .init("authRevision", .number(facts.authRevision)),
@@ -128,20 +150,13 @@ extension BackupManifest {
         members += [
             .init("host", .string(host)), .init("serverVersion", .string(serverVersion)), .init("coveyVersion", .string(coveyVersion)),
             .init("inventoryDigest", .string(inventoryDigest)), .init("inventoryGeneration", .number(inventoryGeneration)),
+            .init("hasCAKeys", .bool(hasCAKeys)), .init("streamsAccessControl", .bool(streamsAccessControl)),
         ]
         return .object(members)
     }
 
-    /// The manifest as JSON with one value per line, for readability.
-    package var text: String {
-        let lines = (json.members ?? []).map { "  " + JSONValue.string($0.name).text() + ": " + $0.value.text() }
-        return "{\n" + lines.joined(separator: ",\n") + "\n}\n"
-    }
-
-    /// Parses the file with this name. Its content must agree with the name.
-    package init(_ bytes: [UInt8], of name: BackupName) throws(ParseError) {
-        let json: JSONValue
-        do throws(JSONError) { json = try JSONValue(parsing: bytes) } catch { throw ParseError(description: "\(name.manifest): \(error)") }
+    /// Reads the file with this name. Its content must agree with the name.
+    package init(_ json: JSONValue, of name: BackupName) throws(ParseError) {
         func bad(_ field: String) -> ParseError { ParseError(description: "\(name.manifest): \(field) is missing or invalid") }
         func number(_ field: String) throws(ParseError) -> Int64 {
             guard let value = json[field]?.int64, value >= 0 else { throw bad(field) }
@@ -157,7 +172,8 @@ extension BackupManifest {
                 description: "\(name.manifest) was written by a newer version of Covey (schema \(version)); upgrade Covey to read it")
         }
         guard json["cluster"]?.string == name.timeline.cluster, json["clusterID"]?.string == ClusterIDText.text(name.timeline.id),
-            json["takenAt"]?.string.flatMap(BackupTimestamp.parse) == name.taken, json["revision"]?.int64 == name.revision
+            let taken = json["takenAt"]?.string.flatMap(BackupTimestamp.parse), taken.seconds == name.taken.seconds,
+            json["revision"]?.int64 == name.revision
         else { throw ParseError(description: "\(name.manifest) is the manifest of another backup") }
         var facts = SnapshotSummary(revision: name.revision, compactRevision: try number("compactRevision"))
         facts.hashKV = json["hashKV"]?.uint64.flatMap { UInt32(exactly: $0) }
@@ -167,6 +183,12 @@ extension BackupManifest {
         guard let stored = StoredFile(json["stored"]) else { throw bad("stored") }
         guard let snapshot = StoredFile(json["snapshot"]) else { throw bad("snapshot") }
         self.init(name, facts, stored: stored, snapshot: snapshot, recipients: try texts("recipients"), host: json["host"]?.string ?? "")
+        (self.taken, uid) = (taken, json["uid"]?.string ?? "")
+        timelineStarted = json["timelineStartedAt"]?.string.flatMap(BackupTimestamp.parse)
+        if let parent = json["parentID"]?.string.flatMap({ ClusterIDText.id($0) }) {
+            branch = Branch(parent: parent, revision: try number("branchRevision"))
+        }
+        (hasCAKeys, streamsAccessControl) = (json["hasCAKeys"]?.bool == true, json["streamsAccessControl"]?.bool == true)
         operatorBundle = StoredFile(json["operatorBundle"])
         serverVersion = json["serverVersion"]?.string ?? ""
         coveyVersion = json["coveyVersion"]?.string ?? ""
@@ -185,9 +207,9 @@ extension BackupManifest {
 }
 
 extension BackupManifest.StoredFile {
-    fileprivate var json: JSONValue { .object([.init("bytes", .number(bytes)), .init("sha256", .string(sha256))]) }
+    var json: JSONValue { .object([.init("bytes", .number(bytes)), .init("sha256", .string(sha256))]) }
 
-    fileprivate init?(_ json: JSONValue?) {
+    init?(_ json: JSONValue?) {
         guard let bytes = json?["bytes"]?.int64, bytes >= 0, let digest = json?["sha256"]?.string,
             Hexadecimal.decode(digest)?.count == 32
         else { return nil }

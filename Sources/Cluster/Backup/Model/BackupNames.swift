@@ -3,7 +3,8 @@
 //     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.snapshot.zst.age     a full backup, encrypted
 //     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.operator.zst.age     inventory, ledger and CAs
 //     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.json                 its manifest, written last
-//     main/4f1c9a0b7d2e6c35/changes/0000000000000918205-0000000000000918777-20261218T140005Z.zst.age
+//     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.pin                  keeps it from being pruned
+//     main/4f1c9a0b7d2e6c35/changes/0000000000000918205-0000000000000918777-20261218T140005Z-9c41e07b-0-0.changes
 //     main/4f1c9a0b7d2e6c35/changes/known.json                                              heartbeat of an idle cluster
 //
 // The second path component is the cluster ID. Each bootstrap and each restore generates a new ID, so revisions of different timelines are
@@ -22,6 +23,8 @@ package struct BackupTimeline: Hashable, Sendable, Comparable, CustomStringConve
     }
 
     package var directory: String { "\(cluster)/\(ClusterIDText.text(id))/" }
+    /// The beginning of the ID, as tables show it.
+    package var short: String { String(ClusterIDText.text(id).prefix(8)) }
     package var heartbeatPath: String { directory + "changes/known.json" }
     package var description: String { "\(cluster) \(ClusterIDText.text(id))" }
 
@@ -34,7 +37,7 @@ package enum ClusterIDText {
         return String(repeating: "0", count: 16 - digits.count) + digits
     }
 
-    static func id(_ text: some StringProtocol) -> UInt64? { text.utf8.count == 16 ? UInt64(text, radix: 16) : nil }
+    package static func id(_ text: some StringProtocol) -> UInt64? { text.utf8.count == 16 ? UInt64(text, radix: 16) : nil }
 }
 
 /// The name of a full backup. All files of the backup begin with it.
@@ -55,6 +58,7 @@ package struct BackupName: Hashable, Sendable, Comparable, CustomStringConvertib
     package var description: String { "\(timeline.directory)full/\(RevisionText.padded(revision))-\(taken.compact)" }
 
     package var manifest: String { description + ".json" }
+    package var pin: String { description + ".pin" }
     package func snapshot(isEncrypted: Bool) -> String { description + ".snapshot.zst" + (isEncrypted ? ".age" : "") }
     /// The file with everything besides the data that is needed to rebuild the cluster.
     package func operatorBundle(isEncrypted: Bool) -> String { description + ".operator.zst" + (isEncrypted ? ".age" : "") }
@@ -64,30 +68,52 @@ package struct BackupName: Hashable, Sendable, Comparable, CustomStringConvertib
     }
 }
 
-/// The name of a file with changes. It holds all revisions from `first` to `last`.
-package struct ChangeSegmentName: Hashable, Sendable, Comparable, CustomStringConvertible {
+/// The name of a file with changes. It holds all revisions from `first` to `last`, and none if only leases, users or roles changed.
+package struct ChangeFileName: Hashable, Sendable, CustomStringConvertible {
+    package enum Format: Hashable, Sendable {
+        /// Signed segments of one run, with these sequence numbers.
+        case signed(run: String, ClosedRange<Int64>)
+        /// Release 0.1 wrote one segment without a header.
+        case unsigned(isEncrypted: Bool)
+    }
+
     package var timeline: BackupTimeline
     package var first: Int64
     package var last: Int64
-    /// The time up to which this segment and its predecessors contain every change.
+    /// The time up to which this file and its predecessors contain every change, rounded down to a second.
     package var complete: BackupTimestamp
-    package var isEncrypted: Bool
+    package var format: Format
 
-    package init(_ timeline: BackupTimeline, _ revisions: ClosedRange<Int64>, complete: BackupTimestamp, isEncrypted: Bool) {
-        self.timeline = timeline
-        first = revisions.lowerBound
-        last = revisions.upperBound
+    package init(_ timeline: BackupTimeline, first: Int64, last: Int64, complete: BackupTimestamp, _ format: Format) {
+        (self.timeline, self.first, self.last, self.format) = (timeline, first, last, format)
         self.complete = BackupTimestamp(seconds: complete.seconds)
-        self.isEncrypted = isEncrypted
     }
+
+    /// An unsigned file is a run of its own.
+    package var run: String { if case .signed(let run, _) = format { run } else { description } }
+    package var sequence: ClosedRange<Int64> { if case .signed(_, let numbers) = format { numbers } else { 0...0 } }
 
     package var description: String {
-        let revisions = "\(RevisionText.padded(first))-\(RevisionText.padded(last))"
-        return "\(timeline.directory)changes/\(revisions)-\(complete.compact).zst" + (isEncrypted ? ".age" : "")
+        let stem = "\(timeline.directory)changes/\(RevisionText.padded(first))-\(RevisionText.padded(last))-\(complete.compact)"
+        return switch format {
+        case .signed(let run, let numbers): "\(stem)-\(run)-\(numbers.lowerBound)-\(numbers.upperBound).changes"
+        case .unsigned(let isEncrypted): stem + ".zst" + (isEncrypted ? ".age" : "")
+        }
     }
 
-    package static func < (a: ChangeSegmentName, b: ChangeSegmentName) -> Bool {
-        (a.timeline, a.first, a.last, a.complete) < (b.timeline, b.first, b.last, b.complete)
+    fileprivate init?(_ timeline: BackupTimeline, _ stem: [Substring], _ suffix: Substring) {
+        guard stem.count >= 3, let first = RevisionText.revision(stem[0]), let last = RevisionText.revision(stem[1]), first - 1 <= last,
+            let complete = BackupTimestamp.parse(compact: stem[2])
+        else { return nil }
+        if stem.count == 3, suffix == ".zst" || suffix == ".zst.age" {
+            self.init(timeline, first: first, last: last, complete: complete, .unsigned(isEncrypted: suffix == ".zst.age"))
+        } else if stem.count == 6, suffix == ".changes", Hexadecimal.decode(String(stem[3])) != nil, let low = UInt32(stem[4]),
+            let high = UInt32(stem[5]), low <= high
+        {
+            self.init(timeline, first: first, last: last, complete: complete, .signed(run: String(stem[3]), Int64(low)...Int64(high)))
+        } else {
+            return nil
+        }
     }
 }
 
@@ -96,7 +122,7 @@ enum RevisionText {
     static func padded(_ revision: Int64) -> String { CivilTime.padded(Int(revision), 19) }
 
     static func revision(_ text: some StringProtocol) -> Int64? {
-        text.utf8.count == 19 && text.utf8.allSatisfy { (0x30...0x39).contains($0) } ? Int64(text) : nil
+        text.utf8.count == 19 && text.utf8.allSatisfy { (0x30...0x39).contains($0) } ? Int64(text).flatMap { $0 < 1 << 62 ? $0 : nil } : nil
     }
 }
 
@@ -105,7 +131,8 @@ package enum BackupObjectName: Equatable, Sendable {
     case manifest(BackupName)
     case snapshot(BackupName, isEncrypted: Bool)
     case operatorBundle(BackupName, isEncrypted: Bool)
-    case changes(ChangeSegmentName)
+    case pin(BackupName)
+    case changes(ChangeFileName)
     case heartbeat(BackupTimeline)
 
     /// Nil if Covey did not write the file; such files are left alone.
@@ -119,24 +146,21 @@ package enum BackupObjectName: Equatable, Sendable {
         }
         let dot = parts[3].firstIndex(of: ".") ?? parts[3].endIndex
         let (stem, suffix) = (parts[3][..<dot].split(separator: "-"), parts[3][dot...])
-        guard let last = stem.last, let moment = BackupTimestamp.parse(compact: last) else { return nil }
-        let revisions = stem.dropLast().compactMap { RevisionText.revision($0) }
-        guard revisions.count == stem.count - 1 else { return nil }
-        switch parts[2] {
-        case "full":
-            guard revisions.count == 1 else { return nil }
-            let backup = BackupName(timeline, revision: revisions[0], taken: moment)
-            switch suffix {
-            case ".json": self = .manifest(backup)
-            case ".snapshot.zst": self = .snapshot(backup, isEncrypted: false)
-            case ".snapshot.zst.age": self = .snapshot(backup, isEncrypted: true)
-            case ".operator.zst": self = .operatorBundle(backup, isEncrypted: false)
-            case ".operator.zst.age": self = .operatorBundle(backup, isEncrypted: true)
-            default: return nil
-            }
-        case "changes":
-            guard revisions.count == 2, revisions[0] <= revisions[1], suffix == ".zst" || suffix == ".zst.age" else { return nil }
-            self = .changes(ChangeSegmentName(timeline, revisions[0]...revisions[1], complete: moment, isEncrypted: suffix == ".zst.age"))
+        if parts[2] == "changes", let file = ChangeFileName(timeline, stem, suffix) {
+            self = .changes(file)
+            return
+        }
+        guard parts[2] == "full", stem.count == 2, let revision = RevisionText.revision(stem[0]),
+            let moment = BackupTimestamp.parse(compact: stem[1])
+        else { return nil }
+        let backup = BackupName(timeline, revision: revision, taken: moment)
+        switch suffix {
+        case ".json": self = .manifest(backup)
+        case ".pin": self = .pin(backup)
+        case ".snapshot.zst": self = .snapshot(backup, isEncrypted: false)
+        case ".snapshot.zst.age": self = .snapshot(backup, isEncrypted: true)
+        case ".operator.zst": self = .operatorBundle(backup, isEncrypted: false)
+        case ".operator.zst.age": self = .operatorBundle(backup, isEncrypted: true)
         default: return nil
         }
     }

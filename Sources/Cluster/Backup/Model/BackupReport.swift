@@ -17,6 +17,10 @@ package struct BackupReport: Equatable, Sendable {
         package var failure: String?
         /// Why change segments cannot be uploaded to this target; nil if they can.
         package var changesFailure: String?
+        /// What was found damaged or missing in the target, by the last verification or since.
+        package var damage: String?
+        /// Whether the newest verified backup contains the CA keys.
+        package var hasCAKeys = false
         /// The number of full backups that failed since this process started.
         package var failures: Int64 = 0
 
@@ -82,7 +86,8 @@ extension BackupReport.Target {
         if let changesMoment { members.append(.init("changesMoment", .string("\(changesMoment)"))) }
         if let failure { members.append(.init("failure", .string(failure))) }
         if let changesFailure { members.append(.init("changesFailure", .string(changesFailure))) }
-        members.append(.init("failures", .number(failures)))
+        if let damage { members.append(.init("damage", .string(damage))) }
+        members += [.init("hasCAKeys", .bool(hasCAKeys)), .init("failures", .number(failures))]
         return .object(members)
     }
 
@@ -99,6 +104,7 @@ extension BackupReport.Target {
         changesMoment = json["changesMoment"]?.string.flatMap(BackupTimestamp.parse)
         failure = json["failure"]?.string
         changesFailure = json["changesFailure"]?.string
+        (damage, hasCAKeys) = (json["damage"]?.string, json["hasCAKeys"]?.bool == true)
         failures = json["failures"]?.int64 ?? 0
     }
 }

@@ -1,16 +1,16 @@
-// A change segment: a file with a few seconds of changes, for point-in-time restore between full backups. It holds every put and delete in
-// watch order, with the time at which each was observed and the TTLs of the leases that the keys use.
+// The content of a change segment: a few seconds of changes, for point-in-time restore between full backups. It holds every put and delete
+// in watch order with the time at which each was observed, and the changes of leases, users and roles.
 //
 //     covey-changes 1\n                                                     then records: kind, length (varint), payload
 //     'H' JSON: cluster, clusterID, host, coveyVersion                       the first record
-//     'T' nanoseconds since 1970 (8 bytes, big endian)                      the time of the following records
-//     'L' lease id, seconds it was granted for (8 bytes each)               of leases that keys refer to
+//     'T' nanoseconds since 1970 (8 bytes, big endian)                      the time of the following puts and deletions
 //     'P' mvccpb.KeyValue                                                   a put, as it is stored
 //     'D' mvccpb.KeyValue                                                   a deletion: key and mod_revision
+//     'S' coveypb.State                                                     follows the changes up to its revision
+//     'L' lease id, seconds it was granted for (8 bytes each)               release 0.1 wrote this in place of 'S'
 //     'E' first revision, last revision, number of P and D (8 bytes each)   the last record
 //
-// All changes of one revision are in the same segment. Users, roles and alarms are missing because a watch does not report them; a
-// full backup is taken after they change.
+// All changes of one revision are in the same segment.
 
 import JSON
 import Primitives
@@ -28,16 +28,6 @@ package struct ChangeRecord: Equatable, Sendable {
         self.kind = kind
         self.revision = revision
         self.pair = pair
-    }
-}
-
-package struct LeaseRecord: Hashable, Sendable {
-    package var id: Int64
-    package var grantedSeconds: Int64
-
-    package init(id: Int64, grantedSeconds: Int64) {
-        self.id = id
-        self.grantedSeconds = grantedSeconds
     }
 }
 
@@ -64,11 +54,15 @@ enum ChangeSegmentFormat {
 /// Collects changes until the segment is written. Revisions ascend, and all changes of one revision are added together.
 package struct ChangeSegmentWriter: Sendable {
     package private(set) var bytes: [UInt8]
-    package private(set) var revisions: ClosedRange<Int64>?
+    package let first: Int64
+    /// One less than `first` until a revision is added.
+    package private(set) var last: Int64
+    package private(set) var isEmpty = true
     private var count: UInt64 = 0
     private var timestamp: BackupTimestamp?
 
-    package init(_ timeline: BackupTimeline, host: String, coveyVersion: String) {
+    package init(_ timeline: BackupTimeline, after revision: Int64, host: String, coveyVersion: String) {
+        (first, last) = (revision + 1, revision)
         bytes = ChangeSegmentFormat.magic
         let head: JSONValue = .object([
             .init("cluster", .string(timeline.cluster)), .init("clusterID", .string(ClusterIDText.text(timeline.id))),
@@ -77,16 +71,16 @@ package struct ChangeSegmentWriter: Sendable {
         append("H", Array(head.text().utf8))
     }
 
-    package var isEmpty: Bool { revisions == nil }
-
-    package mutating func add(_ lease: LeaseRecord) {
-        append("L", Self.number(lease.id) + Self.number(lease.grantedSeconds))
+    package mutating func add(_ state: CoveyPB.State) {
+        invariant(state.revision <= last, "the state of revision \(state.revision) follows revision \(last)")
+        append("S", state.encoded())
+        isEmpty = false
     }
 
     /// Adds the changes of one revision.
     package mutating func add(_ changes: [ChangeRecord], timestamp moment: BackupTimestamp) {
         guard let revision = changes.first?.revision else { return }
-        invariant(revision > revisions?.upperBound ?? 0, "revision \(revision) follows \(revisions?.upperBound ?? 0)")
+        invariant(revision > last, "revision \(revision) follows \(last)")
         if moment != timestamp {
             append("T", Self.number(moment.nanoseconds))
             timestamp = moment
@@ -96,24 +90,24 @@ package struct ChangeSegmentWriter: Sendable {
             append(change.kind == .put ? "P" : "D", change.pair)
         }
         count += UInt64(changes.count)
-        revisions = (revisions?.lowerBound ?? revision)...revision
+        (last, isEmpty) = (revision, false)
     }
 
     /// Adds whole revisions as a member sends them, which is also the file format (`P` and `D`). They are copied unchanged, in runs between
     /// timestamps. `timestamp`: returns a revision's timestamp, and the last revision with the same timestamp.
     package mutating func add(
-        records: [UInt8], leases: inout Set<Int64>, timestamp moment: (Int64) -> (moment: BackupTimestamp, through: Int64)
+        records: [UInt8], timestamp moment: (Int64) -> (moment: BackupTimestamp, through: Int64)
     ) throws(ChangeSegmentCorruption) {
         let all = records.rawSpan
         // The records from `start` to `at` are not copied yet.
         var (start, at) = (0, 0)
-        var (last, through, lastLease): (Int64, Int64, Int64) = (revisions?.upperBound ?? 0, 0, 0)
+        var through: Int64 = 0
         while at < records.count {
             let kind = records[at]
             guard kind == 0x50 || kind == 0x44, let payload = ChangeSegmentFormat.payload(records, at + 1),
                 payload.upperBound <= records.count
             else { throw ChangeSegmentCorruption("the member sent an invalid change record") }
-            let (revision, lease) = try Self.facts(all.extracting(payload))
+            let revision = try Self.revision(of: all.extracting(payload))
             guard revision > last || revision == last && at > 0 else {
                 throw ChangeSegmentCorruption("revision \(revision) follows \(last)")
             }
@@ -127,27 +121,24 @@ package struct ChangeSegmentWriter: Sendable {
                 }
                 through = found.through
             }
-            if lease != 0 && lease != lastLease { leases.insert(lease) }
-            (last, lastLease) = (revision, lease)
-            revisions = (revisions?.lowerBound ?? revision)...revision
+            (last, isEmpty) = (revision, false)
             count += 1
             at = payload.upperBound
         }
         bytes.append(all.extracting(start..<at))
     }
 
-    private static func facts(_ pair: RawSpan) throws(ChangeSegmentCorruption) -> (revision: Int64, lease: Int64) {
+    private static func revision(of pair: RawSpan) throws(ChangeSegmentCorruption) -> Int64 {
         do {
             let pair = try KeyValueView(decoding: pair)
-            if !pair.key.isEmpty { return (pair.modRevision, pair.lease) }
+            if !pair.key.isEmpty { return pair.modRevision }
         } catch { throw ChangeSegmentCorruption("a change cannot be decoded") }
         throw ChangeSegmentCorruption("a change has no key")
     }
 
     /// Returns the whole segment.
     package mutating func finish() -> [UInt8] {
-        guard let revisions else { unreachable("an empty segment is not written") }
-        append("E", Self.number(revisions.lowerBound) + Self.number(revisions.upperBound) + Self.number(Int64(count)))
+        append("E", Self.number(first) + Self.number(last) + Self.number(Int64(count)))
         return bytes
     }
 
@@ -170,11 +161,12 @@ package struct ChangeSegmentCorruption: Error, Equatable, Sendable, CustomString
 /// Parses a segment incrementally. `next` returns nil when it needs more bytes; `finish` throws if the segment is incomplete.
 package struct ChangeSegmentReader: Sendable {
     package enum Record: Equatable, Sendable {
-        case lease(LeaseRecord)
+        case lease(id: Int64, grantedSeconds: Int64)
+        case state(CoveyPB.State)
         case change(ChangeRecord, timestamp: BackupTimestamp)
     }
 
-    private let name: ChangeSegmentName
+    private let header: ChangeSegmentHeader
     private var bytes: [UInt8] = []
     private var start = 0
     private var hasBegun = false
@@ -182,10 +174,9 @@ package struct ChangeSegmentReader: Sendable {
     private var isOver = false
     private var timestamp = BackupTimestamp(nanoseconds: 0)
     private var count: Int64 = 0
-    private var last: Int64 = 0
+    private var last: Int64
 
-    /// The segment's header must match its name.
-    package init(_ name: ChangeSegmentName) { self.name = name }
+    package init(_ header: ChangeSegmentHeader) { (self.header, last) = (header, header.first - 1) }
 
     package mutating func feed(_ more: RawSpan) {
         bytes.append(more)
@@ -243,8 +234,8 @@ package struct ChangeSegmentReader: Sendable {
         case 0x48:  // H
             // A payload that is not JSON fails the check below.
             let head = try? JSONValue(parsing: payload)
-            guard !hasHead, head?["cluster"]?.string == name.timeline.cluster,
-                head?["clusterID"]?.string == ClusterIDText.text(name.timeline.id)
+            guard !hasHead, head?["cluster"]?.string == header.timeline.cluster,
+                head?["clusterID"]?.string == ClusterIDText.text(header.timeline.id)
             else { throw ChangeSegmentCorruption("it belongs to another cluster") }
             hasHead = true
             return nil
@@ -253,12 +244,15 @@ package struct ChangeSegmentReader: Sendable {
             return nil
         case 0x4c:  // L
             let values = try numbers(payload, 2)
-            return .lease(LeaseRecord(id: values[0], grantedSeconds: values[1]))
+            return .lease(id: values[0], grantedSeconds: values[1])
+        case 0x53:  // S
+            guard let state = try? CoveyPB.State(decoding: payload) else { throw ChangeSegmentCorruption("a state cannot be decoded") }
+            return .state(state)
         case 0x50, 0x44:  // P, D
             return .change(try change(kind == 0x50 ? .put : .delete, payload), timestamp: timestamp)
         case 0x45:  // E
             let values = try numbers(payload, 3)
-            guard values == [name.first, name.last, count], last == name.last else {
+            guard values == [header.first, header.last, count], last == header.last else {
                 throw ChangeSegmentCorruption(
                     "it has \(count) changes up to revision \(last), but should have \(values[2]) up to \(values[1])")
             }
@@ -272,7 +266,7 @@ package struct ChangeSegmentReader: Sendable {
         guard let pair = try? KeyValue(decoding: payload), !pair.key.isEmpty else {
             throw ChangeSegmentCorruption("a change cannot be decoded")
         }
-        guard pair.modRevision >= max(last, name.first), pair.modRevision <= name.last, count > 0 || pair.modRevision == name.first else {
+        guard pair.modRevision >= max(last, header.first), pair.modRevision <= header.last else {
             throw ChangeSegmentCorruption("revision \(pair.modRevision) follows \(last)")
         }
         last = pair.modRevision

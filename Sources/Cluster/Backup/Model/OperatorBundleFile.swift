@@ -68,8 +68,11 @@ package struct OperatorBundleFile: Equatable, Sendable {
     }
 
     package static func isHarmless(_ name: String) -> Bool {
-        !name.isEmpty && name.utf8.count <= 100
-            && name.split(separator: "/", omittingEmptySubsequences: false).allSatisfy { !$0.isEmpty && $0 != "." && $0 != ".." }
+        name.utf8.count <= 100 && isRelative(name)
+    }
+
+    package static func isRelative(_ name: String) -> Bool {
+        name.split(separator: "/", omittingEmptySubsequences: false).allSatisfy { !$0.isEmpty && $0 != "." && $0 != ".." }
     }
 
     private static func octal(_ number: Int, _ width: Int) -> String {

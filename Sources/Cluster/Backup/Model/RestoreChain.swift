@@ -1,30 +1,53 @@
-// Selects the full backup and the change segments needed to restore to a revision or a point in time. It uses only names and manifests, so
-// a plan can be shown before anything is downloaded or decrypted.
+// Selects the full backup and the change files to read for a restore. It uses only names and manifests, so its reach is what the target
+// promises. `ChangeStream` finds out what it really has.
 
-import JSON
 import Primitives
 
-/// A heartbeat stored beside the segments: at `moment` the cluster had no changes after `revision`.
-package struct ChangeRecorderHeartbeat: Equatable, Sendable {
+/// The state of a cluster at a revision, which was the current one at `moment`.
+package struct RecoveryPoint: Equatable, Sendable, Comparable, CustomStringConvertible {
     package var revision: Int64
     package var moment: BackupTimestamp
 
-    package init(revision: Int64, moment: BackupTimestamp) {
-        self.revision = revision
-        self.moment = moment
+    package init(revision: Int64, moment: BackupTimestamp) { (self.revision, self.moment) = (revision, moment) }
+
+    package mutating func advance(to revision: Int64, _ moment: BackupTimestamp) {
+        (self.revision, self.moment) = (max(self.revision, revision), max(self.moment, moment))
     }
 
-    package var text: String {
-        JSONValue.object([.init("revision", .number(revision)), .init("moment", .string("\(moment)"))]).text() + "\n"
+    package var description: String { "revision \(revision), as of \(BackupTimestamp(seconds: moment.seconds))" }
+    package static func < (a: RecoveryPoint, b: RecoveryPoint) -> Bool { (a.revision, a.moment) < (b.revision, b.moment) }
+}
+
+/// The files of one run of segments. They may overlap, if a merge was interrupted.
+package struct ChangeRun: Equatable, Sendable {
+    package let files: [ChangeFileName]
+    /// The files that follow each other from the run's first segment on.
+    package let contiguous: [ChangeFileName]
+
+    package var id: String { files[0].run }
+    /// What the run's files reach, including those behind a missing one.
+    package var end: RecoveryPoint {
+        files.reduce(into: RecoveryPoint(revision: 0, moment: files[0].complete)) { $0.advance(to: $1.last, $1.complete) }
+    }
+    package var segmentCount: Int64 { contiguous.last.map { $0.sequence.upperBound + 1 } ?? 0 }
+    package var isBroken: Bool { files.contains { $0.sequence.upperBound >= segmentCount } }
+
+    /// `files` belong to one timeline. The runs are in the order of their beginnings.
+    package static func all(_ files: [ChangeFileName]) -> [ChangeRun] {
+        Dictionary(grouping: files, by: \.run).values.map { files in
+            let sorted = files.sorted { ($0.sequence.lowerBound, $1.sequence.upperBound) < ($1.sequence.lowerBound, $0.sequence.upperBound) }
+            var contiguous: [ChangeFileName] = []
+            for file in sorted where file.sequence.contains(contiguous.last.map { $0.sequence.upperBound + 1 } ?? 0) {
+                contiguous.append(file)
+            }
+            return ChangeRun(files: sorted, contiguous: contiguous)
+        }.sorted { ($0.files[0].first, $0.files[0].complete, $0.id) < ($1.files[0].first, $1.files[0].complete, $1.id) }
     }
 
-    /// Nil if the file is not a valid heartbeat.
-    package init?(_ bytes: [UInt8]) {
-        // The reason does not matter, because the heartbeat is rewritten within a minute.
-        guard let json = try? JSONValue(parsing: bytes), let revision = json["revision"]?.int64,
-            let moment = json["moment"]?.string.flatMap(BackupTimestamp.parse)
-        else { return nil }
-        self.init(revision: revision, moment: moment)
+    /// Whether the backup has everything that is in this run.
+    package func precedes(_ backup: BackupManifest) -> Bool {
+        let end = end
+        return end.revision < backup.facts.revision || end.revision == backup.facts.revision && end.moment < backup.name.taken
     }
 }
 
@@ -40,86 +63,32 @@ package struct RestoreChain: Equatable, Sendable {
         case moment(BackupTimestamp)
     }
 
-    package enum Refusal: Error, Equatable, Sendable, CustomStringConvertible {
-        case noBackup
-        /// The oldest good backup is newer than the wanted point.
-        case tooOld(oldest: BackupName)
-        /// The changes end, or have a gap, before the wanted point.
-        case missing(after: Int64, RestorePoint)
-
-        package var description: String {
-            switch self {
-            case .noBackup: "there is no usable backup; see: covey backup ls"
-            case .tooOld(let oldest):
-                "the oldest usable backup was taken at \(oldest.taken), revision \(oldest.revision); nothing before it can be restored"
-            case .missing(let revision, .revision(let wanted)):
-                "the backup ends at revision \(revision), before revision \(wanted). Choose revision \(revision) or lower"
-            case .missing(let revision, _):
-                "the backup ends at revision \(revision), before the requested time. Use --revision \(revision)"
-            }
-        }
-    }
-
     package var base: BackupManifest
-    /// The segments in order. They may overlap each other and the base, so each revision must be taken only once.
-    package var segments: [ChangeSegmentName]
     package var restorePoint: RestorePoint
-    /// The revision after the restore; nil for a point in time, where it is known only after reading the changes.
-    package var revision: Int64?
-    /// The first revision after a gap in the changes, which cannot be restored; 0 if there is no gap.
-    package var firstRevisionAfterGap: Int64 = 0
+    /// The runs that may have something that the base lacks.
+    package var runs: [ChangeRun] = []
+    package var heartbeat: ChangeSegmentHeader?
+    /// How far the names of the files lead without a gap.
+    package var reach: RecoveryPoint
+    /// The furthest point that any file claims. If a restore of the newest data ends before it, something is missing.
+    package var promised: RecoveryPoint
 
-    /// Unverified backups are used only when `acceptsUnverified` is set, and suspect ones only when asked for by name.
-    package init(
-        _ restorePoint: RestorePoint, manifests: [BackupManifest], segments: [ChangeSegmentName], known: ChangeRecorderHeartbeat? = nil,
-        acceptsUnverified: Bool = false
-    ) throws(Refusal) {
-        self.restorePoint = restorePoint
-        if case .backup(let name) = restorePoint {
-            guard let manifest = manifests.first(where: { $0.name == name }) else { throw .noBackup }
-            (base, self.segments, revision) = (manifest, [], manifest.facts.revision)
-            return
-        }
-        let usable = manifests.filter { acceptsUnverified ? !$0.state.isSuspect : $0.state.isVerified }.sorted { $0.name < $1.name }
-        guard let oldest = usable.first else { throw .noBackup }
-        let before = usable.filter { manifest in
-            switch restorePoint {
-            case .revision(let revision): manifest.facts.revision <= revision
-            // Times in names are rounded down to a second.
-            case .moment(let moment): manifest.name.taken.seconds < moment.seconds
-            case .newest, .backup: true
+    /// `runs` and `heartbeat` are those of the base's timeline.
+    package init(_ restorePoint: RestorePoint, base: BackupManifest, runs: [ChangeRun], heartbeat: ChangeSegmentHeader? = nil) {
+        (self.restorePoint, self.base) = (restorePoint, base)
+        reach = RecoveryPoint(revision: base.facts.revision, moment: base.taken)
+        promised = reach
+        if case .backup = restorePoint { return }
+        self.heartbeat = heartbeat
+        self.runs = runs.filter { !$0.precedes(base) || $0.id == heartbeat?.run }
+        for run in self.runs {
+            promised.advance(to: run.end.revision, run.end.moment)
+            guard let last = run.contiguous.last, run.contiguous[0].first <= reach.revision + 1 else { continue }
+            reach.advance(to: last.last, last.complete)
+            if let heartbeat, heartbeat.run == run.id, heartbeat.sequence == run.segmentCount {
+                reach.advance(to: heartbeat.last, heartbeat.complete)
             }
         }
-        guard let base = before.last else { throw .tooOld(oldest: oldest.name) }
-        self.base = base
-        let (chain, end) = Self.chain(from: base.facts.revision, segments.filter { $0.timeline == base.name.timeline }.sorted())
-        firstRevisionAfterGap = segments.filter { $0.timeline == base.name.timeline && $0.first > end + 1 }.map(\.first).min() ?? 0
-        switch restorePoint {
-        case .newest, .backup: (self.segments, revision) = (chain, end)
-        case .revision(let wanted):
-            guard wanted <= end else { throw .missing(after: end, restorePoint) }
-            (self.segments, revision) = (chain.filter { $0.first <= wanted }, wanted)
-        case .moment(let moment):
-            // The target must be known to be complete up to the requested time. A lack of changes could mean an idle cluster or missing
-            // segments, so require a segment, heartbeat or backup with a timestamp at or after that time.
-            let words =
-                (chain.last.map { [$0.complete] } ?? []) + (known.map { $0.revision <= end ? [$0.moment] : [] } ?? [])
-                + usable.filter { $0.facts.revision <= end }.map(\.name.taken)
-            guard words.contains(where: { $0 >= moment }) else { throw .missing(after: end, restorePoint) }
-            // The revision at that time is unknown until the segments are read.
-            (self.segments, revision) = (chain, nil)
-        }
-    }
-
-    /// Returns the contiguous run of segments that follows `revision`, and the last revision that it covers.
-    private static func chain(from revision: Int64, _ segments: [ChangeSegmentName]) -> ([ChangeSegmentName], Int64) {
-        var found: [ChangeSegmentName] = []
-        var end = revision
-        for segment in segments where segment.last > end {
-            guard segment.first <= end + 1 else { break }
-            found.append(segment)
-            end = segment.last
-        }
-        return (found, end)
+        if let heartbeat { promised.advance(to: heartbeat.last, heartbeat.complete) }
     }
 }

@@ -1,7 +1,7 @@
-// The retention policy for the backups of one timeline. All pruning goes through it.
+// The retention policy for the backups of one cluster, on all its timelines. All pruning goes through it.
 //
-// The newest backup of each recent hour, day and month is kept. Two are never deleted, whatever their age: the newest verified backup, and
-// the base of the point-in-time recovery window.
+// The newest backup of each recent hour, day and month is kept. These are never deleted, whatever their age: the newest verified backup,
+// pinned ones, and those that a moment in the point-in-time recovery window needs.
 
 import Primitives
 
@@ -22,31 +22,62 @@ package struct RetentionPolicy: Equatable, Sendable {
 
     package struct Verdict: Equatable, Sendable {
         package var backups: [BackupName] = []
-        package var segments: [ChangeSegmentName] = []
+        package var changeFiles: [ChangeFileName] = []
         /// Why pruning is suspended; nil if it is not.
         package var refusal: String?
+
+        package init(backups: [BackupName] = [], changeFiles: [ChangeFileName] = [], refusal: String? = nil) {
+            (self.backups, self.changeFiles, self.refusal) = (backups, changeFiles, refusal)
+        }
     }
 
-    /// What may be deleted now, oldest first.
-    package func removable(_ manifests: [BackupManifest], _ segments: [ChangeSegmentName], now: BackupTimestamp) -> Verdict {
-        let ascending = manifests.sorted { $0.name < $1.name }
-        guard let newestVerified = ascending.last(where: \.state.isVerified) else {
+    /// What may be deleted from these timelines now, oldest first. Signatures do not matter here (ADR 32).
+    package func removable(_ listing: BackupListing, in timelines: Set<BackupTimeline>, now: BackupTimestamp) -> Verdict {
+        let manifests = listing.allManifests.filter { timelines.contains($0.name.timeline) }.sorted { $0.name < $1.name }
+        let history = TimelineHistory(manifests).entries.map(\.timeline)
+        let ascending = history.flatMap { timeline in manifests.filter { $0.name.timeline == timeline } }
+        guard let newest = ascending.lastIndex(where: \.state.isVerified) else {
             return Verdict(refusal: ascending.isEmpty ? nil : "no backup has been verified yet, so all are kept")
         }
         // A suspect backup indicates a problem with the cluster's data or the target. Keep all earlier backups until a new one is verified.
-        if let suspect = ascending.last(where: \.state.isSuspect), suspect.name > newestVerified.name {
+        if let suspect = ascending[newest...].last(where: \.state.isSuspect) {
             return Verdict(refusal: "\(suspect.name.short) is suspect and no later backup is verified, so all are kept")
         }
+        // The verification of backups that are newer than the last verified one may be pending.
+        var kept = listing.pinned.union(ascending[newest...].map(\.name))
         let good = ascending.filter { !$0.state.isSuspect }
-        var kept: Set<BackupName> = [newestVerified.name]
-        // Keep backups that are newer than the last verified one, because their verification may be pending.
-        for manifest in ascending where manifest.name > newestVerified.name { kept.insert(manifest.name) }
         for (count, form) in [(hourly, 13), (daily, 10), (monthly, 7)] { keep(count, of: good, by: form, in: &kept) }
-        let base = self.base(good, now)
-        if let base { kept.insert(base.name) }
-        return Verdict(
-            backups: ascending.map(\.name).filter { !kept.contains($0) },
-            segments: segments.sorted().filter { segment in base.map { segment.last <= $0.facts.revision } ?? false })
+        let windowStart = BackupTimestamp(nanoseconds: now.nanoseconds - pointInTimeSeconds * 1_000_000_000)
+        var files: [ChangeFileName] = []
+        for timeline in history {
+            let (runs, verified) = (listing.runs(of: timeline), good.filter { $0.name.timeline == timeline && $0.state.isVerified })
+            let times = runs.map(\.end.moment) + verified.map(\.taken) + [listing.heartbeats[timeline]?.complete].compactMap { $0 }
+            guard timeline == history.last || times.contains(where: { $0 >= windowStart }) else {
+                files += runs.flatMap(\.files)
+                continue
+            }
+            let window = verified[(verified.lastIndex { $0.taken <= windowStart } ?? 0)...]
+            guard let base = window.first else { continue }
+            kept.formUnion(bases(among: window, runs))
+            files += runs.filter { $0.precedes(base) && $0.id != listing.heartbeats[timeline]?.run }.flatMap(\.files)
+        }
+        return Verdict(backups: ascending.map(\.name).filter { !kept.contains($0) }, changeFiles: files)
+    }
+
+    /// The first backup, and each later one that has something that the changes do not: it follows a gap, or has other users or roles.
+    private func bases(among window: ArraySlice<BackupManifest>, _ runs: [ChangeRun]) -> [BackupName] {
+        var (bases, reach, previous) = ([BackupName](), Int64(0), BackupManifest?.none)
+        for backup in window {
+            defer { previous = backup }
+            if let previous {
+                let isSameAccess = (previous.facts.usesAuth, previous.facts.authRevision) == (backup.facts.usesAuth, backup.facts.authRevision)
+                let isCovered = reach >= backup.facts.revision && (isSameAccess || previous.streamsAccessControl && backup.streamsAccessControl)
+                if isCovered || runs.isEmpty { continue }
+            }
+            bases.append(backup.name)
+            reach = RestoreChain(.newest, base: backup, runs: runs).reach.revision
+        }
+        return bases
     }
 
     /// Keeps the newest backup of each of the last `count` periods, preferring verified ones. Two backups are in the same period (hour, day
@@ -59,13 +90,5 @@ package struct RetentionPolicy: Equatable, Sendable {
             chosen[period] = manifest
         }
         for period in chosen.keys.sorted().suffix(count) { if let manifest = chosen[period] { kept.insert(manifest.name) } }
-    }
-
-    /// The base backup for point-in-time recovery: the newest verified one from before the recovery window, or else the oldest verified
-    /// one.
-    private func base(_ manifests: [BackupManifest], _ now: BackupTimestamp) -> BackupManifest? {
-        let begin = BackupTimestamp(nanoseconds: now.nanoseconds - pointInTimeSeconds * 1_000_000_000)
-        let verified = manifests.filter(\.state.isVerified)
-        return verified.last { $0.name.taken <= begin } ?? verified.first
     }
 }

@@ -2,14 +2,13 @@
 // recovery needs the time at the cluster, not the time of the upload.
 //
 // Example: the cluster is at revision 70 from 12:00:01 to 12:00:05, and at 75 at 12:00:06. Revision 73 then gets the timestamp
-// 12:00:06, and a backup that ends at 73 is known to be complete up to 12:00:05.
+// 12:00:06.
 
 package struct RevisionClock: Sendable {
     private struct Sample: Sendable {
         var revision: Int64
-        /// When the revision was first and last seen.
+        /// When the revision was first seen.
         var first: BackupTimestamp
-        var last: BackupTimestamp
     }
 
     private var samples: [Sample] = []
@@ -19,13 +18,10 @@ package struct RevisionClock: Sendable {
     package init() {}
 
     package mutating func record(_ revision: Int64, at moment: BackupTimestamp) {
-        if let mark = samples.last, revision <= mark.revision {
-            // A lower revision comes from a lagging member and is ignored.
-            if revision == mark.revision { samples[samples.count - 1].last = max(mark.last, moment) }
-            return
-        }
+        // A lower revision comes from a lagging member.
+        if let mark = samples.last, revision <= mark.revision { return }
         if samples.count == Self.samplesMax { thinOut() }
-        samples.append(Sample(revision: revision, first: moment, last: moment))
+        samples.append(Sample(revision: revision, first: moment))
     }
 
     /// Thins the samples to one per second, which keeps timestamps correct to the second.
@@ -49,13 +45,6 @@ package struct RevisionClock: Sendable {
     package func through(_ revision: Int64) -> Int64 {
         let index = count(before: revision)
         return index < samples.count ? samples[index].revision : .max
-    }
-
-    /// The last time at which the cluster was observed at or below this revision; `now` if nothing newer has been observed. Nil if all
-    /// samples are newer.
-    package func end(of revision: Int64, now: BackupTimestamp) -> BackupTimestamp? {
-        let index = count(before: revision + 1)
-        return index == samples.count ? now : index == 0 ? nil : samples[index - 1].last
     }
 
     /// The number of samples with a lower revision.

@@ -2,6 +2,7 @@
 
 import Inventory
 import Linux
+import Primitives
 
 /// Runs blocking code on a thread of its own, because the threads of tasks must not block.
 package func runBlocking<Value: Sendable>(_ body: @escaping @Sendable () -> Value) async -> Value {
@@ -46,4 +47,14 @@ extension Array where Element: Sendable {
         for thread in threads { thread.join() }
         return isEmpty ? [] : (results.takeAll() ?? []).sorted { $0.index < $1.index }.map(\.result)
     }
+}
+
+/// Waits for asynchronous work on a thread that has nothing else to do. It must not be called from a task.
+package func blockOn<Value: Sendable, Failure: Error>(_ body: @escaping @Sendable () async throws(Failure) -> Value) throws(Failure) -> Value {
+    let queue = BlockingQueue<Result<Value, Failure>>()
+    Task {
+        do throws(Failure) { queue.push(.success(try await body())) } catch { queue.push(.failure(error)) }
+    }
+    guard let result = queue.takeAll()?.first else { unreachable("the queue is not closed") }
+    return try result.get()
 }

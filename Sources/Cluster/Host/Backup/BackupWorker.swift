@@ -1,6 +1,6 @@
 // `covey backup-worker CLUSTER`: the process that takes a cluster's backups on this host, as the same user as the server. It needs
 // the inventory in effect, the certificate for members that every host has, and the credentials of the targets. It exits when the
-// inventory changes, and the agent starts it again.
+// inventory or its signing key changes, and the agent starts it again.
 
 import AgentAPI
 import Backup
@@ -48,14 +48,15 @@ package struct BackupWorker: Sendable {
     /// Works until the inventory changes.
     private func work() async -> Int32 {
         let path = directories[cluster].inventory
+        let watched = [path, directories[cluster].backupSigner]
         do {
+            let began = watched.map(text)
             let inventory = try InventoryFile.read(path).inventory
             guard let backupSettings = inventory.backup else { return 0 }
             let settings = try settings(inventory, backupSettings)
             try FileSystem.makeDirectories(settings.directory)
-            let began = text(path)
             let task = Task { await runBackups(settings) }
-            while text(path) == began { try await Task.sleep(nanoseconds: 5_000_000_000) }
+            while watched.map(text) == began { try await Task.sleep(nanoseconds: 5_000_000_000) }
             task.cancel()
             return 0
         } catch {
@@ -95,13 +96,21 @@ package struct BackupWorker: Sendable {
             throw ConfigurationError(
                 description: "\(directories[cluster].hostNameFile) does not contain this host's name; restart the agent")
         }
+        let paths = directories[cluster]
         var settings = BackupRunner.Settings(
-            cluster: cluster, backupSettings: backupSettings, host: host, endpoints: inventory.voters.map(\.clientURL),
+            cluster: cluster, uid: String(decoding: try FileSystem.read(paths.uidFile), as: UTF8.self),
+            try BackupCredentials(try FileSystem.read(paths.backupSigner), source: paths.backupSigner), backupSettings: backupSettings, host: host, endpoints: inventory.voters.map(\.clientURL),
             tls: TLSCredentials(toMembersOf: inventory, in: directories[cluster].client).tls,
             directory: directories[cluster].backups, binary: binary, coveyVersion: ReleaseVersion.covey,
             inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)
         settings.login = try directories[cluster].login().map { .init(user: $0.user, password: $0.password) }
         settings.operatorFiles = { operatorFiles }
+        settings.origin = { id in
+            guard let ledger = Ledger(text: String(decoding: text(paths.ledgerCopy), as: UTF8.self)), ledger.timeline.clusterId == id else {
+                return nil
+            }
+            return (BackupTimestamp(seconds: ledger.bootstrapped), ledger.branch)
+        }
         return settings
     }
 

@@ -9,6 +9,7 @@
 //     /var/lib/covey/CLUSTER                    the member's data; beside it CLUSTER.identity.json and quarantine/
 
 import AgentAPI
+import Backup
 import BackupModel
 import Inventory
 
@@ -64,6 +65,7 @@ package struct ClusterPaths: Sendable, Equatable {
     package var client: String { configuration + "/client" }
     /// The cluster's CAs, encrypted to the backup recipients.
     package var encryptedCAs: String { configuration + "/" + OperatorBundleFile.encryptedCAs }
+    package var backupSigner: String { configuration + "/" + BackupCredentials.fileName }
     /// A link to the member's binary. Without it, the packaged binary is used.
     package var binaryLink: String { configuration + "/program" }
     package var previousBinaryLink: String { configuration + "/program.previous" }

@@ -35,6 +35,10 @@ enum BackupHealthCheck: HostHealthCheck {
         }
         if isStale { return HealthFinding(problem: .backup, evidence: problem ?? last) }
         if let problem { return HealthFinding(problem: .backupTarget, evidence: problem) }
+        if let target = report.targets.first(where: { $0.damage != nil }), let damage = target.damage {
+            return HealthFinding(
+                problem: .backupDamage, evidence: "\(target.name): \(damage). See covey backup verify, and then run: covey backup now")
+        }
         if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
             return HealthFinding(problem: .backupTarget, evidence: late)
         }
@@ -57,6 +61,9 @@ enum BackupHealthCheck: HostHealthCheck {
         // Only the state of the target that is furthest behind can be relied on.
         if let until = report.targets.compactMap(\.changesMoment).min() {
             text += "; point-in-time recovery up to \(BackupTimestamp(seconds: until.seconds))"
+        }
+        if report.isEncrypted, report.verified != nil {
+            text += report.targets.allSatisfy(\.hasCAKeys) ? "; with the CA keys" : "; WITHOUT the CA keys (covey backup now adds them)"
         }
         return text + (report.isEncrypted ? "" : "; NOT ENCRYPTED")
     }

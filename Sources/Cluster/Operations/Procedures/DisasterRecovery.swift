@@ -5,6 +5,7 @@
 // the others are lost.
 
 import AgentProtocol
+import BackupModel
 import Formats
 import Inventory
 import JSON
@@ -220,6 +221,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             digest: operation.inventory.digest,
             members: [Ledger.Member(name: spec.host, peerURL: spec.peerURL, wasStarted: true, id: hex16(spec.member.rawValue))])
         membership.isClosed = true
+        if spec.parent != 0 { membership.branch = .init(parent: spec.parent, revision: spec.branchRevision) }
         let ended = view.forks + (spec.ended.isEmpty ? [] : [AgentPB.Timeline(token: spec.ended)])
         let (stray, now) = (try strayCertificates(operation, view), operation.runtime.now)
         try await operation.commit { [membership] record in

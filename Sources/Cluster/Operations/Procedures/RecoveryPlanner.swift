@@ -138,7 +138,18 @@ package struct RecoveryPlanner: Sendable {
 
     /// The recovery that a saved plan describes, unless the hosts' data has changed since. Exit code 6 means that the plan is out of date.
     package func recovery(_ plan: RecoveryPlan, _ view: ClusterView) async throws(OperationError) -> DisasterRecovery {
-        var objection = view.ledger?.token == plan.token ? plan.objection(await assess(view)) : "it is for another cluster or timeline"
+        let assessment = try await checkIsCurrent(plan, view)
+        var spec = try coordinator.newTimeline(on: plan.best.name, view, bump: plan.bump)
+        if let state = assessment.ranked.first(where: { $0.name == plan.best.name })?.offlineState {
+            (spec.parent, spec.branchRevision) = (state.cluster.rawValue, state.revision ?? 0)
+        }
+        return DisasterRecovery(spec)
+    }
+
+    @discardableResult
+    package func checkIsCurrent(_ plan: RecoveryPlan, _ view: ClusterView) async throws(OperationError) -> RecoveryAssessment {
+        let assessment = await assess(view)
+        var objection = view.ledger?.token == plan.token ? plan.objection(assessment) : "it is for another cluster or timeline"
         if objection == nil, hasQuorum(view) { objection = "the cluster has quorum" }
         if let objection {
             throw OperationError(
@@ -149,7 +160,7 @@ package struct RecoveryPlanner: Sendable {
                     + plan.excluded.map { " --exclude \($0)" }.joined(),
                 remedies: [.recover])
         }
-        return DisasterRecovery(try coordinator.newTimeline(on: plan.best.name, view, bump: plan.bump))
+        return assessment
     }
 
     /// The highest revision that any reachable host has seen; nil if none reports one.
@@ -188,10 +199,11 @@ package struct RecoveryPlanner: Sendable {
         guard try await quarantine(on: host).contains(where: { $0.name == entry }) else {
             throw OperationError(code: 2, text: "\(host) has no quarantined data named \(entry); see: covey quarantine ls")
         }
-        let revision = try await offlineState(host, quarantined: entry).revisionMax ?? 1
+        let state = try await offlineState(host, quarantined: entry)
+        let revision = state.revisionMax ?? 1
         var spec = try coordinator.newTimeline(
             on: host, view, bump: try Self.bump(restored: revision, seen: await lastRevision(view) ?? 0, view))
-        spec.quarantined = entry
+        (spec.quarantined, spec.parent, spec.branchRevision) = (entry, state.cluster.rawValue, state.revision ?? 0)
         return (DisasterRecovery(spec), revision)
     }
 }

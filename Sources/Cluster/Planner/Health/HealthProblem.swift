@@ -15,6 +15,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case backups = "backup.none"
     case backup = "backup.missed"
     case backupTarget = "backup.target"
+    case backupDamage = "backup.damaged"
     /// Not a problem: the state of backups is reported even when they are fine.
     case backupsAreGood = "backup.verified"
 
@@ -22,7 +23,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     package var verdict: AgentPB.Check.Verdict {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .backups: .fail
-        case .backup, .backupTarget: .warn
+        case .backup, .backupTarget, .backupDamage: .warn
         case .backupsAreGood: .pass
         }
     }
@@ -32,7 +33,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile: true
         case .restarts: !isHealthy
-        case .backups, .backup, .backupTarget, .backupsAreGood: false
+        case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood: false
         }
     }
 
@@ -46,7 +47,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .unreadableFile: .checkDisk(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
-        case .restarts, .backups, .backup, .backupTarget, .backupsAreGood: nil
+        case .restarts, .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood: nil
         }
     }
 
@@ -63,6 +64,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .backups: "there is no verified backup"
         case .backup: "a backup was missed"
         case .backupTarget: "backups cannot be uploaded to their target"
+        case .backupDamage: "a backup target has damaged or lost a file"
         case .backupsAreGood: "backups are verified"
         }
     }

@@ -3,6 +3,7 @@
 // respond, because a wrong guess causes split brain.
 
 import AgentProtocol
+import BackupModel
 import Inventory
 import JSON
 import Primitives
@@ -64,6 +65,8 @@ package struct Ledger: Sendable, Equatable {
     package var isClosed = false
     /// A migration has converted a member, and the members may still run different engines.
     package var isMigrating = false
+    /// The timeline and the revision whose data a recovery has continued with; nil if there is none, or it is unknown.
+    package var branch: BackupManifest.Branch?
 
     /// The ledger of a cluster that is about to be created.
     package static func pending(_ inventory: Inventory, token: String) -> Ledger {
@@ -106,7 +109,8 @@ package struct Ledger: Sendable, Equatable {
 
     package var json: JSONValue {
         // Optional fields are omitted when unset, so that existing ledgers stay byte-identical.
-        let more: [JSONValue.Member] = [("closed", isClosed), ("migrating", isMigrating)].filter(\.1).map { .init($0.0, .bool(true)) }
+        var more: [JSONValue.Member] = [("closed", isClosed), ("migrating", isMigrating)].filter(\.1).map { .init($0.0, .bool(true)) }
+        if let branch { more += [.init("parentID", .number(branch.parent)), .init("branchRevision", .number(branch.revision))] }
         return .object(
             [
                 .init("format", .number(Self.format)), .init("cluster", .string(cluster)),
@@ -147,6 +151,7 @@ package struct Ledger: Sendable, Equatable {
             cluster: cluster, state: state, token: token, clusterID: clusterID, bootstrapped: bootstrapped,
             generation: generation, digest: InventoryDigest(hex: digest), members: members)
         (isClosed, isMigrating) = (json["closed"]?.bool ?? false, json["migrating"]?.bool ?? false)
+        if let parent = json["parentID"]?.uint64, let revision = json["branchRevision"]?.int64 { branch = .init(parent: parent, revision: revision) }
     }
 
     package init(

@@ -4,9 +4,45 @@ import JSON
 import Primitives
 
 /// Takes a full backup now, without waiting for the schedule. Only the elected backup host acts on it.
-package struct BackupNowCommand: ParameterlessCommand {
+package struct BackupNowCommand: AgentCommand {
     package static let name = "backup"
-    package init() {}
+    package var pins: Bool
+
+    package init(pins: Bool) { self.pins = pins }
+    package init?(_ json: JSONValue) { pins = json["pins"]?.bool == true }
+    package var json: JSONValue { .object([.init("pins", .bool(pins))]) }
+}
+
+/// Lists or reads the files of a directory target on a host. The response is null if the directory or the file does not exist.
+package struct BackupFileRequest: AgentCommand {
+    package static let name = "backup-file"
+    package static let chunkBytes = 1 << 20
+    package static let pageFiles = 5_000
+
+    package var target: String
+    /// The file to read, or the prefix to list.
+    package var name: String
+    /// Where to read. Nil lists the files that follow `after`, with their sizes.
+    package var offset: Int64?
+    package var after: String
+
+    package init(target: String, name: String, offset: Int64? = nil, after: String = "") {
+        (self.target, self.name, self.offset, self.after) = (target, name, offset, after)
+    }
+
+    package init?(_ json: JSONValue) {
+        guard let target = json["target"]?.string, let name = json["name"]?.string, (0..<1 << 60).contains(json["offset"]?.int64 ?? 0) else {
+            return nil
+        }
+        self.init(target: target, name: name, offset: json["offset"]?.int64, after: json["after"]?.string ?? "")
+    }
+
+    package var json: JSONValue {
+        .object([
+            .init("target", .string(target)), .init("name", .string(name)), .init("offset", offset.map { .number($0) } ?? .null),
+            .init("after", .string(after)),
+        ])
+    }
 }
 
 /// Requests the backup status. The response is the report of the host's backup worker, or null.

@@ -37,6 +37,21 @@ final class ChangeFeedService {
                 self?.member.respond(reply, .success(body))
             }
         }
+        methods.add(RPC.Changes.readState.path, for: .administrator, CoveyPB.StateRequest.self) { [unowned self] (_, _, reply) in
+            member.linearizable { [weak self] failure in
+                guard let self else { return }
+                if let failure { return member.respond(reply, .failure(failure)) }
+                let revision = state.kv.currentRevision
+                member.whenStored { [weak self] in self?.sendState(reply, atLeast: revision) }
+            }
+        }
+    }
+
+    private func sendState(_ reply: Reply, atLeast revision: Int64) {
+        let store = member.store
+        scans.run(member.loop, { CoveyPB.State(store.view(), atLeast: revision).encoded() }) { [weak self] body in
+            self?.member.respond(reply, .success(body))
+        }
     }
 
     private static func changes(_ request: CoveyPB.ChangesRequest, _ store: LMDBStore, _ current: Int64) -> Bytes {

@@ -18,7 +18,8 @@ extension Subcommand {
         Command(
             "now", CommonOptions.inventory, "take a full backup, and wait until a test restore has verified it",
             options: CommonOptions.standard + [
-                Option("timeout", .duration, default: "1h0m0s", "How long to wait. The backup continues after the timeout.")
+                Option("timeout", .duration, default: "1h0m0s", "How long to wait. The backup continues after the timeout."),
+                Option("pin", .bool, "Keep this backup until `covey backup unpin`, whatever the retention policy says."),
             ]
         )
     ) { command, session throws(OperationError) in
@@ -29,7 +30,7 @@ extension Subcommand {
         _ = try session.membership(view)
         session.agents.exclude(view.unreachable.keys)
         let (taker, before) = try await session.backupHost()
-        try await session.coordinator.run(BackupRequest(host: taker, archive: try command.encryptedCAs()), view: view)
+        try await session.coordinator.run(BackupRequest(host: taker, archive: try command.encryptedCAs(), pins: command.flag("pin")), view: view)
         session.console.log(taker, "taking a backup")
         let tracker = BackupProgressTracker(before, requested: (view.agents[taker]?.wallClock ?? 0) / 1_000_000_000)
         try await session.poll(seconds: command.values.duration("timeout") / GoDuration.second, "the backup is not verified") {
@@ -51,6 +52,7 @@ private struct BackupRequest: Procedure {
 
     let host: String
     var archive: StoreCAArchiveCommand?
+    var pins = false
     var arguments: [String] { [host] }
 
     func phases(_ operation: OpenOperation) -> [Phase] {
@@ -58,7 +60,7 @@ private struct BackupRequest: Procedure {
             .unlisted {
                 do throws(OperationError) {
                     if let archive { for name in operation.agents.hosts { try await operation.execute(archive, on: name) } }
-                    try await operation.execute(BackupNowCommand(), on: host)
+                    try await operation.execute(BackupNowCommand(pins: pins), on: host)
                 } catch {
                     // A refusal closes the operation, which is right because nothing is left half done.
                     throw OperationError(code: 3, text: error.text)
@@ -75,7 +77,7 @@ extension BackupRequest {
 extension ClusterCommand {
     /// The recovery kit, encrypted to the backup recipients, for inclusion in every later backup. Nil without CA keys or recipients.
     fileprivate func encryptedCAs() throws(OperationError) -> StoreCAArchiveCommand? {
-        let recipients = (inventory.backup?.recipients ?? []).compactMap { AgeRecipient($0) }
+        let recipients = (inventory.backup?.caRecipients ?? []).compactMap { AgeRecipient($0) }
         guard !recipients.isEmpty, ClusterCAs.areOnThisMachine(directory) else { return nil }
         do {
             return StoreCAArchiveCommand(encrypted: RecoveryKit.encrypted(try RecoveryKit.files(of: directory), to: recipients))

@@ -1,5 +1,4 @@
-// `covey backup`: lists the backups in the targets, extracts keys and whole snapshots, verifies backups, and deletes old ones. All
-// commands except `now` work on the target alone, because the cluster may no longer exist.
+// `covey backup get`, `pin`, `unpin` and `prune`. They need only the targets, because the cluster may no longer exist.
 
 import Backup
 import BackupModel
@@ -16,10 +15,6 @@ import Primitives
 import Protobuf
 
 extension Subcommand {
-    static let listBackups = onTargets(
-        Command("ls", "", "list backups and the latest point in time that can be restored", options: backupLocationOptions)
-    ) { try $0.list() }
-
     static let getBackup = onTargets(
         Command(
             "get", "[BACKUP]", "print keys from a backup, or write it as a snapshot file",
@@ -28,44 +23,50 @@ extension Subcommand {
                 before that point is taken, and later changes are added up to it. The file that --to writes can be restored with `covey
                 util snapshot restore` or etcdutl.
                 """,
-            options: backupLocationOptions + [
+            options: backupOptions + [
                 CommonOptions.backupIdentity, Option("key", .text, "Print this key."),
                 Option("prefix", .text, "Print all keys with this prefix."),
                 Option("to", .text, "Write everything to this snapshot file instead of printing keys."),
-                Option("inventory", .bool, "Print only the inventory stored in the backup."), scratch,
+                Option("inventory", .bool, "Print only the inventory stored in the backup."), CommonOptions.scratch,
             ] + CommonOptions.backupPointInTime),
         unusedOptions: [
             .conflicts("to", "key", "prefix", "scratch"), .conflicts("at", "revision"), .conflicts("key", "prefix"),
             .conflicts("inventory", "key", "prefix", "to", "scratch"),
         ]
-    ) { try $0.get() }
+    ) { try BackupCommand(command: $0, source: $1).get() }
 
-    static let verifyBackup = onTargets(
-        Command(
-            "verify", "[BACKUP]", "verify a backup: start a member from it, and compare its data with the recorded hash",
-            description:
-                "Works on any machine that has a decryption key. The cluster verifies each backup in the same way when it takes it.",
-            options: backupLocationOptions + [CommonOptions.backupIdentity, scratch])
-    ) { try $0.verify() }
+    static let pinBackup = onTargets(
+        Command("pin", "BACKUP", "keep a full backup, whatever the retention policy says", options: backupOptions + [CommonOptions.backupTimeline])
+    ) { try BackupCommand(command: $0, source: $1).setPinned(true) }
+
+    static let unpinBackup = onTargets(
+        Command("unpin", "BACKUP", "let the retention policy remove a pinned backup", options: backupOptions + [CommonOptions.backupTimeline])
+    ) { try BackupCommand(command: $0, source: $1).setPinned(false) }
 
     static let pruneBackups = onTargets(
         Command(
             "prune", "", "remove backups that are outside the inventory's retention policy",
             description: "The host that takes backups also does this, after each verified backup.",
-            options: backupLocationOptions + [Option("dry-run", .bool, "Only show what would be removed.")])
-    ) { try $0.prune() }
+            options: CommonOptions.standard + [
+                Option("target", .text, "Only this target of the inventory."), Option("dry-run", .bool, "Only show what would be removed."),
+            ])
+    ) { try BackupCommand(command: $0, source: $1).prune() }
 
-    private static let backupLocationOptions =
-        [Option("file", .text, default: "cluster.yaml", shorthand: "f", "The inventory that names the targets.")]
-        + CommonOptions.backupLocation
-        + [Option("cluster", .text, "Only backups of this cluster, when --target is a location.")]
-    private static let scratch = Option("scratch", .text, default: "/var/tmp", "Directory with space for a temporary copy of the data.")
+    static let backupOptions =
+        CommonOptions.standard + CommonOptions.backupLocation + [Option("cluster", .text, "Only backups of the cluster with this name.")]
 
-    private static func onTargets(
-        _ definition: Command, unusedOptions: [UnusedOptionCheck] = [], _ act: @escaping @Sendable (BackupCommand) throws -> Int32
+    static func onTargets(
+        _ definition: Command, unusedOptions: [UnusedOptionCheck] = [],
+        _ act: @escaping @Sendable (ParsedCommand, BackupSource) throws -> Int32
     ) -> Subcommand {
         Subcommand(definition, unusedOptions: unusedOptions) { typed in
-            do { return try act(try BackupCommand(typed)) } catch {
+            do {
+                let path = typed.values.text("file")
+                // A location needs no inventory. With one, its cluster's backups are selected and verified.
+                let isOptional = BackupSource.explicitTarget(typed.values) != nil && !typed.values.isSet("file")
+                let isAbsent = try isOptional && (FileSystem.statusIfExists(path)?.size ?? 0) == 0
+                return try act(typed, try BackupSource(typed.values, isAbsent ? nil : try InventoryFile.read(path)))
+            } catch {
                 TerminalOutput.problem("\(error)", of: typed.name)
                 return 1
             }
@@ -75,83 +76,36 @@ extension Subcommand {
 
 private typealias BackupUsageError = BackupSource.UsageError
 
-/// One command, and the targets it works on.
 private struct BackupCommand {
     let command: ParsedCommand
-    let inventory: Inventory?
     let source: BackupSource
-    var targets: [TargetSettings] { source.targets }
-    var cluster: String? { source.cluster }
-
-    init(_ command: ParsedCommand) throws {
-        self.command = command
-        let isTyped = BackupSource.explicitTarget(command.values) != nil
-        inventory = isTyped ? nil : try InventoryFile.read(command.values.text("file")).inventory
-        source = try BackupSource(command.values, inventory)
-    }
 
     private func given(_ name: String) -> String? { command.values.text(name).isEmpty ? nil : command.values.text(name) }
-
-    // MARK: ls
-
-    func list() throws -> Int32 {
-        var listing = TableOutput(["BACKUP", "TAKEN", "KEYS", "SIZE", "STATE", "READABLE BY", "TARGET"])
-        var lines: [String] = []
-        for settings in targets {
-            let contents = try BackupArchive(BackupTargetFactory.open(settings)).contents(of: cluster)
-            for manifest in contents.manifests.sorted(by: { $0.name.taken < $1.name.taken }) {
-                listing.add(
-                    [
-                        manifest.name.short, "\(manifest.name.taken)", "\(manifest.facts.keys)",
-                        ByteSizeFormatter.format(UInt64(clamping: manifest.stored.bytes)),
-                        manifest.state.label, manifest.isEncrypted ? "\(manifest.recipients.count) keys" : "anyone (not encrypted)",
-                        settings.name,
-                    ],
-                    ["target": .string(settings.name), "manifest": manifest.json])
-                if case .suspect(let why) = manifest.state { lines.append("\(manifest.name.short) is suspect: \(why)") }
-            }
-            if let timeline = contents.newestTimeline, let chain = try? contents.chain(.newest, in: timeline) {
-                let until = contents.heartbeats[timeline]?.moment
-                let last = chain.segments.last?.complete
-                lines.append(
-                    "\(settings.name): \(timeline.cluster) can be restored to any revision up to \(chain.revision ?? 0)"
-                        + ([until, last].compactMap { $0 }.max().map { ", or any point in time up to \($0)" } ?? ""))
-            }
-            lines += contents.unreadable.map { "\(settings.name): \($0)" }
-            for name in contents.incomplete { lines.append("\(settings.name): \(name.short) is being taken, or was interrupted") }
-        }
-        if command.values.asJSON {
-            TerminalOutput.json(["backups": listing.json, "notes": .array(lines.map { .string($0) })])
-            return 0
-        }
-        TerminalOutput.data(listing.isEmpty ? "no backups\n" : listing.text)
-        for line in lines { TerminalOutput.data(line + "\n") }
-        return 0
-    }
 
     // MARK: get
 
     func get() throws -> Int32 {
-        let (archive, contents) = try source.open()
-        let chain = try source.chain(contents, command.arguments.first) { try $0.chain(.backup(try $0.find("latest").name)) }
-        if case .suspect(let why) = chain.base.state { TerminalOutput.error("this backup is suspect: \(why)\n") }
+        let catalog = try source.catalog()
+        let candidates = try source.candidates(catalog, command.arguments.first, usually: nil)
         let identities = try source.identities()
         if command.values.bool("inventory") {
-            let files = try archive.operatorFiles(of: chain.base, with: identities)
+            let (candidate, files) = try catalog.firstIntact(of: candidates, log: { _ in }) { candidate throws(ArchiveError) in
+                try candidate.source.archive.operatorFiles(of: candidate.chain.base, with: identities)
+            }
             guard let file = files.first(where: { $0.name == OperatorBundleFile.inventory }) else {
-                throw BackupUsageError(description: "\(chain.base.name.short) contains no inventory")
+                throw BackupUsageError(description: "\(candidate.chain.base.name.short) contains no inventory")
             }
             let stored = try InventoryDocument(parsing: String(decoding: file.bytes, as: UTF8.self), name: "the backup's inventory")
             var text = try stored.withoutLocalSettings.text
             // A host could have added its own key, to which the new CAs would then be encrypted.
             if let own = identities.first?.recipient {
-                for other in stored.inventory.backup?.recipients ?? []
+                for other in Set(stored.inventory.backup.map { $0.recipients + $0.caRecipients } ?? []).sorted()
                 where !identities.contains(where: { $0.recipient == AgeRecipient(other) }) {
                     text = text.replacing(other, with: own.description)
                     TerminalOutput.error("spec.backup.encryptTo: \(other) was replaced by your key. Add it again if you know it.\n")
                 }
                 guard
-                    try InventoryDocument(parsing: text).inventory.backup?.recipients.allSatisfy({ key in
+                    try InventoryDocument(parsing: text).inventory.backup.map({ $0.recipients + $0.caRecipients })?.allSatisfy({ key in
                         identities.contains { $0.recipient == AgeRecipient(key) }
                     }) != false
                 else { throw BackupUsageError(description: "the backup's inventory has disguised keys in spec.backup.encryptTo") }
@@ -166,20 +120,21 @@ private struct BackupCommand {
             guard try !FileSystem.exists(path) else {
                 throw BackupUsageError(description: "\(path) exists; choose another name, or remove it")
             }
-            let restored = try archive.restore(chain, with: identities, to: path)
+            let (candidate, restored) = try source.restore(candidates, catalog, to: path)
+            let timeline = candidate.chain.base.name.timeline
             if command.values.asJSON {
                 TerminalOutput.json([
-                    "file": .string(path), "cluster": .string(chain.base.name.timeline.cluster), "revision": .number(restored.revision),
-                    "moment": .string("\(restored.moment)"),
+                    "file": .string(path), "cluster": .string(timeline.cluster), "timeline": .string(ClusterIDText.text(timeline.id)),
+                    "revision": .number(restored.point.revision), "moment": .string("\(restored.point.moment)"),
                 ])
             }
-            TerminalOutput.error(
-                "\(path): \(chain.base.name.timeline.cluster) at revision \(restored.revision), as of \(restored.moment)\n")
+            TerminalOutput.error("\(path): \(timeline.cluster), timeline \(timeline.short), \(restored.point.withAge)\n")
             return 0
         }
-        return try withScratchFile { path in
-            let restored = try archive.restore(chain, with: identities, to: path)
-            return try show(path, restored.revision)
+        return try source.withScratchFile { path in
+            let point = try source.restore(candidates, catalog, to: path).value.point
+            TerminalOutput.error("\(point.withAge)\n")
+            return try show(path, point.revision)
         }
     }
 
@@ -215,92 +170,47 @@ private struct BackupCommand {
         return 0
     }
 
-    // MARK: verify, prune
+    // MARK: pin, prune
 
-    func verify() throws -> Int32 {
-        let (archive, contents) = try source.open()
-        let manifest = try contents.find(command.arguments.first ?? "latest")
-        let identities = try source.identities()
-        guard let binary = MemberProcess.ownBinary() else {
-            throw BackupUsageError(description: "cannot find the covey binary through /proc/self/exe")
+    func setPinned(_ isPinned: Bool) throws -> Int32 {
+        guard let word = command.arguments.first else { throw BackupUsageError(description: "specify a backup; see: covey backup ls") }
+        let catalog = try source.catalog()
+        let name = try catalog.find(word, in: try source.timeline(catalog))
+        var changed: [JSONValue] = []
+        for target in catalog.sources where target.listing.allManifests.contains(where: { $0.name == name }) {
+            try isPinned ? target.archive.target.writeAll(name.pin, []) : target.archive.target.remove(name.pin)
+            TerminalOutput.data("\(target.name): \(name.short) is \(isPinned ? "pinned" : "not pinned")\n")
+            changed.append(.string(target.name))
         }
-        return try withScratchFile { path in
-            let restored = try archive.restore(try contents.chain(.backup(manifest.name)), with: identities, to: path)
-            let testRestore = TestRestore(binary: binary, directory: path + ".trial")
-            let outcome = try blockOn { () async throws(TestRestore.Failure) in
-                try await testRestore.run(
-                    restored.path, revision: manifest.facts.revision, compactRevision: manifest.facts.compactRevision,
-                    usesAuth: manifest.facts.usesAuth)
-            }
-            let isGood = outcome.keys == manifest.facts.keys && manifest.facts.hashKV.map { $0 == outcome.hash } ?? true
-            if command.values.asJSON {
-                TerminalOutput.json([
-                    "backup": .string(manifest.name.short), "isGood": .bool(isGood), "revision": .number(restored.revision),
-                    "keys": .number(outcome.keys), "hashKV": .number(outcome.hash), "expectedKeys": .number(manifest.facts.keys),
-                    "expectedHashKV": manifest.facts.hashKV.map { .number($0) } ?? .null,
-                ])
-            }
-            TerminalOutput.data(
-                "\(manifest.name.short): decrypted and started a member from it: revision \(restored.revision), "
-                    + "\(outcome.keys) keys, hash \(String(outcome.hash, radix: 16))\n")
-            if !isGood {
-                TerminalOutput.error(
-                    "mismatch: the cluster had \(manifest.facts.keys) keys, hash \(String(manifest.facts.hashKV ?? 0, radix: 16))\n"
-                )
-            }
-            return isGood ? 0 : 1
-        }
+        if command.values.asJSON { TerminalOutput.json(["backup": .string(name.short), "targets": .array(changed)]) }
+        return report(catalog.failures)
     }
 
     func prune() throws -> Int32 {
         let dryRun = command.values.bool("dry-run")
-        guard let backupSettings = inventory?.backup else {
-            throw BackupUsageError(description: "pruning needs the inventory's retention policy; specify -f FILE")
+        guard let uid = source.uid, let retention = try InventoryFile.read(command.values.text("file")).inventory.backup?.retention else {
+            throw BackupUsageError(description: "pruning needs an inventory with the cluster's UID and its retention policy")
         }
+        let (catalog, now) = (try source.catalog(), BackupTimestamp(nanoseconds: Int64(Clock.wall())))
         var facts: [JSONValue] = []
-        for settings in targets {
-            let target = try BackupTargetFactory.open(settings)
-            guard let timeline = try BackupArchive(target).contents(of: cluster).newestTimeline else { continue }
-            let now = BackupTimestamp(nanoseconds: Int64(Clock.wall()))
-            let result = try BackupPruner.run(target, timeline, backupSettings.retention, now: now, reallyRemoves: !dryRun)
+        for target in catalog.sources {
+            let result = try BackupPruner.prune(target.archive.target, target.listing, uid: uid, retention, now: now, reallyRemoves: !dryRun)
             facts.append(
                 .object([
-                    .init("target", .string(settings.name)), .init("backups", .array(result.backups.map { .string($0.short) })),
-                    .init("filesWithChanges", .number(result.segments)), .init("refusal", result.refusal.map { .string("\($0)") } ?? .null),
+                    .init("target", .string(target.name)), .init("backups", .array(result.backups.map { .string($0.short) })),
+                    .init("filesWithChanges", .number(result.changeFiles.count)), .init("refusal", result.refusal.map { .string($0) } ?? .null),
                 ]))
-            if let refusal = result.refusal {
-                TerminalOutput.data("\(settings.name): nothing removed: \(refusal)\n")
-                continue
-            }
-            for name in result.backups {
-                TerminalOutput.data("\(settings.name): \(name.short)\(dryRun ? " would be removed" : " removed")\n")
-            }
-            TerminalOutput.data(
-                "\(settings.name): \(result.backups.count) backups and \(result.segments) change files"
-                    + (dryRun ? " would be removed\n" : " removed\n")
-            )
+            let removed = dryRun ? "would be removed" : "removed"
+            for name in result.backups { TerminalOutput.data("\(target.name): \(name.short) \(removed)\n") }
+            let summary = "\(result.backups.count) backups and \(result.changeFiles.count) change files \(removed)"
+            TerminalOutput.data("\(target.name): \(result.refusal.map { "nothing removed: \($0)" } ?? summary)\n")
         }
         if command.values.asJSON { TerminalOutput.json(["isDryRun": .bool(dryRun), "targets": .array(facts)]) }
-        return 0
+        return report(catalog.failures)
     }
 
-    // MARK: Parts
-
-    /// Blocks this thread, which has nothing else to do.
-    private func blockOn<Value: Sendable, Failure: Error>(
-        _ body: @escaping @Sendable () async throws(Failure) -> Value
-    ) throws(Failure) -> Value {
-        let queue = BlockingQueue<Result<Value, Failure>>()
-        Task {
-            do throws(Failure) { queue.push(.success(try await body())) } catch { queue.push(.failure(error)) }
-        }
-        guard let result = queue.takeAll()?.first else { unreachable("the queue is not closed") }
-        return try result.get()
-    }
-
-    private func withScratchFile<Result>(_ body: (String) throws -> Result) throws -> Result {
-        let path = command.values.text("scratch") + "/covey-backup-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
-        defer { FileSystem.removeBestEffort(path) }
-        return try body(path)
+    private func report(_ failures: [String]) -> Int32 {
+        for failure in failures { TerminalOutput.error("! \(failure)\n") }
+        return failures.isEmpty ? 0 : 1
     }
 }

@@ -22,8 +22,8 @@ struct FetchedBackup: Sendable {
     var path: String
     /// For example `918204-20261218T140000Z of near (/srv/backup), with 17 changes after it`.
     var title: String
-    /// The backup contains everything that happened up to this time.
-    var moment: BackupTimestamp
+    var point: RecoveryPoint
+    var timeline: BackupTimeline
     /// The token of the timeline from which the backup comes; empty when unknown.
     var token: String
 
@@ -47,30 +47,28 @@ struct BackupDownloader {
     static func isRequested(_ command: ClusterCommand) -> Bool {
         // An argument that names an existing file means that file.
         if let word = command.words.first, word != "latest", FileSystem.isAccessible(word) { return false }
-        return command.words.first == "latest" || ["target", "identity", "at", "revision"].contains(where: command.values.isSet)
+        return command.words.first == "latest" || ["target", "identity", "at", "revision", "timeline"].contains(where: command.values.isSet)
     }
 
     /// `isForAll`: the whole cluster will be rebuilt from the backup, possibly on new hosts.
     mutating func run(isForAll: Bool) throws -> FetchedBackup {
-        let source = try BackupSource(command.values, command.inventory)
-        let identities = try source.identities()
-        let (archive, contents) = try source.open()
+        let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"))
+        let (identities, catalog) = (try source.identities(), try source.catalog())
         // For a restore, "latest" includes all changes after the last full backup.
-        let chain = try source.chain(contents, command.words.first { $0 != "latest" }) {
-            try $0.chain(.newest, acceptsUnverified: command.values.bool("accept-unverified"))
+        let candidates = try source.candidates(catalog, command.words.first { $0 != "latest" }, usually: .newest)
+        let (first, files) = try catalog.firstIntact(of: candidates, log: { _ in }) { candidate throws(ArchiveError) in
+            try candidate.source.archive.operatorFiles(of: candidate.chain.base, with: identities)
         }
-        if case .suspect(let why) = chain.base.state { events.log("this backup is suspect: \(why)") }
-        let files = try archive.operatorFiles(of: chain.base, with: identities)
+        let chain = first.chain
         let isSameCluster = try checkOrigin(files, of: chain.base.name.short, isForAll: isForAll)
         try FileSystem.makeDirectories(directory.root)
-        let name = chain.base.name.short
-        let path = "\(directory.root)/backup-\(name)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
+        let path = "\(directory.root)/backup-\(chain.base.name.short)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
         // The hosts are enrolled during the download.
         let enrollment = isForAll ? try beginEnrollment(isSameCluster ? files : nil) : nil
         let began = Clock.monotonic()
-        let restored: BackupArchive.Restored
-        do throws(ArchiveError) {
-            restored = try archive.restore(chain, with: identities, to: path) { (_, _) throws(ArchiveError) in
+        let (used, restored): (BackupCatalog.Candidate, BackupArchive.Restored)
+        do {
+            (used, restored) = try source.restore(candidates, catalog, to: path) { (_, _) throws(ArchiveError) in
                 if enrollment?.hasFailed == true { throw .cancelled }
             }
         } catch {
@@ -78,9 +76,10 @@ struct BackupDownloader {
             try enrollment?.wait()
             throw error
         }
-        let changes = restored.changes == 0 ? "" : ", plus \(restored.changes) later changes"
+        let (name, changes) = (used.chain.base.name, restored.changes == 0 ? "" : ", plus \(restored.changes) later changes")
         let backup = FetchedBackup(
-            path: path, title: "\(name) of \(archive.target.title)\(changes)", moment: restored.moment, token: Self.token(files))
+            path: path, title: "\(name.short) of timeline \(name.timeline.short) in \(used.source.archive.target.title)\(changes)",
+            point: restored.point, timeline: name.timeline, token: Self.token(files))
         events.log("fetched \(backup.title)  \(ProgressLog.seconds(Clock.monotonic() - began))")
         do { try enrollment?.wait() } catch {
             backup.remove()

@@ -1,6 +1,8 @@
-// `covey recover apply`: continues the cluster with the data of the member that the plan names.
+// `covey recover apply`: continues the cluster with the data that the plan names.
 
 import AgentAPI
+import Backup
+import BackupModel
 import CLI
 import ClusterIO
 import Crypto
@@ -8,17 +10,18 @@ import JSON
 import Linux
 import Operations
 import Planner
+import Primitives
 import Recovery
 
 extension Subcommand {
     static let applyRecovery = Subcommand.onCluster(
         Command(
-            "apply", "PLAN", "rebuild the cluster from the data of the member that the recovery plan selected",
+            "apply", "PLAN", "rebuild the cluster from the member or the backup that the recovery plan selected",
             description: """
                 Asks for confirmation first. All old data is quarantined, old members can never rejoin, and the revision is
                 bumped so that every watch restarts. Clients are admitted after the other members have rejoined.
                 Exit codes: 0 done, 3 not confirmed, 4 stopped midway, 6 the plan is out of date and nothing was changed.
-                """, options: CommonOptions.standard + [CommonOptions.yes, CommonOptions.exclude, CommonOptions.catchUpTimeout])
+                """, options: CommonOptions.standard + [CommonOptions.yes, CommonOptions.exclude, CommonOptions.catchUpTimeout, CommonOptions.backupIdentity] + CommonOptions.backupLocation)
     ) { command, session throws(OperationError) in
         let path = command.words.first ?? ""
         let plan = try RecoveryPlan(reading: path)
@@ -29,12 +32,51 @@ extension Subcommand {
         try session.exclude(plan.excluded + command.values.list("exclude"))
         let view = try await session.observeForRecovery()
         try session.coordinator.checking { try view.checkRecordIsKnown() }
-        let recovery = try await RecoveryPlanner(session.coordinator).recovery(plan, view)
-        session.console.show(
-            "\(plan.cluster) will be recovered from the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
-                + UnreachableHostsNotice.confirmationText(view))
-        try await session.coordinator.run(recovery, view: view)
+        let planner = RecoveryPlanner(session.coordinator)
+        let notice =
+            "\(plan.cluster) will be recovered from \(plan.source).\n" + plan.losses.map { "  - \($0)\n" }.joined()
+            + UnreachableHostsNotice.confirmationText(view)
+        guard let backup = plan.backup else {
+            let recovery = try await planner.recovery(plan, view)
+            session.console.show(notice)
+            try await session.coordinator.run(recovery, view: view)
+            return 0
+        }
+        try await planner.checkIsCurrent(plan, view)
+        let file = "\(command.directory.root)/backup-\(backup.revision)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
+        do throws(OperationError) {
+            try await command.fetch(backup, to: file, excluding: session.agents.excluded.sorted())
+            let (snapshot, seen) = (try SnapshotFileInfo(file), await planner.lastRevision(view) ?? 0)
+            let bump = try RecoveryPlanner.bump(restored: snapshot.revision, seen: seen, view)
+            var spec = try session.coordinator.newTimeline(on: plan.best.name, view, bump: bump)
+            spec.backup = .init(path: file, sha256: snapshot.sha256, bytes: snapshot.bytes)
+            (spec.parent, spec.branchRevision) = (backup.timeline.rawValue, backup.revision)
+            session.console.show(notice)
+            try await session.coordinator.run(DisasterRecovery(spec), view: view)
+        } catch {
+            // An operation that stopped midway still needs the file to continue.
+            if error.code != 4 { FileSystem.removeBestEffort(file) }
+            throw error
+        }
+        FileSystem.removeBestEffort(file)
         return 0
+    }
+}
+
+extension ClusterCommand {
+    fileprivate func fetch(_ backup: RecoveryPlan.Backup, to path: String, excluding hosts: [String]) async throws(OperationError) {
+        let result = await runBlocking {
+            Result {
+                let source = try BackupSource(values, file, excluded: hosts)
+                let (catalog, timeline) = (try source.catalog(), BackupTimeline(cluster: inventory.name, id: backup.timeline.rawValue))
+                _ = try source.restore(try catalog.candidates(.revision(backup.revision), in: timeline), catalog, to: path)
+            }
+        }
+        guard case .failure(let error) = result else { return }
+        throw OperationError(
+            code: 3,
+            text: "\(error)\nNothing was changed. To recover without the backup, and lose more: "
+                + "\(Remedy.recover.command(file: file.path)) --ignore-backups")
     }
 }
 
@@ -50,6 +92,8 @@ enum UnreachableHostsNotice {
 }
 
 extension RecoveryPlan {
+    var source: String { backup.map { "its backups, up to revision \($0.revision)" } ?? "the data of \(best.name)" }
+
     fileprivate init(reading path: String) throws(OperationError) {
         guard !path.isEmpty else { throw OperationError(code: 2, text: "specify a plan file; covey recover plan writes one") }
         let bytes: [UInt8]

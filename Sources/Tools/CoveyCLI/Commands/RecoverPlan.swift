@@ -19,15 +19,15 @@ extension Subcommand {
             "plan", CommonOptions.inventory,
             "after quorum loss: show each host's data, how to recover without loss, and the expected data loss otherwise",
             description: """
-                Changes nothing. Inspects the data on all hosts, and writes a plan to recover from the most up-to-date member.
+                Changes nothing. Inspects the members' data, quarantined data and all backups, and writes a plan that loses the least.
                 Exit codes: 0 the cluster has quorum, or a plan was written; 3 quorum can be restored without data loss, or no data
                 is left.
                 """,
             options: CommonOptions.standard + [
                 Option("wait", .duration, default: "0s", "First wait this long for hosts to come back on their own."),
                 Option("plan", .text, "The file to write the plan to. Default: recovery-NAME.json."),
-                CommonOptions.exclude,
-            ])
+                Option("ignore-backups", .bool, "Recover from a member even if a backup has newer data."), CommonOptions.exclude,
+            ] + CommonOptions.backupLocation)
     ) { command, session throws(OperationError) in try await RecoverPlanCommand(command: command, session: session).run() }
 }
 
@@ -59,7 +59,7 @@ private struct RecoverPlanCommand {
             let assessment = await planner.assess(view)
             let now = Clock.monotonic()
             let isWhole = assessment.verdict == .hasQuorum(start: [])
-            if now - began >= timeout, !isWhole || wasWhole { return try printAssessment(assessment, view) }
+            if now - began >= timeout, !isWhole || wasWhole { return try await printAssessment(assessment, view) }
             wasWhole = isWhole
             if let line = waiting.line("\(cluster) has no quorum; \(summary(assessment))", at: now) { session.console.log(line) }
             await session.runtime.sleep(.seconds(2))
@@ -88,19 +88,44 @@ private struct RecoverPlanCommand {
 
     // MARK: The assessment
 
-    private func printAssessment(_ assessment: RecoveryAssessment, _ view: ClusterView) throws(OperationError)
-        -> Int32
-    {
+    private func printAssessment(_ assessment: RecoveryAssessment, _ view: ClusterView) async throws(OperationError) -> Int32 {
         let voters = assessment.voters.filter(\.canVote)
         let present = voters.count { $0.offlineState != nil }
         TerminalOutput.data(
             "\(cluster)  NO QUORUM  \(present) of \(voters.count) voters \(present == 1 ? "has" : "have") data, "
                 + "\(assessment.needed) are needed\n\n\(table(assessment))\n")
-        var plan = try planner.plan(assessment, view)
+        var plan: RecoveryPlan
+        if case .hasQuorum = assessment.verdict {
+            plan = try planner.plan(assessment, view)
+        } else {
+            plan = try leastLoss(await RecoverySurvey(command, planner, assessment, view), assessment, view)
+        }
         plan.excluded = command.values.list("exclude")
         guard case .lacks(let count, let names) = assessment.verdict else { return try show(plan, waitingFor: [], 0) }
         let awaited = names.filter { !plan.excluded.contains($0) && view.record?.evicted.contains($0) != true }
         return try show(plan, waitingFor: awaited.count < count ? [] : awaited, count)
+    }
+
+    private func leastLoss(_ survey: RecoverySurvey, _ assessment: RecoveryAssessment, _ view: ClusterView) throws(OperationError)
+        -> RecoveryPlan
+    {
+        let (current, member) = (ClusterID(view.ledger?.timeline.clusterId ?? 0), assessment.best.flatMap { survey.member($0.name) })
+        let ahead = member.flatMap { survey.sources.backup(aheadOf: $0, in: current) }
+        let backup = command.flag("ignore-backups") ? nil : ahead
+        TerminalOutput.data(survey.text(current: current, chosen: backup ?? member))
+        var plan = try planner.plan(assessment, view)
+        if let backup, let member, case .backup(_, let isEncrypted) = backup.kind {
+            plan.backup = .init(timeline: backup.timeline, revision: backup.revision)
+            plan.losses = [
+                "The \(backup.name) reaches revision \(backup.revision), and \(plan.best.name) only \(member.revision)."
+                    + (isEncrypted ? " It needs a decryption key; without one, plan again with --ignore-backups." : ""),
+                "Data loss: unknown since \(UTCTime.stamp(backup.time.bounded)) UTC. Any later writes are lost.",
+            ]
+        } else if let ahead, let member {
+            plan.losses.insert("CERTAIN DATA LOSS: revisions \(member.revision + 1) to \(ahead.revision), which the \(ahead.name) has.", at: 0)
+        }
+        if !survey.problems.isEmpty { plan.losses.append("Not every source could be used (see above), so a better one may exist.") }
+        return plan
     }
 
     private func table(_ assessment: RecoveryAssessment) -> String {
@@ -126,6 +151,13 @@ private struct RecoverPlanCommand {
 
     // MARK: The plan
 
+    private var backupArguments: String {
+        let given = CommonOptions.backupLocation.filter { command.values.isSet($0.name) }.map { option in
+            " --\(option.name)" + (option.name == "accept-unsigned" ? "" : " " + command.values.text(option.name))
+        }
+        return given.joined() + (command.inventory.backup?.recipients.isEmpty == true ? "" : " --identity KEY-FILE")
+    }
+
     private func show(_ plan: RecoveryPlan, waitingFor names: [String], _ count: Int) throws(OperationError) -> Int32 {
         let path = command.values.text("plan").isEmpty ? "recovery-\(cluster).json" : command.values.text("plan")
         do throws(SystemError) { try FileSystem.write(Array(PrettyJSON.text(plan.json).utf8), to: path, mode: 0o600) } catch {
@@ -150,8 +182,8 @@ private struct RecoverPlanCommand {
                 """)
         }
         TerminalOutput.data(
-            "\(cluster) can be recovered from the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
-                + "Nothing was changed. To execute the plan: covey recover apply \(path) \(fileArgument)\n")
+            "\(cluster) can be recovered from \(plan.source).\n" + plan.losses.map { "  - \($0)\n" }.joined()
+                + "Nothing was changed. To execute the plan: covey recover apply \(path) \(fileArgument)\(plan.backup == nil ? "" : backupArguments)\n")
         return 0
     }
 }

@@ -1,6 +1,7 @@
 // `covey restore`: continues a cluster from a backup, on its old hosts or on new ones. Their old data is quarantined.
 
 import AgentAPI
+import BackupModel
 import CLI
 import ClusterIO
 import CoveyClient
@@ -18,7 +19,6 @@ extension CommonOptions {
     static let restoring =
         standard + [
             yes, exclude, catchUpTimeout,
-            Option("from-cluster", .text, "The UID of the cluster that the backup belongs to, if it is not the inventory's."),
             Option("to", .text, "The inventory of the hosts to restore to, if it is not --file."),
             Option("dry-run", .bool, "Only show what would be lost or restored."),
             Option(
@@ -85,10 +85,10 @@ extension Subcommand {
             // This machine cannot query the hosts yet.
             if TerminalOutput.isJSONMode.isSet {
                 TerminalOutput.json([
-                    "cluster": .string(command.inventory.name), "backup": .string(backup.title), "moment": .string("\(backup.moment)"),
+                    "cluster": .string(command.inventory.name), "backup": .string(backup.title), "moment": .string("\(backup.point.moment)"),
                 ])
             }
-            TerminalOutput.data("\(command.inventory.name) would be restored from \(backup.title), as it was at \(backup.moment)\n")
+            TerminalOutput.data("\(command.inventory.name) would be restored from \(backup.title): \(backup.point.withAge)\n")
             code = 0
         } else {
             code = downloader.command.run { command, session throws(OperationError) in
@@ -158,6 +158,7 @@ private struct RestoreBackupCommand {
         session.console.show(text)
         var spec = try session.coordinator.newTimeline(on: host.name, view, bump: bump)
         (spec.backup, spec.apiServers) = (.init(path: path, sha256: backup.sha256, bytes: backup.bytes), apiServers)
+        (spec.parent, spec.branchRevision) = (fetched?.timeline.id ?? 0, backup.revision)
         if view.record == nil { spec.ended = fetched?.token ?? "" }
         try await session.coordinator.run(DisasterRecovery(spec), view: view)
         session.console.log(
@@ -240,7 +241,7 @@ private struct RestoreBackupCommand {
     private func lossSummary(_ backup: SnapshotFileInfo, _ path: String, _ seen: Int64?, _ view: ClusterView, _ host: String)
         -> String
     {
-        let age = fetched.map { "its data is as of \($0.moment)" } ?? "the file was written at \(UTCTime.stamp(backup.written)) UTC"
+        let age = fetched.map { "it reaches \($0.point.withAge)" } ?? "the file was written at \(UTCTime.stamp(backup.written)) UTC"
         var lines = [
             "\(fetched?.title ?? path) holds revision \(backup.revision), \(backup.records) records, \(backup.bytes >> 10) KiB; \(age)."
         ]

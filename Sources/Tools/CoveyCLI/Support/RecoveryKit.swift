@@ -67,7 +67,7 @@ struct RecoveryKit {
             guard try !PKIFileSystem.exists(export.path) else {
                 throw OperationError(code: 3, text: "\(export.path) already exists and will not be overwritten")
             }
-            if recipients.isEmpty { export.recipients = (command.inventory.backup?.recipients ?? []).compactMap { AgeRecipient($0) } }
+            if recipients.isEmpty { export.recipients = (command.inventory.backup?.caRecipients ?? []).compactMap { AgeRecipient($0) } }
             if export.recipients.isEmpty {
                 let identity = AgeIdentity.generate()
                 (export.identity, export.recipients) = (identity, [identity.recipient])

@@ -1,0 +1,115 @@
+// The backups of one cluster in all its targets. It chooses the timeline and the target, and falls back on another copy of the same data.
+
+import BackupModel
+import Crypto
+import Linux
+
+package final class BackupCatalog {
+    package struct Source {
+        package var name: String
+        package var archive: BackupArchive
+        package var listing: BackupListing
+
+        package init(name: String, _ archive: BackupArchive, _ listing: BackupListing) {
+            (self.name, self.archive, self.listing) = (name, archive, listing)
+        }
+    }
+
+    package struct Candidate {
+        package var source: Source
+        package var chain: RestoreChain
+    }
+
+    package var sources: [Source] = []
+    /// Why other targets cannot be listed.
+    package var failures: [String] = []
+
+    package init() {}
+
+    /// Includes backups that are not authenticated, so that an older timeline is never taken for the newest one without notice.
+    package var history: TimelineHistory { TimelineHistory(sources.flatMap(\.listing.allManifests)) }
+
+    /// Finds a timeline by the beginning of its ID.
+    package func timeline(_ text: String) throws(ArchiveError) -> BackupTimeline {
+        let found = history.entries.map(\.timeline).filter { ClusterIDText.text($0.id).hasPrefix(text) }
+        guard found.count == 1 else { throw .failed("\(found.isEmpty ? "no" : "more than one") timeline is \(text); see: covey backup ls") }
+        return found[0]
+    }
+
+    /// Finds a full backup by user input: `latest`, a revision, or the beginning of its name.
+    package func find(_ text: String, in timeline: BackupTimeline? = nil) throws(ArchiveError) -> BackupName {
+        if text == "latest", let newest = try candidates(.newest, in: timeline).map(\.chain.base.name).max() { return newest }
+        let all = Set(sources.flatMap(\.listing.allManifests).map(\.name)).filter { timeline == nil || $0.timeline == timeline }.sorted()
+        let exact = all.filter { $0.description == text || "\($0.revision)" == text }
+        let found = exact.isEmpty ? all.filter { $0.short.hasPrefix(text) } : exact
+        guard let last = found.last else { throw .failed("there is no backup \(text); see: covey backup ls") }
+        guard found.allSatisfy({ $0.timeline == last.timeline && $0.revision == last.revision }) else {
+            throw .failed("\(text) matches several backups: " + found.map(\.short).joined(separator: ", ") + "; use a longer prefix")
+        }
+        return last
+    }
+
+    /// The ways to reach a point, the most promising first. There is at least one.
+    package func candidates(
+        _ point: RestoreChain.RestorePoint, in chosen: BackupTimeline? = nil, acceptsUnverified: Bool = false
+    ) throws(ArchiveError) -> [Candidate] {
+        guard let timeline = chosen ?? history.timeline(at: point) else {
+            throw .failed(failures.isEmpty ? "there are no backups; see: covey backup ls" : failures.joined(separator: "\n"))
+        }
+        var found = sources.flatMap { source in
+            source.listing.chains(to: point, in: timeline, acceptsUnverified: acceptsUnverified).map { Candidate(source: source, chain: $0) }
+        }
+        guard !found.isEmpty else { throw whyNoBase(timeline, point) }
+        if point == .newest {
+            // A target or an older backup that has less must not stand in for a damaged one.
+            let revision = found.map(\.chain.promised.revision).max() ?? 0
+            for index in found.indices { found[index].chain.promised.revision = revision }
+            return found.sorted { ($0.chain.reach, $0.chain.base.name) > ($1.chain.reach, $1.chain.base.name) }
+        }
+        return found.sorted { $0.chain.base.name > $1.chain.base.name }
+    }
+
+    private func whyNoBase(_ timeline: BackupTimeline, _ point: RestoreChain.RestorePoint) -> ArchiveError {
+        let id = ClusterIDText.text(timeline.id)
+        let rejected = sources.flatMap(\.listing.rejected).filter { backup in
+            switch point {
+            case .backup(let name): backup.manifest.name == name
+            case .revision(let revision): backup.manifest.name.timeline == timeline && backup.manifest.facts.revision <= revision
+            case .moment(let moment): backup.manifest.name.timeline == timeline && backup.manifest.taken <= moment
+            case .newest: backup.manifest.name.timeline == timeline
+            }
+        }
+        if let last = rejected.last {
+            return .failed(
+                "backup \(last.manifest.name.short) of timeline \(id) is not authenticated: \(last.reason). Anyone who can write to the "
+                    + "target could have forged it.\nImport the newest recovery kit (covey kit import FILE), or choose another timeline "
+                    + "(covey backup ls, --timeline ID). Only if you trust the target, add: --accept-unsigned")
+        }
+        guard let oldest = sources.flatMap({ $0.listing.bases(of: timeline) }).min(by: { $0.name < $1.name }) else {
+            return .failed("timeline \(id) has no verified backup. Add --accept-unverified or --timeline ID; see: covey backup ls")
+        }
+        return .failed(
+            "timeline \(id) can be restored from \(oldest.taken), revision \(oldest.facts.revision), and not before; see: covey backup ls")
+    }
+
+    /// Returns the result for the first candidate that works. If none does, throws the error of the one that got furthest.
+    package func firstIntact<Value>(
+        of candidates: [Candidate], log: (String) -> Void, _ body: (Candidate) throws(ArchiveError) -> Value
+    ) throws(ArchiveError) -> (candidate: Candidate, value: Value) {
+        var errors: [ArchiveError] = []
+        for candidate in candidates {
+            do throws(ArchiveError) {
+                let value = try body(candidate)
+                for (failed, error) in zip(candidates, errors) { log("\(failed.source.name) was not used: \(error.cause)") }
+                return (candidate, value)
+            } catch {
+                switch error {
+                case .disk, .cancelled: throw error
+                default: errors.append(error)
+                }
+            }
+        }
+        let furthest = errors.compactMap { error in error.reach.map { (error: error, reach: $0) } }.max { $0.reach < $1.reach }
+        throw furthest?.error ?? errors.first ?? .failed("there are no backups")
+    }
+}

@@ -1,0 +1,133 @@
+// What one target has of one cluster, by timeline.
+
+import Primitives
+
+package struct BackupListing: Sendable {
+    /// A backup that is not used, because its signature is missing or cannot be verified.
+    package struct Rejected: Sendable {
+        package var manifest: BackupManifest
+        package var reason: String
+
+        package init(_ manifest: BackupManifest, reason: String) { (self.manifest, self.reason) = (manifest, reason) }
+    }
+
+    package var manifests: [BackupManifest] = []
+    package var rejected: [Rejected] = []
+    package var changeFiles: [ChangeFileName] = []
+    package var heartbeats: [BackupTimeline: ChangeSegmentHeader] = [:]
+    package var pinned: Set<BackupName> = []
+    /// Backups without a manifest, which are being taken now or were interrupted.
+    package var incomplete: [BackupName] = []
+    /// Why manifests cannot be read.
+    package var unreadable: [String] = []
+    /// The size of each file, by its name.
+    package var sizes: [String: Int64] = [:]
+    /// The UIDs of other clusters with the same name, whose backups were left out.
+    package var otherClusters: Set<String> = []
+
+    package init() {}
+
+    package var allManifests: [BackupManifest] { manifests + rejected.map(\.manifest) }
+
+    /// Leaves out the timelines of other clusters. Those of release 0.1 name no cluster, and stay.
+    package mutating func keep(uid: String) {
+        let named = allManifests.filter { !$0.uid.isEmpty }
+        let foreign = Set(named.map(\.name.timeline)).subtracting(named.filter { $0.uid == uid }.map(\.name.timeline))
+        otherClusters = Set(named.filter { foreign.contains($0.name.timeline) }.map(\.uid))
+        manifests.removeAll { foreign.contains($0.name.timeline) }
+        rejected.removeAll { foreign.contains($0.manifest.name.timeline) }
+        changeFiles.removeAll { foreign.contains($0.timeline) }
+        incomplete.removeAll { foreign.contains($0.timeline) }
+    }
+
+    package func runs(of timeline: BackupTimeline) -> [ChangeRun] { ChangeRun.all(changeFiles.filter { $0.timeline == timeline }) }
+
+    /// The backups of a timeline that a restore may start from, the oldest first.
+    package func bases(of timeline: BackupTimeline, acceptsUnverified: Bool = false) -> [BackupManifest] {
+        manifests.filter { $0.name.timeline == timeline && (acceptsUnverified ? !$0.state.isSuspect : $0.state.isVerified) }
+            .sorted { $0.name < $1.name }
+    }
+
+    /// The ways to reach the point: from the last backup before it, and from the one before that, in case the last is damaged.
+    package func chains(to point: RestoreChain.RestorePoint, in timeline: BackupTimeline, acceptsUnverified: Bool = false) -> [RestoreChain]
+    {
+        var bases = bases(of: timeline, acceptsUnverified: acceptsUnverified)
+        switch point {
+        case .backup(let name): bases = manifests.filter { $0.name == name }
+        case .revision(let revision): bases.removeAll { $0.facts.revision > revision }
+        case .moment(let moment): bases.removeAll { $0.taken > moment }
+        case .newest: break
+        }
+        let runs = runs(of: timeline)
+        return bases.suffix(2).reversed().map { RestoreChain(point, base: $0, runs: runs, heartbeat: heartbeats[timeline]) }
+    }
+
+    /// The periods of a timeline in which every moment can be restored, according to the names of the files.
+    package func periods(of timeline: BackupTimeline) -> [(from: RecoveryPoint, to: RecoveryPoint)] {
+        let runs = runs(of: timeline)
+        var periods: [(from: RecoveryPoint, to: RecoveryPoint)] = []
+        for base in bases(of: timeline) {
+            let start = RecoveryPoint(revision: base.facts.revision, moment: base.taken)
+            let reach = RestoreChain(.newest, base: base, runs: runs, heartbeat: heartbeats[timeline]).reach
+            if let last = periods.last, last.to.revision >= start.revision, last.to.moment >= base.name.taken {
+                periods[periods.count - 1].to.advance(to: reach.revision, reach.moment)
+            } else {
+                periods.append((start, reach))
+            }
+        }
+        return periods
+    }
+}
+
+/// The timelines of a cluster, in the order in which they began.
+package struct TimelineHistory: Sendable {
+    package struct Entry: Sendable {
+        package var timeline: BackupTimeline
+        package var started: BackupTimestamp
+        package var branch: BackupManifest.Branch?
+        /// The lowest revision of its backups.
+        var firstRevision: Int64
+    }
+
+    package let entries: [Entry]
+
+    package init(_ manifests: [BackupManifest]) {
+        var remaining = Dictionary(grouping: manifests, by: \.name.timeline).map { timeline, backups in
+            let oldest = backups.min { $0.name < $1.name } ?? backups[0]
+            return Entry(
+                timeline: timeline, started: oldest.timelineStarted ?? oldest.taken, branch: oldest.branch,
+                firstRevision: oldest.facts.revision)
+        }.sorted { ($0.started, $0.firstRevision) < ($1.started, $1.firstRevision) }
+        var ordered: [Entry] = []
+        // A parent comes before its children, whatever the clocks said.
+        while !remaining.isEmpty {
+            let index = remaining.firstIndex { entry in !remaining.contains { $0.timeline.id == entry.branch?.parent } }
+            ordered.append(remaining.remove(at: index ?? 0))
+        }
+        entries = ordered
+    }
+
+    /// The timeline that the cluster was on at that point. For a point before all backups, the first one.
+    package func timeline(at point: RestoreChain.RestorePoint) -> BackupTimeline? {
+        switch point {
+        case .backup(let name): name.timeline
+        case .newest: entries.last?.timeline
+        case .revision(let revision): (entries.last { $0.firstRevision <= revision } ?? entries.first)?.timeline
+        case .moment(let moment): (entries.last { $0.started <= moment } ?? entries.first)?.timeline
+        }
+    }
+
+    /// Each timeline with its depth in the tree, below its parent.
+    package var tree: [(entry: Entry, depth: Int)] {
+        var rows: [(entry: Entry, depth: Int)] = []
+        for entry in entries {
+            guard let parent = rows.firstIndex(where: { $0.entry.timeline.id == entry.branch?.parent }) else {
+                rows.append((entry, 0))
+                continue
+            }
+            let depth = rows[parent].depth
+            rows.insert((entry, depth + 1), at: rows[(parent + 1)...].firstIndex { $0.depth <= depth } ?? rows.count)
+        }
+        return rows
+    }
+}

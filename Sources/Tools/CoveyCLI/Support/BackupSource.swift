@@ -1,0 +1,185 @@
+// Where a command finds backups: in the targets of an inventory, or at a location given on the command line.
+
+import AgentAPI
+import Backup
+import BackupModel
+import BackupTargets
+import CLI
+import Certificates
+import ClusterIO
+import Crypto
+import Inventory
+import Linux
+import Operations
+import Planner
+import Primitives
+
+struct BackupSource: Sendable {
+    struct UsageError: Error, CustomStringConvertible { var description: String }
+
+    let values: OptionValues
+    let targets: [TargetSettings]
+    /// The name and the UID of the cluster whose backups are wanted; nil for any.
+    let cluster: String?
+    let uid: String?
+    private let trust: BackupTrust
+    /// Nil unless this is an operator's machine and the targets are the inventory's.
+    private let agents: AgentPool?
+
+    /// The settings for a location given on the command line; nil when a target's name or nothing was given.
+    static func explicitTarget(_ values: OptionValues) -> TargetSettings? {
+        guard values.option("target") != nil, let place = TargetSettings.location(values.text("target")) else { return nil }
+        var settings = TargetSettings(name: "given", place: place)
+        func given(_ name: String) -> String? { values.text(name).isEmpty ? nil : values.text(name) }
+        (settings.endpoint, settings.trustedCA, settings.credentials) = (given("endpoint"), given("trusted-ca"), given("credentials"))
+        settings.region = values.text("region")
+        return settings
+    }
+
+    /// `file` may be nil when a location is given on the command line. `excluded` hosts are neither contacted nor believed.
+    init(_ values: OptionValues, _ file: InventoryFile?, excluded: [String] = []) throws {
+        func given(_ name: String) -> String? { values.option(name) != nil && !values.text(name).isEmpty ? values.text(name) : nil }
+        self.values = values
+        cluster = given("cluster") ?? file?.inventory.name
+        uid = given("from-cluster") ?? (cluster == file?.inventory.name ? file?.inventory.uid : nil)
+        let acceptsUnsigned = values.option("accept-unsigned") != nil && values.bool("accept-unsigned")
+        var (cas, distrusted, agents) = ([Certificate](), excluded, AgentPool?.none)
+        if let file, let uid, uid == file.inventory.uid {
+            let directory = try StateDirectory(values.text("state-dir"), of: file.inventory)
+            let (own, onHost) = (CallerIdentity.toAgents(directory), FileSystem.parent(of: file.path) + "/" + BackupCredentials.fileName)
+            distrusted += try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord()?.evicted ?? []
+            if ClusterCAs.areOnThisMachine(directory) {
+                let store = try CAStore(directory.pki, .agent)
+                cas = try Certificate.chain(pem: store.bundle) + store.backupCAs()
+            } else if FileSystem.mayExist(own.trustedCA) {
+                cas = try Certificate.load(own.trustedCA)
+            } else if FileSystem.isAccessible(onHost) {
+                let trust = try BackupCredentials(try FileSystem.read(onHost), source: onHost).trust
+                (cas, distrusted) = (trust.cas, distrusted + trust.distrustedHosts)
+            }
+            if FileSystem.mayExist(own.certificate) { agents = AgentPool(uid: uid, file.inventory, GRPCAgentTransport(own)) }
+            agents?.exclude(distrusted)
+        }
+        trust = BackupTrust(cas: cas, distrustedHosts: distrusted, acceptsUnsigned: acceptsUnsigned)
+        if let typed = Self.explicitTarget(values) {
+            (targets, self.agents) = ([typed], nil)
+            return
+        }
+        let (wanted, known) = (given("target"), file?.inventory.backup?.targets ?? [])
+        guard !known.isEmpty else {
+            throw UsageError(description: "the inventory has no backup target (spec.backup.targets); specify one: --target LOCATION")
+        }
+        (targets, self.agents) = (known.filter { wanted == nil || $0.name == wanted }, agents)
+        guard targets.isEmpty, let wanted else { return }
+        let names = known.map(\.name).joined(separator: ", ")
+        throw UsageError(
+            description: "\(wanted) is neither a target in the inventory (\(names)) nor a valid location: \(TargetSettings.allowed)")
+    }
+
+    /// Lists all targets. A directory that has no backups on this machine is looked for on each host.
+    func catalog() throws -> BackupCatalog {
+        let catalog = BackupCatalog()
+        func add(_ name: String, _ open: () throws -> any BackupTarget) {
+            do {
+                let archive = BackupArchive(try open(), trust)
+                catalog.sources.append(.init(name: name, archive, try archive.listing(of: cluster, uid: uid)))
+            } catch { catalog.failures.append("\(error)") }
+        }
+        for settings in targets {
+            if case .directory(let path) = settings.location, let agents, let cluster, !FileSystem.isAccessible("\(path)/\(cluster)") {
+                for host in agents.hosts { add("\(settings.name)@\(host)") { HostDirectoryTarget(settings, on: host, agents) } }
+            } else {
+                add(settings.name) { try BackupTargetFactory.open(settings) }
+            }
+        }
+        if trust.acceptsUnsigned { TerminalOutput.error("! signatures are not checked, so the target could have forged these backups\n") }
+        return catalog
+    }
+
+    func identities() throws -> [AgeIdentity] {
+        let path = values.text("identity")
+        return path.isEmpty ? [] : try AgeIdentity.load(path)
+    }
+
+    func timeline(_ catalog: BackupCatalog) throws -> BackupTimeline? {
+        values.isSet("timeline") ? try catalog.timeline(values.text("timeline")) : nil
+    }
+
+    /// What the user asked for: a backup by name, or the cluster's state at a time or revision. Nil for `usually` is the latest full backup.
+    func candidates(_ catalog: BackupCatalog, _ word: String?, usually: RestoreChain.RestorePoint?) throws -> [BackupCatalog.Candidate] {
+        let clusters = Set(catalog.sources.flatMap(\.listing.allManifests).map { "\($0.name.timeline.cluster) \($0.uid)" }).sorted()
+        guard uid != nil || values.isSet("timeline") || clusters.count <= 1 else {
+            throw UsageError(
+                description: "the target has backups of several clusters: \(clusters.joined(separator: ", ")). Choose one: --from-cluster UID")
+        }
+        if let other = catalog.sources.flatMap(\.listing.otherClusters).first, catalog.history.entries.isEmpty {
+            throw UsageError(description: "the target has only backups of another cluster with this name. To use them, add: --from-cluster \(other)")
+        }
+        for failure in catalog.failures where !catalog.history.entries.isEmpty { TerminalOutput.error("! may have newer data: \(failure)\n") }
+        let (timeline, point) = (try timeline(catalog), try restorePoint())
+        if let word, point != nil { throw UsageError(description: "--at and --revision select the backup automatically; omit \(word)") }
+        let wanted = try point ?? (word == nil ? usually : nil) ?? .backup(try catalog.find(word ?? "latest", in: timeline))
+        let found = try catalog.candidates(wanted, in: timeline, acceptsUnverified: values.bool("accept-unverified"))
+        if case .suspect(let why) = found[0].chain.base.state { TerminalOutput.error("! this backup is suspect: \(why)\n") }
+        return found
+    }
+
+    /// Writes a snapshot file from the first candidate that is intact.
+    func restore(
+        _ candidates: [BackupCatalog.Candidate], _ catalog: BackupCatalog, to path: String, progress: BackupArchive.Progress = { _, _ in }
+    ) throws -> (candidate: BackupCatalog.Candidate, value: BackupArchive.Restored) {
+        let identities = try identities()
+        let result = try catalog.firstIntact(of: candidates, log: { TerminalOutput.error("! \($0)\n") }) { candidate throws(ArchiveError) in
+            try candidate.source.archive.restore(candidate.chain, with: identities, to: path, progress: progress)
+        }
+        if result.value.isEarlier {
+            TerminalOutput.error("! no host was recording changes at the requested time, so the data is that of \(result.value.point.moment)\n")
+        }
+        return result
+    }
+
+    func withScratchFile<Result>(_ body: (String) throws -> Result) throws -> Result {
+        let path = values.text("scratch") + "/covey-backup-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
+        defer { FileSystem.removeBestEffort(path) }
+        return try body(path)
+    }
+
+    private func restorePoint() throws -> RestoreChain.RestorePoint? {
+        let (revision, text) = (values.integer("revision"), values.text("at"))
+        guard !text.isEmpty else { return values.isSet("revision") ? .revision(revision) : nil }
+        guard let moment = BackupTimestamp.parse(text) else {
+            throw UsageError(
+                description: "\"\(text)\" is not a valid time; include the time zone: 2026-12-18T14:03:20Z, or 2026-12-18T15:03:20+01:00")
+        }
+        return .moment(moment)
+    }
+}
+
+extension RecoveryPoint {
+    /// Only its age shows that a target is withholding newer data.
+    var withAge: String { "\(self) (\(ClusterReport.shortAge(max(0, Int64(Clock.wall() / 1_000_000_000) - moment.seconds))) ago)" }
+}
+
+extension CommonOptions {
+    static let scratch = Option("scratch", .text, default: "/var/tmp", "Directory with space for a temporary copy of the data.")
+    static let backupTimeline = Option("timeline", .text, "The timeline, by its ID in `covey backup ls`. Default: the one that had the data.")
+    static let backupLocation = [
+        Option(
+            "target", .text,
+            "Backup target: a name from the inventory, or a location: /DIRECTORY, s3://BUCKET/PREFIX, sftp://USER@HOST/PATH."),
+        Option("endpoint", .text, "Address of the S3-compatible store, https://HOST:PORT. Not needed for Amazon S3."),
+        Option("region", .text, default: "us-east-1", "The region of the bucket."),
+        Option("trusted-ca", .text, "CA bundle that verifies the store's certificate."),
+        Option("credentials", .text, "Credentials file, when --target is a location."),
+        Option("from-cluster", .text, "The UID of the cluster that the backup belongs to, if it is not the inventory's."),
+        Option("accept-unsigned", .bool, "Do not check signatures, for lack of a recovery kit. The target could have forged the data."),
+    ]
+    static let backupIdentity = Option(
+        "identity", .text, shorthand: "i", "Identity file that decrypts backups, as written by `age-keygen`.")
+    static let backupPointInTime = [
+        Option("at", .text, "Recover the data as of this point in time, for example 2026-12-18T14:03:20Z."),
+        Option("revision", .integer(bits: 64), "Recover the data as of this revision."),
+        Option("accept-unverified", .bool, "Accept a backup that has not been verified by a test restore."),
+        backupTimeline,
+    ]
+}

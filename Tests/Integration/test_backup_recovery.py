@@ -1,0 +1,316 @@
+"""Backups with real agents: restores against a reference history, a hostile target, recovery from a backup, and the guides' commands."""
+
+import dataclasses
+import datetime
+import json
+import os
+import pathlib
+import random
+import re
+import shlex
+import shutil
+
+import pytest
+
+from harness import ROOT
+from harness.addresses import free_ports
+from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Deployment, Machine, Process, until
+
+LOGIN = "--user=root:secret"
+
+
+def now():
+    return datetime.datetime.now(datetime.timezone.utc)
+
+
+def text(moment):
+    return moment.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+
+
+def add_key(machine):
+    (machine.directory / "key.txt").touch(0o600)
+    (machine.directory / "key.txt").write_text(AGE_IDENTITY)
+
+
+class BackedUpCluster(Deployment):
+    """A cluster with authentication, which uploads its changes every second."""
+
+    def __init__(self, env, directory, target=None, retention="{}"):
+        self.target = target or pathlib.Path(directory, "target")
+        self.target.mkdir(parents=True, exist_ok=True)
+        backup = "{targets: {near: %s}, encryptTo: [%s], changes: 1s, retention: %s}" % (self.target, AGE_RECIPIENT, retention)
+        super().__init__(env, directory, backup=backup, auth="{enabled: true}")
+        add_key(self.operator)
+        self.bootstrap()
+        self.back_up()
+
+    def back_up(self):
+        # The command refuses until the workers have chosen the host that takes backups.
+        until(lambda: self.operator.covey("backup", "now", "--timeout", "2m", code=(0, 1, 3)).code == 0, "no backup was taken")
+
+    def backup_host(self):
+        def takes_backups(host):
+            report = host.root / "var/lib/covey-backup/main/report.json"
+            return host.server_pid() and report.exists() and json.loads(report.read_text())["isTaking"]
+        return until(lambda: next(filter(takes_backups, self.hosts), None), "no host takes the backups")
+
+    def wait_until_uploaded(self):
+        """Waits until the target has everything that has happened so far. An idle cluster would say so only after a while."""
+        since = now()
+
+        def is_uploaded():
+            timeline = "%016x" % json.loads(self.operator.ctl("put", "tick", "", "-w", "json").stdout)["header"]["cluster_id"]
+            periods = json.loads(self.operator.covey("backup", "ls", "-o", "json").stdout)["timelines"]
+            return any(period["id"] == timeline and datetime.datetime.fromisoformat(period["to"]) > since for period in periods)
+        until(is_uploaded, "the changes do not reach the target")
+
+    def change_files(self):
+        return sorted(self.target.glob("main/*/changes/*.changes"))
+
+
+def contents(ctl):
+    """Everything that a restore must bring back."""
+    pairs = json.loads(ctl("get", "--prefix", "data/", "-w", "json").stdout).get("kvs", [])
+    leases = ctl("lease", "list").stdout.splitlines()[1:]
+    return {
+        "keys": pairs,
+        "leases": sorted(re.sub(r"remaining\(.*?\)", "", ctl("lease", "timetolive", lease, "--keys").stdout.partition(", attached")[0]) for lease in leases),
+        "users": [ctl("user", "get", user).stdout for user in ctl("user", "list").stdout.split()],
+        "roles": [ctl("role", "get", role).stdout for role in ctl("role", "list").stdout.split()],
+        "authentication": ctl("auth", "status").stdout.splitlines()[0]}
+
+
+def restored_contents(cluster, *point):
+    """Starts a member from the backups, and reads it."""
+    operator, (client, peer) = cluster.operator, free_ports(2)
+    operator.covey("backup", "get", *point, "--to", "restored.db", "-i", "key.txt")
+    operator.run("covey", "util", "snapshot", "restore", "restored.db", "--data-dir", "restored")
+    url = "http://127.0.0.1:%d" % client
+    server = Process(
+        [cluster.binary, "server", "--data-dir", operator.directory / "restored", "--listen-client-urls", url, "--advertise-client-urls", url,
+         "--listen-peer-urls", "http://127.0.0.1:%d" % peer], cluster.directory / "restored.log")
+    try:
+        return contents(lambda *words: operator.run("covey", "ctl", "--endpoints", url, "--dial-timeout=60s", "--command-timeout=60s", LOGIN, *words))
+    finally:
+        server.kill()
+        shutil.rmtree(operator.directory / "restored")
+        (operator.directory / "restored.db").unlink()
+
+
+@dataclasses.dataclass
+class Reference:
+    moment: str
+    contents: dict
+
+
+def change_randomly(operator, generator):
+    number = generator.randrange(10**9)
+    leases = operator.ctl("lease", "list").stdout.splitlines()[1:]
+    users = [user for user in operator.ctl("user", "list").stdout.split() if user != "root"]
+    key = "data/%02d" % generator.randrange(8)
+    operator.ctl("put", key, number, *(["--lease", generator.choice(leases)] if leases and number % 2 else []))
+    operator.ctl("del", "data/%02d" % generator.randrange(16))
+    if leases and generator.random() < 0.4:
+        operator.ctl("lease", "revoke", generator.choice(leases))
+    else:
+        operator.ctl("lease", "grant", 10_000 + number % 1000)
+    if users and generator.random() < 0.4:
+        operator.ctl("user", "delete", generator.choice(users))
+    else:
+        operator.ctl("role", "add", "role%d" % number)
+        operator.ctl("role", "grant-permission", "role%d" % number, "read", key)
+        operator.ctl("user", "add", "user%d" % number, "--no-password")
+        operator.ctl("user", "grant-role", "user%d" % number, "role%d" % number)
+
+
+@pytest.mark.thorough
+def test_every_moment_on_every_timeline_is_restored_exactly(env, directory):
+    seed = int(os.environ.get("SEED") or random.randrange(10**9))
+    print("SEED=%d" % seed)
+    generator, history = random.Random(seed), []
+    # Only the point-in-time window keeps anything.
+    cluster = BackedUpCluster(env, directory, retention="{hourly: 0, daily: 0, monthly: 0}")
+    operator, voters = cluster.operator, ["n1", "n2", "n3"]
+    operator.run("sh", "-c", "echo secret | covey ctl user passwd root --interactive=false", variables=operator.client_variables())
+
+    def compact():
+        operator.ctl("compact", operator.status()["revision"])
+
+    def fail_over():
+        cluster.backup_host().start()
+
+    def replace():
+        operator.covey("member", "replace", "n1", "n4", "--yes")
+        voters[0] = "n4"
+
+    def restore():
+        earlier = generator.choice(history)
+        operator.covey("restore", "--at", earlier.moment, "-i", "key.txt", "--yes")
+        assert contents(operator.ctl) == earlier.contents
+
+    events = [compact, fail_over, replace, restore, restore, cluster.back_up, cluster.back_up]
+    for event in generator.sample(events, len(events)):
+        change_randomly(operator, generator)
+        cluster.wait_until_uploaded()
+        history.append(Reference(text(now()), contents(operator.ctl)))
+        cluster.wait_until_uploaded()
+        event()
+        until(lambda: operator.status()["votersHealthy"] == 3, "the members do not serve")
+
+    cluster.back_up()
+    operator.covey("backup", "prune")
+    for reference in history:
+        assert restored_contents(cluster, "--at", reference.moment) == reference.contents, reference.moment
+    assert operator.covey("backup", "ls").stdout.count("`- ") == 2
+    operator.covey("backup", "verify", "-i", "key.txt")
+
+
+@pytest.mark.thorough
+def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
+    cluster = BackedUpCluster(env, directory + "/own")
+    operator = cluster.operator
+
+    # Whatever is written is truncated.
+    def truncate_and_check():
+        operator.ctl("put", "tick", "")
+        for file in set(cluster.change_files()) - intact:
+            os.truncate(file, 100)
+        return "is damaged" in " ".join(operator.status()["reasons"])
+    intact = set(cluster.change_files())
+    until(truncate_and_check, "the damage does not show in the status")
+    cluster.back_up()
+
+    # A file in the middle disappears.
+    files = []
+    for value in ("first", "second", "third"):
+        revision = json.loads(operator.ctl("put", "data/00", value, "-w", "json").stdout)["header"]["revision"]
+        cluster.wait_until_uploaded()
+        files += [file for file in cluster.change_files() if int(file.name[:19]) <= revision <= int(file.name[20:39])]
+    files[1].unlink()
+    assert "a file is missing" in operator.covey("backup", "verify", code=1)
+    refused = operator.covey("restore", "-i", "key.txt", "--yes", code=(1, 3))
+    reach = re.search(r"--timeline \w+ --revision (\d+)", refused.output)
+    assert int(reach[1]) == int(files[1].name[:19]) - 1
+    assert operator.covey("backup", "get", *reach[0].split(), "--key", "data/00", "-i", "key.txt").stdout == "data/00\nfirst\n"
+    cluster.back_up()
+
+    # Another cluster of the same name has newer backups, and then claims to be this one.
+    other = BackedUpCluster(env, directory + "/other", target=cluster.target)
+    assert "another cluster with this name" in operator.covey("backup", "ls")
+    assert operator.covey("backup", "get", "--key", "data/00", "-i", "key.txt").stdout == "data/00\nthird\n"
+    for host in other.hosts:
+        host.kill()
+    for manifest in cluster.target.glob("main/*/full/*.json"):
+        manifest.write_text(manifest.read_text().replace(other.n1.record().uid, cluster.n1.record().uid))
+    assert "is not authenticated" in operator.covey("restore", "-i", "key.txt", "--yes", code=(1, 3))
+    assert operator.ctl("get", "data/00").stdout == "data/00\nthird\n"
+
+
+def test_recovery_uses_a_backup_that_has_more_than_the_survivor(env, directory):
+    cluster = BackedUpCluster(env, directory)
+    operator, uploader = cluster.operator, cluster.backup_host()
+    followers = [member["name"] for member in operator.status()["members"] if member["isMember"] and not member["isLeader"]]
+    survivor = next(host for host in cluster.voters if host.name in followers and host is not uploader)
+    survivor.kill()
+    operator.ctl("put", "data/late", "acknowledged", host=uploader)
+    operator.ctl("user", "add", "late", "--no-password", host=uploader)
+    expected = contents(lambda *words: operator.ctl(*words, host=uploader))
+    cluster.wait_until_uploaded()
+    for host in cluster.voters:
+        host.kill()
+    survivor.start()
+    operator.wait_for_status("NO-QUORUM")
+
+    assert "CERTAIN DATA LOSS" in operator.covey("recover", "plan", "--ignore-backups")
+    plan = operator.covey("recover", "plan")
+    assert re.search(r"(?m)^backup near .* chosen", plan.stdout) and "unknown since" in plan
+    assert "--ignore-backups" in operator.covey("recover", "apply", "recovery-main.json", "--yes", code=3)
+    operator.follow(re.search(r"covey recover apply .*", plan.output)[0].replace("KEY-FILE", "key.txt"))
+    assert contents(lambda *words: operator.ctl(*words, host=survivor)) == expected
+
+
+class Guides:
+    """Runs the commands of the guides, with this test's values in place of the examples."""
+
+    def __init__(self, *names):
+        pages = "".join(pathlib.Path(ROOT, "docs/how-to", name).read_text() for name in names)
+        lines = re.findall(r"(?m)^ *(?:runuser -u covey -- )?(covey .*)", re.sub(r"\\\n *", "", pages))
+        self.untested = {line.partition("  #")[0].strip() for line in lines}
+        self.commands, self.values = set(self.untested), {}
+
+    def find(self, pattern):
+        """Returns the words of each command that matches."""
+        found = sorted(command for command in self.commands if re.fullmatch(pattern, command))
+        assert found, "the guides have no command like " + pattern
+        self.untested -= set(found)
+        for old, new in self.values.items():
+            found = [command.replace(old, str(new)) for command in found]
+        return [shlex.split(command) for command in found]
+
+    def run(self, machine, pattern, *more):
+        return [machine.follow(shlex.join([*words, *more])) for words in self.find(pattern)][-1]
+
+
+@pytest.mark.thorough
+def test_every_command_of_the_guides_works(env, directory):
+    guides = Guides("backup-and-point-in-time-recovery.md", "disaster-recovery.md")
+    cluster = BackedUpCluster(env, directory)
+    operator = cluster.operator
+    operator.ctl("put", "/registry/secrets/a", "kept")
+    operator.ctl("snapshot", "save", "monday.db", host=cluster.n1)
+    cluster.wait_until_uploaded()
+    guides.values = {
+        "2026-12-18T14:03:20Z": text(now()), "4f1c9a0b": next(cluster.target.glob("main/*")).name[:8], "/app/config": "data/00",
+        "s3://covey-backups/prod --credentials offsite.key": cluster.target, " > new.yaml": "", "kv2 kv3": "n2 n3", "kv4 kv5": "n2 n4",
+        "kv2": "n1"}
+    operator.ctl("del", "/registry/secrets/a")
+    cluster.wait_until_uploaded()
+    guides.run(operator, "covey (apply|backup now.*|recover plan.*)")
+    guides.run(operator, "covey backup (ls|verify|pin|unpin|prune).*")
+    assert "PASS" in guides.run(operator, "covey backup rehearse.*")
+    guides.run(operator, "covey backup get (?!.*unsigned).*")
+    guides.run(operator, "covey restore .*--(prefix|dry-run).*")
+    assert operator.ctl("get", "/registry/secrets/a").stdout.endswith("kept\n")
+    for pattern in ("-i key.txt", "monday.db", "--timeline .*", "--at .*txt"):
+        guides.run(operator, "covey restore " + pattern)
+        operator.expect_keys()
+    guides.values["ENTRY"] = cluster.n1.quarantine()[0]
+    guides.run(operator, "covey quarantine .*")
+
+    cluster.n2.lose_data()
+    cluster.n3.kill()
+    operator.wait_for_status("NO-QUORUM")
+    operator.covey("recover", "plan", "--ignore-backups", "--exclude", "n3")
+    guides.run(operator, "covey recover apply .*")
+    cluster.back_up()
+    guides.run(operator, "covey member remove .*", "--accept-even")
+    guides.run(operator, "covey member add .*")
+    operator.expect_keys()
+    cluster.wait_until_uploaded()
+
+    cluster.n1.kill()
+    guides.values["/var/lib/covey/main"] = cluster.n1.data
+    guides.run(operator, "covey util .*")
+
+    # Everything is lost: first with the recovery kit, and then without.
+    operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", "main-recovery-kit.age")
+    for name, pattern in (("kit", "cluster.yaml"), ("bare", "new.yaml")):
+        for host in cluster.hosts:
+            host.kill()
+            shutil.rmtree(host.root, ignore_errors=True)
+        laptop = Machine(env.covey, cluster.directory / name, pattern)
+        add_key(laptop)
+        if name == "kit":
+            shutil.copy(operator.directory / "main-recovery-kit.age", laptop.directory)
+            guides.run(laptop, "covey kit import .*")
+        else:
+            laptop.file.write_text(guides.run(laptop, "covey backup get .*unsigned.*").stdout)
+        (words,) = guides.find("covey restore .* --to " + pattern)
+        restore = Process([*words, "--yes", *cluster.remote_shell], laptop.directory / "restore.log", cwd=laptop.directory, env=laptop.variables)
+        for host in (cluster.n1, cluster.n2, cluster.n4):
+            restore.wait_for(host.name + "  enrolled")
+            host.start()
+        restore.wait(0)
+        laptop.expect_keys()
+        until(lambda: laptop.covey("backup", "now", "--timeout", "2m", code=(0, 1, 3)).code == 0, "no backup was taken")
+    assert not guides.untested
