@@ -8,7 +8,8 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
-BUILD_PACKAGES := libnghttp2-dev liblmdb-dev libssl-dev libsystemd-dev libyaml-dev libcrypt-dev libzstd-dev zlib1g-dev pkg-config binutils
+BUILD_PACKAGES := libnghttp2-dev liblmdb-dev libssl-dev libsystemd-dev libyaml-dev libcrypt-dev libzstd-dev zlib1g-dev libcurl4-openssl-dev \
+	pkg-config binutils
 TEST_PACKAGES := protobuf-compiler etcd-server etcd-client nghttp2-client curl python3-venv python3-markdown openssl iproute2 dpkg-dev
 # Dynamic exclusivity checks (is a class's field read while it is being written?) are on only in debug builds and tests, because
 # without them a put costs a tenth less. The flag is here and not in Package.swift, so that it does not affect users of the client

@@ -52,6 +52,7 @@ let package = Package(
         .target(
             name: "CLinux", path: "Sources/C/CLinux",
             cSettings: [.define("_FORTIFY_SOURCE", to: "3", .when(configuration: .release))]),
+        .target(name: "CCurl", path: "Sources/C/CCurl", cSettings: [.define("_FORTIFY_SOURCE", to: "3", .when(configuration: .release))]),
         library("COpenSSL", "openssl", "libssl-dev"),
         library("CNghttp2", "libnghttp2", "libnghttp2-dev"),
         library("CLMDB", "lmdb", "liblmdb-dev"),
@@ -149,7 +150,7 @@ let package = Package(
         module("BackupModel", "Sources/Cluster/Backup/Model", ["JSON", "Primitives", "Protobuf"]),
         module(
             "BackupTargets", "Sources/Cluster/Backup/Targets",
-            ["BackupModel", "CLinux", "COpenSSL", "Crypto", "Digest", "HTTP1", "Linux", "Primitives", "TLS", "Transport"]),
+            ["BackupModel", "CCurl", "CLinux", "COpenSSL", "Crypto", "Digest", "HTTP1", "JSON", "Linux", "Primitives"]),
         module(
             "Backup", "Sources/Cluster/Backup/Archive",
             [
@@ -184,7 +185,8 @@ let package = Package(
         module(
             "Agent", "Sources/Cluster/Agent",
             [
-                "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates", "ClusterIO", "Compatibility", "Console",
+                "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates", "ClusterIO",
+                "Compatibility", "Console",
                 "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "Host", "Inventory", "JSON", "Linux", "Operations", "Planner",
                 "Primitives", "Protobuf", "Recovery", "Systemd", "TLS", "Telemetry", "Transport", "YAML",
             ]),

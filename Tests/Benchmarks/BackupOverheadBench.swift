@@ -23,7 +23,8 @@ enum BackupOverheadBench {
                 }
                 let timeline = BackupTimeline(cluster: "bench", id: header.clusterId)
                 let key = try PrivateKey.generate()
-                let template = CertificateTemplate(commonName: "agent:bench", organizations: [], usages: [], isCA: true, now: 0, validitySeconds: 1)
+                let template = CertificateTemplate(
+                    commonName: "agent:bench", organizations: [], usages: [], isCA: true, now: 0, validitySeconds: 1)
                 let credentials = try BackupCredentials(
                     agent: try Certificate.selfSigned(template, key), agentKey: key, trust: BackupTrust(cas: []))
                 let settings = ChangeRecorder.Settings(

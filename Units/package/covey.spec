@@ -14,6 +14,7 @@ Release: 1
 Summary: etcd-compatible key-value server with tools and a cluster agent
 License: Apache-2.0
 Requires: systemd >= 247
+Recommends: libcurl
 
 %description
 Covey is a strongly consistent key-value store that speaks the protocols of

@@ -39,7 +39,9 @@ extension TargetSettings {
         region = value.text("region")
         trustedCA = value.textIfAny("trustedCA")
         objectLockSeconds = value.integer("objectLock") / GoDuration.second
-        credentials = value.textIfAny("credentials")
+        (credentials, usesInstanceProfile) = (value.textIfAny("credentials"), value.flag("instanceProfile"))
+        (addressing, proxy) = (Addressing(rawValue: value.text("addressing")) ?? .auto, value.textIfAny("proxy"))
+        (serverSideEncryption, kmsKey) = (value.textIfAny("serverSideEncryption"), value.textIfAny("kmsKey"))
     }
 }
 
@@ -66,8 +68,20 @@ extension Inventory {
             found.append(InventoryProblem(at: place, "\(path).changes", "is less than a second", remedy: "at least 1s, or 0s for never"))
         }
         for target in backup.targets {
-            if case .s3 = target.location { continue }
-            for key in ["endpoint", "region", "trustedCA", "objectLock"] {
+            if case .s3 = target.location {
+                let conflicts = [
+                    ("kmsKey", target.serverSideEncryption != "aws:kms", "needs serverSideEncryption: aws:kms"),
+                    ("credentials", target.usesInstanceProfile, "is not used with instanceProfile"),
+                ]
+                for (key, isWrong, text) in conflicts where isWrong {
+                    guard let place = isGiven("targets.\(target.name).\(key)") else { continue }
+                    found.append(InventoryProblem(at: place, "\(path).targets.\(target.name).\(key)", text, remedy: "or leave it out"))
+                }
+                continue
+            }
+            for key in [
+                "endpoint", "region", "trustedCA", "objectLock", "instanceProfile", "addressing", "proxy", "serverSideEncryption", "kmsKey",
+            ] {
                 guard let place = isGiven("targets.\(target.name).\(key)") else { continue }
                 found.append(
                     InventoryProblem(

@@ -358,6 +358,15 @@ package enum InventorySchema {
             A file on the hosts with mode 0600: the key of a bucket (aws_access_key_id = ..., aws_secret_access_key = ...), or a private \
             key for ssh.
             """),
+        SettingDefinition("instanceProfile", .flag, default: "false", "For a bucket: use the credentials of the EC2 instance."),
+        SettingDefinition(
+            "addressing", .choice(TargetSettings.Addressing.allCases.map(\.rawValue)), default: "auto",
+            "Whether the bucket is in the path or, with `virtual`, in the host name. `auto` means `virtual` only without an endpoint."),
+        SettingDefinition("proxy", .text(webAddress), follows: "the variable https_proxy", "For a bucket: the HTTP proxy."),
+        SettingDefinition(
+            "serverSideEncryption", .choice(["AES256", "aws:kms"]), follows: "the bucket's default", "For a bucket: how the store encrypts."
+        ),
+        SettingDefinition("kmsKey", .text(keyName), follows: "the account's key for S3", "With `aws:kms`: the key's ID or ARN."),
     ]
 
     private static let maintenance: [SettingDefinition] = [
@@ -461,6 +470,10 @@ package enum InventorySchema {
         "schedule", allowed: "for example hourly, 02:00, Mon..Fri 01:30, or *-*-* *:00/30; in UTC"
     ) {
         (try? BackupSchedule($0)) != nil
+    }
+
+    private static let keyName = StringValidationRule("key", allowed: "a key ID or an ARN", pattern: "^[A-Za-z0-9:/_-]+$") {
+        $0.utf8.count <= 300 && isWord($0, punctuation: ":/_-")
     }
 
     private static let webAddress = StringValidationRule("URL", allowed: "https://HOST or https://HOST:PORT", pattern: "^https?://") {

@@ -65,7 +65,9 @@ package struct DataLossEstimate: Sendable, Equatable {
         if isComplete {
             all.append("Data loss: none. The hosts that were inspected include a member of every majority.")
         } else {
-            all.append("Data loss\(all.isEmpty ? "" : " beyond that"): unknown since \(changed). Any later writes that \(others) accepted are lost.")
+            all.append(
+                "Data loss\(all.isEmpty ? "" : " beyond that"): unknown since \(changed). Any later writes that \(others) accepted are lost."
+            )
             if wasLeader { all.append("\(name) was the leader, so it has every write that was acknowledged until it lost contact.") }
         }
         if uncommitted > 0 {

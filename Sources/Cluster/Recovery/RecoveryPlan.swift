@@ -98,7 +98,9 @@ package struct RecoveryPlan: Sendable, Equatable {
                     })),
             .init("lost", .array(lost.map { .string($0) })), .init("bumpRevision", .number(bump)),
             .init("losses", .array(losses.map { .string($0) })), .init("excluded", .array(excluded.map { .string($0) })),
-            .init("backup", backup.map { .object([.init("timeline", .string("\($0.timeline)")), .init("revision", .number($0.revision))]) } ?? .null),
+            .init(
+                "backup",
+                backup.map { .object([.init("timeline", .string("\($0.timeline)")), .init("revision", .number($0.revision))]) } ?? .null),
         ])
     }
 

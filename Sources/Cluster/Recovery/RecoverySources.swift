@@ -41,7 +41,9 @@ package struct RecoverySource: Sendable, Equatable {
 extension [RecoverySource] {
     /// The backup of the current timeline that has writes which the member lacks, if there is one.
     package func backup(aheadOf member: RecoverySource, in timeline: ClusterID) -> RecoverySource? {
-        filter { $0.isBackup && $0.timeline == timeline && $0.revision > member.revision }.max { ($0.revision, $0.time) < ($1.revision, $1.time) }
+        filter { $0.isBackup && $0.timeline == timeline && $0.revision > member.revision }.max {
+            ($0.revision, $0.time) < ($1.revision, $1.time)
+        }
     }
 
     /// How many revisions the other sources of the timeline are known to have beyond this one.

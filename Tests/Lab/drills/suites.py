@@ -42,7 +42,7 @@ ADOPTED = Suite("adopted", 4, Adopted, etcd="etcd35", is_long=True)
 # The data and the log are on disks of their own.
 DISKS = Suite("disks", 4, is_long=True)
 # Everything but a backup is lost. Each drill creates its own cluster.
-TOTAL_LOSS = Suite("total-loss", 3, Authenticated, is_long=True, lab=dict(data_megabytes=1024))
+TOTAL_LOSS = Suite("total-loss", 3, Authenticated, is_long=True, lab=dict(data_megabytes=1024, packages=("libcurl4",)))
 # A cluster that the release in the directory --previous-release has created.
 PREVIOUS = Suite("previous-release", 4, Authenticated, is_long=True)
 # Writes docs/transcripts.

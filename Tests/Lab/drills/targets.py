@@ -101,7 +101,7 @@ class BucketTarget:
         """Nothing to do: the data is not on the hosts."""
 
     def wrong_arguments(self, home):
-        yield self.args(self.wrong), "the key needs GetObject"
+        yield self.args(self.wrong), "check the key"
 
     def args(self, credentials=None):
         target = ["--target", f"s3://{BUCKET}/prod", "--endpoint", self.endpoint, "--trusted-ca", self.ca.certificate]

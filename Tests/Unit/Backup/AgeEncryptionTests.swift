@@ -159,7 +159,7 @@ private func encrypted(_ bytes: [UInt8], _ recipients: [AgeRecipient]) -> [UInt8
 
     @Test func `AWS credentials files are parsed`() {
         let file = "[default]\naws_access_key_id = AKIA\r\naws_secret_access_key=a/b+c=\n"
-        #expect(S3Credentials(file: file) == S3Credentials(accessKey: "AKIA", secretKey: "a/b+c="))
-        #expect(S3Credentials(file: "aws_access_key_id = AKIA\n") == nil)
+        #expect(S3Credentials(S3Credentials.values(in: file)) == S3Credentials(accessKey: "AKIA", secretKey: "a/b+c="))
+        #expect(S3Credentials(["aws_access_key_id": "AKIA"]) == nil)
     }
 }

@@ -139,7 +139,8 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         try story.snapshot(revision, path)
         let file = try FileDigest.of(path)
         let staged = StagedSnapshot(
-            path: path, file: .init(bytes: Int64(file.size), sha256: file.sha256), facts: try DatabaseFile(path).facts(), taken: time(revision))
+            path: path, file: .init(bytes: Int64(file.size), sha256: file.sha256), facts: try DatabaseFile(path).facts(),
+            taken: time(revision))
         let backup = FullBackup(to: [owner.recipient], ownKey: .generate(), signer, rateBytesMax: 1 << 30)
         let files = [OperatorBundleFile("inventory.yaml", [65])]
         var manifest = try backup.take(staged, in: timeline, into: target, host: "kv1", operatorFiles: files) { $0.uid = "uid" }
@@ -158,7 +159,8 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
             guard let next = buffer.next(isDue: revision % 10 == 0, orHeartbeat: false) else { continue }
             var header = next.header
             header.isEncrypted = true
-            try ChangeSegment(header, content: try PackedFileWriter.pack(next.content ?? [], to: [owner.recipient]), signer).upload(to: target)
+            try ChangeSegment(header, content: try PackedFileWriter.pack(next.content ?? [], to: [owner.recipient]), signer).upload(
+                to: target)
             buffer.remove(next.header)
         }
     }
@@ -177,7 +179,9 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         }.value
         let revision = restored.point.revision
         #expect(try bucket("key", path) == story.stored(revision), "revision \(revision)")
-        for (name, entries) in state(revision).buckets where revision > 40 { #expect(try bucket(name, path) == entries, "\(name) at \(revision)") }
+        for (name, entries) in state(revision).buckets where revision > 40 {
+            #expect(try bucket(name, path) == entries, "\(name) at \(revision)")
+        }
         #expect(try DatabaseFile(path).facts().alarms == ["NOSPACE"])
         return revision
     }
@@ -223,7 +227,9 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
 
     enum Attack: CaseIterable { case truncate, flip, drop, swap, replay, forge, forgeAsOperator, forgeAsEvicted }
 
-    @Test(arguments: Attack.allCases) func `a restore stops before a change file that was tampered with, and says where`(_ attack: Attack) throws {
+    @Test(arguments: Attack.allCases) func `a restore stops before a change file that was tampered with, and says where`(_ attack: Attack)
+        throws
+    {
         let (path, earlier, next) = (try file(endingAt: 100), try file(endingAt: 90), try file(endingAt: 110))
         var bytes = try FileSystem.read(path)
         func forge(_ signer: BackupCredentials) throws {
@@ -272,7 +278,9 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [], to: directory("x.db")) }
         #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [AgeIdentity.generate()], to: directory("x.db")) }
         let path = directory("target/" + later.snapshotName)
-        let (bytes, older) = (try FileSystem.read(path), try FileSystem.read(directory("target/" + (try listing.manifests[0].snapshotName))))
+        let (bytes, older) = (
+            try FileSystem.read(path), try FileSystem.read(directory("target/" + (try listing.manifests[0].snapshotName)))
+        )
         for damaged in [Array(bytes.dropLast()), bytes + [0], [], older] {
             try FileSystem.write(damaged, to: path, mode: 0o600)
             #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: directory("x.db")) }
@@ -306,7 +314,8 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
 
     private func header(_ revisions: ClosedRange<Int64>, in other: BackupTimeline? = nil) -> ChangeSegmentHeader {
         ChangeSegmentHeader(
-            other ?? timeline, run: "0c", sequence: 0, first: revisions.lowerBound, last: revisions.upperBound, since: start, complete: start)
+            other ?? timeline, run: "0c", sequence: 0, first: revisions.lowerBound, last: revisions.upperBound, since: start,
+            complete: start)
     }
 
     @Test func `truncated or mismatched segments are rejected`() throws {

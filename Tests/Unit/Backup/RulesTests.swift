@@ -74,7 +74,9 @@ private func at(_ text: String) -> BackupTimestamp { BackupTimestamp.parse(text)
 
 private let timeline = BackupTimeline(cluster: "main", id: 0x4f1c_9a0b_7d2e_6c35)
 
-private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifest.State? = nil, in timeline: BackupTimeline = timeline) -> BackupManifest {
+private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifest.State? = nil, in timeline: BackupTimeline = timeline)
+    -> BackupManifest
+{
     let stored = BackupManifest.StoredFile(bytes: 10, sha256: String(repeating: "ab", count: 32))
     var manifest = BackupManifest(
         BackupName(timeline, revision: revision, taken: at(taken)), SnapshotSummary(revision: revision, compactRevision: 1), stored: stored,
@@ -86,7 +88,8 @@ private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifes
 private func segment(
     _ revisions: ClosedRange<Int64>, _ written: String, run: String = "0a", _ number: Int64 = 0, in timeline: BackupTimeline = timeline
 ) -> ChangeFileName {
-    ChangeFileName(timeline, first: revisions.lowerBound, last: revisions.upperBound, complete: at(written), .signed(run: run, number...number))
+    ChangeFileName(
+        timeline, first: revisions.lowerBound, last: revisions.upperBound, complete: at(written), .signed(run: run, number...number))
 }
 
 private func listing(_ manifests: [BackupManifest], _ files: [ChangeFileName] = []) -> BackupListing {

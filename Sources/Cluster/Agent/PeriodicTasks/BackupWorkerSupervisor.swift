@@ -35,7 +35,9 @@ struct BackupWorkerSupervisor {
         let (paths, agent) = (machine.paths, try Certificate.load(machine.paths.certificate)[0])
         let trust = BackupTrust(cas: try Certificate.load(paths.ca), distrustedHosts: record.evicted)
         // A file that cannot be used is replaced.
-        let stored = bestEffort { try BackupCredentials(try FileSystem.read(paths.backupSigner, bytesMax: 1 << 20), source: paths.backupSigner) }
+        let stored = bestEffort {
+            try BackupCredentials(try FileSystem.read(paths.backupSigner, bytesMax: 1 << 20), source: paths.backupSigner)
+        }
         guard stored?.isCurrent(agent: agent, trust: trust) != true else { return }
         let credentials = try BackupCredentials(agent: agent, agentKey: try PrivateKey.load(paths.key), trust: trust)
         let new = paths.backupSigner + ".new"

@@ -134,7 +134,8 @@ package final class BackupArchive {
         return restored
     }
 
-    private func replay(_ chain: RestoreChain, into changes: ReplayedChanges, with identities: [AgeIdentity]) throws(ArchiveError) -> Restored
+    private func replay(_ chain: RestoreChain, into changes: ReplayedChanges, with identities: [AgeIdentity]) throws(ArchiveError)
+        -> Restored
     {
         let wanted: BackupTimestamp? = if case .moment(let moment) = chain.restorePoint { moment } else { nil }
         // The last time up to the wanted one at which the cluster was observed.
@@ -168,7 +169,8 @@ package final class BackupArchive {
     }
 
     /// Fetches a full backup. The file appears only if it matches the manifest.
-    private func fetch(_ manifest: BackupManifest, with identities: [AgeIdentity], to path: String, _ progress: Progress) throws(ArchiveError)
+    private func fetch(_ manifest: BackupManifest, with identities: [AgeIdentity], to path: String, _ progress: Progress)
+        throws(ArchiveError)
     {
         let reader = PackedFileReader(target, manifest.snapshotName, with: identities)
         let file = try HashingFileWriter(path)

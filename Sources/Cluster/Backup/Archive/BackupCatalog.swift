@@ -57,7 +57,9 @@ package final class BackupCatalog {
             throw .failed(failures.isEmpty ? "there are no backups; see: covey backup ls" : failures.joined(separator: "\n"))
         }
         var found = sources.flatMap { source in
-            source.listing.chains(to: point, in: timeline, acceptsUnverified: acceptsUnverified).map { Candidate(source: source, chain: $0) }
+            source.listing.chains(to: point, in: timeline, acceptsUnverified: acceptsUnverified).map {
+                Candidate(source: source, chain: $0)
+            }
         }
         guard !found.isEmpty else { throw whyNoBase(timeline, point) }
         if point == .newest {

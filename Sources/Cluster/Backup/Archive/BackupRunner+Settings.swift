@@ -32,7 +32,8 @@ extension BackupRunner {
         package var bytesFree: Int64 = 1 << 30
 
         package init(
-            cluster: String, uid: String, _ credentials: BackupCredentials, backupSettings: BackupSettings, host: String, endpoints: [String], tls: ClientConfiguration.TLS?,
+            cluster: String, uid: String, _ credentials: BackupCredentials, backupSettings: BackupSettings, host: String,
+            endpoints: [String], tls: ClientConfiguration.TLS?,
             directory: String, binary: String, coveyVersion: String, inventoryDigest: String, inventoryGeneration: Int64
         ) {
             (self.cluster, self.uid, self.credentials) = (cluster, uid, credentials)

@@ -234,12 +234,16 @@ package final class BackupRunner: Sendable {
             try? await Task.sleep(nanoseconds: 200_000_000)
             guard let backup = place.unmaintained.withLock({ $0 }) else { continue }
             // The replay needs the changes up to the backup, which are uploaded a little later.
-            let recorded = place.recorder.withLock { $0?.progress }.map { $0.continuousSince..<max($0.continuousSince, $0.point.revision + 1) }
+            let recorded = place.recorder.withLock { $0?.progress }.map {
+                $0.continuousSince..<max($0.continuousSince, $0.point.revision + 1)
+            }
             let isLate = Self.now.seconds > backup.taken.seconds + 60 + 2 * settings.backup.changesSeconds
             guard isLate || recorded.map({ $0.upperBound > backup.facts.revision }) != false else { continue }
             place.unmaintained.withLock { if $0 == backup { $0 = nil } }
             do throws(ArchiveError) {
-                let damage = try await place.maintainer.run(after: backup, recorded: recorded ?? 0..<0) { [log] in log("\(place.name): \($0)") }
+                let damage = try await place.maintainer.run(after: backup, recorded: recorded ?? 0..<0) { [log] in
+                    log("\(place.name): \($0)")
+                }
                 report(damage: damage, place)
             } catch { failed(place, error) }
         }

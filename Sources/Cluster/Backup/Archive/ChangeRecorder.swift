@@ -151,7 +151,9 @@ package final class ChangeRecorder: Sendable {
         let pair = change.pair
         var wire = KeyValue(key: pair.key.bytes, modRevision: pair.modRevision)
         guard change.kind == .put else { return ChangeRecord(.delete, revision: pair.modRevision, pair: wire.encoded()) }
-        (wire.createRevision, wire.version, wire.value, wire.lease) = (pair.createRevision, pair.version, pair.value.bytes, pair.lease?.number ?? 0)
+        (wire.createRevision, wire.version, wire.value, wire.lease) = (
+            pair.createRevision, pair.version, pair.value.bytes, pair.lease?.number ?? 0
+        )
         return ChangeRecord(.put, revision: pair.modRevision, pair: wire.encoded())
     }
 
@@ -217,7 +219,8 @@ package final class ChangeRecorder: Sendable {
         try await target.run { [settings] target throws(ArchiveError) in
             var header = next.header
             header.isEncrypted = !settings.recipients.isEmpty
-            let content = try next.content.map { content throws(ArchiveError) in try PackedFileWriter.pack(content, to: settings.recipients) }
+            let content = try next.content.map { content throws(ArchiveError) in try PackedFileWriter.pack(content, to: settings.recipients)
+            }
             let segment = try ChangeSegment(header, content: content, settings.credentials)
             try segment.upload(to: target)
             return segment

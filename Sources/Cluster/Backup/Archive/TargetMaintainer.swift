@@ -39,7 +39,11 @@ actor TargetMaintainer {
         }
         scrubber = scrubbed
         var damage = problems + vanished(from: found, now: now)
-        if let base, recorded.contains(base.facts.revision), recorded.contains(backup.facts.revision), let difference = try await replay(from: base, to: backup, found, log) { damage.append(difference) }
+        if let base, recorded.contains(base.facts.revision), recorded.contains(backup.facts.revision),
+            let difference = try await replay(from: base, to: backup, found, log)
+        {
+            damage.append(difference)
+        }
         let verdict = try await thread.run { target throws(ArchiveError) in
             try BackupPruner.prune(target, found, uid: settings.uid, settings.backup.retention, now: now)
         }
@@ -72,7 +76,8 @@ actor TargetMaintainer {
         (kept.rejected, kept.pinned) = (found.rejected, found.pinned)
         let verdict = settings.backup.retention.removable(kept, in: Set(kept.manifests.map(\.name.timeline)), now: now)
         let removable = Set(verdict.changeFiles)
-        let lost = backups.filter { !verdict.backups.contains($0) }.map(\.manifest) + files.filter { !removable.contains($0) }.map { "\($0)" }
+        let lost =
+            backups.filter { !verdict.backups.contains($0) }.map(\.manifest) + files.filter { !removable.contains($0) }.map { "\($0)" }
         return lost.prefix(1).map { "\($0) has disappeared" + (lost.count > 1 ? ", and \(lost.count - 1) more files" : "") }
     }
 

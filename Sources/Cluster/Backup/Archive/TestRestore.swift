@@ -46,7 +46,8 @@ package struct TestRestore {
                 return "the test restore is compacted at revision \(outcome.compactRevision), the cluster at \(facts.compactRevision)"
             }
             guard outcome.hash == facts.hashKV else {
-                return "the test restore has the hash \(String(outcome.hash, radix: 16)), the cluster \(String(facts.hashKV ?? 0, radix: 16))"
+                return
+                    "the test restore has the hash \(String(outcome.hash, radix: 16)), the cluster \(String(facts.hashKV ?? 0, radix: 16))"
             }
             return outcome.keys == facts.keys ? nil : "the test restore has \(outcome.keys) keys, the cluster \(facts.keys)"
         } catch { return "\(error)" }

@@ -23,7 +23,9 @@ package struct ClusterState: Equatable, Sendable {
         var difference = CoveyPB.State(buckets: buckets.keys.sorted())
         for (name, entries) in buckets {
             let before = old.buckets[name] ?? [:]
-            for (key, value) in entries where before[key] != value { difference.entries.append(.init(bucket: name, key: key, value: value)) }
+            for (key, value) in entries where before[key] != value {
+                difference.entries.append(.init(bucket: name, key: key, value: value))
+            }
             for key in before.keys where entries[key] == nil { difference.removed.append(.init(bucket: name, key: key)) }
         }
         return difference

@@ -35,7 +35,9 @@ package struct ChangeRun: Equatable, Sendable {
     /// `files` belong to one timeline. The runs are in the order of their beginnings.
     package static func all(_ files: [ChangeFileName]) -> [ChangeRun] {
         Dictionary(grouping: files, by: \.run).values.map { files in
-            let sorted = files.sorted { ($0.sequence.lowerBound, $1.sequence.upperBound) < ($1.sequence.lowerBound, $0.sequence.upperBound) }
+            let sorted = files.sorted {
+                ($0.sequence.lowerBound, $1.sequence.upperBound) < ($1.sequence.lowerBound, $0.sequence.upperBound)
+            }
             var contiguous: [ChangeFileName] = []
             for file in sorted where file.sequence.contains(contiguous.last.map { $0.sequence.upperBound + 1 } ?? 0) {
                 contiguous.append(file)

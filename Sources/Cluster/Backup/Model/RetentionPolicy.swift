@@ -70,8 +70,10 @@ package struct RetentionPolicy: Equatable, Sendable {
         for backup in window {
             defer { previous = backup }
             if let previous {
-                let isSameAccess = (previous.facts.usesAuth, previous.facts.authRevision) == (backup.facts.usesAuth, backup.facts.authRevision)
-                let isCovered = reach >= backup.facts.revision && (isSameAccess || previous.streamsAccessControl && backup.streamsAccessControl)
+                let isSameAccess =
+                    (previous.facts.usesAuth, previous.facts.authRevision) == (backup.facts.usesAuth, backup.facts.authRevision)
+                let isCovered =
+                    reach >= backup.facts.revision && (isSameAccess || previous.streamsAccessControl && backup.streamsAccessControl)
                 if isCovered || runs.isEmpty { continue }
             }
             bases.append(backup.name)

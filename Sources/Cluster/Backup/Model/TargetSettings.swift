@@ -12,6 +12,9 @@ package struct TargetSettings: Equatable, Sendable {
         case sftp(user: String?, host: String, port: Int, path: String)
     }
 
+    /// Whether the bucket is in the path or in the host name.
+    package enum Addressing: String, Sendable, CaseIterable { case auto, path, virtual }
+
     package var name: String
     package var location: Location
     /// The address of an S3-compatible store: `https://minio.example:9000`. Nil means Amazon's for the region.
@@ -23,6 +26,12 @@ package struct TargetSettings: Equatable, Sendable {
     package var objectLockSeconds: Int64 = 0
     /// The file with the credentials on the hosts; nil for the systemd credential `backup-NAME` or /etc/covey/backup/NAME.
     package var credentials: String?
+    package var usesInstanceProfile = false
+    package var addressing = Addressing.auto
+    /// Nil for the proxy in the environment, if any.
+    package var proxy: String?
+    package var serverSideEncryption: String?
+    package var kmsKey: String?
 
     package init(name: String, place: Location) {
         self.name = name

@@ -12,10 +12,12 @@ struct S3Credentials: Equatable, Sendable {
     var accessKey: String
     var secretKey: String
     var sessionToken: String?
+    var expiry: BackupTimestamp?
+}
 
-    /// Reads a credentials file of Amazon's tools, with lines such as `aws_access_key_id = ...`, `aws_secret_access_key = ...` and
-    /// `aws_session_token = ...`.
-    init?(file: String) {
+extension S3Credentials {
+    /// Reads a configuration file of Amazon's tools, with lines such as `aws_access_key_id = ...`.
+    static func values(in file: String) -> [String: String] {
         var values: [String: String] = [:]
         for line in file.split(whereSeparator: \.isNewline) {
             guard let equals = line.firstIndex(of: "="), line.first != "#" else { continue }
@@ -23,22 +25,20 @@ struct S3Credentials: Equatable, Sendable {
             let value = line[line.index(after: equals)...].drop { $0 == " " || $0 == "\t" }
             values[name] = String(value.reversed().drop { $0 == " " || $0 == "\t" || $0 == "\r" }.reversed())
         }
+        return values
+    }
+
+    init?(_ values: [String: String]) {
         guard let accessKey = values["aws_access_key_id"], let secretKey = values["aws_secret_access_key"], !accessKey.isEmpty,
             !secretKey.isEmpty
         else { return nil }
         self.init(accessKey: accessKey, secretKey: secretKey, sessionToken: values["aws_session_token"])
     }
-
-    init(accessKey: String, secretKey: String, sessionToken: String? = nil) {
-        self.accessKey = accessKey
-        self.secretKey = secretKey
-        self.sessionToken = sessionToken
-    }
 }
 
 struct S3Request {
     var method: String
-    /// Not encoded: `/bucket/name`.
+    /// Not encoded: `/bucket/name`, or `/name` if the bucket is in the host name.
     var path: String
     var query: [(name: String, value: String)] = []
     /// The header fields, besides those that the signature adds.

@@ -7,47 +7,39 @@ import Glibc
 import HTTP1
 import Linux
 import Primitives
-import TLS
-import Transport
 
 package final class S3Target: BackupTarget {
     package let title: String
     private let bucket: String
     private let prefix: String
-    private let region: String
-    private let lockSeconds: Int64
-    private let credentials: S3Credentials
-    private let client: BlockingHTTPClient
+    private let settings: TargetSettings
+    private let scheme: String
+    private let host: String
+    /// The beginning of each path: the bucket, unless it is in the host name.
+    private let root: String
+    private var credentials: S3CredentialProvider
+    private let client: CurlClient
     /// How long a request is retried before it fails.
-    package var timeoutSeconds: UInt64 = 120
+    private static let retrySeconds: UInt64 = 30
 
     package init(_ settings: TargetSettings) throws(TargetError) {
         guard case .s3(let bucket, let prefix) = settings.location else { unreachable("\(settings.url) is a bucket") }
         let title = "\(settings.name) (\(settings.url))"
-        self.title = title
-        self.bucket = bucket
+        (self.title, self.bucket, self.settings) = (title, bucket, settings)
         self.prefix = prefix.isEmpty ? "" : prefix + "/"
-        region = settings.region
-        lockSeconds = settings.objectLockSeconds
-        credentials = try Self.credentials(settings, title)
-        let endpoint = settings.endpoint ?? "https://s3.\(settings.region).amazonaws.com"
-        guard let origin = BlockingHTTPClient.origin(endpoint) else {
+        let endpoint = settings.endpoint ?? settings.amazonEndpoint("s3")
+        let parts = endpoint.split(separator: "/")
+        guard parts.count == 2, ["http:", "https:"].contains(parts[0]), !parts[1].contains("@") else {
             throw TargetError(.setup, title, "endpoint \(endpoint) is not a URL; expected https://HOST or https://HOST:PORT")
         }
-        do throws(TLSError) { client = try BlockingHTTPClient(origin, trustedCA: settings.trustedCA) } catch {
-            throw TargetError(.setup, title, "\(error)")
-        }
+        // A wildcard certificate does not cover a name with dots.
+        let isVirtual = settings.addressing == .auto ? settings.endpoint == nil && !bucket.contains(".") : settings.addressing == .virtual
+        (scheme, host, root) = (String(parts[0]), (isVirtual ? bucket + "." : "") + parts[1], isVirtual ? "" : "/" + bucket)
+        credentials = S3CredentialProvider(settings, title: title)
+        client = try CurlClient(trustedCA: settings.trustedCA, .proxy(settings.proxy), timeoutSeconds: 30, title: title)
     }
 
-    private static func credentials(_ settings: TargetSettings, _ title: String) throws(TargetError) -> S3Credentials {
-        let file = try TargetCredentials.read(settings, title)
-        guard let credentials = S3Credentials(file: String(decoding: file.bytes, as: UTF8.self)) else {
-            throw TargetError(
-                .setup, title,
-                "\(file.path) contains no credentials; expected the lines aws_access_key_id = ID and aws_secret_access_key = KEY")
-        }
-        return credentials
-    }
+    private var bucketPath: String { root.isEmpty ? "/" : root }
 
     // MARK: Reading
 
@@ -55,7 +47,7 @@ package final class S3Target: BackupTarget {
         var found: [StoredObject] = []
         var token: String?
         repeat {
-            var request = S3Request("GET", "/\(bucket)")
+            var request = S3Request("GET", bucketPath)
             request.query = [("list-type", "2"), ("prefix", self.prefix + prefix)]
             if let token { request.query.append(("continuation-token", token)) }
             let response = try S3Response(send(request, "list").body)
@@ -89,21 +81,21 @@ package final class S3Target: BackupTarget {
     }
 
     package func removeUnfinished(_ prefix: String, now: BackupTimestamp) throws(TargetError) {
-        var request = S3Request("GET", "/\(bucket)")
+        var request = S3Request("GET", bucketPath)
         request.query = [("uploads", ""), ("prefix", self.prefix + prefix)]
         for upload in try S3Response(send(request, "list unfinished files").body).blocks("Upload") {
             guard let key = upload.first("Key"), let id = upload.first("UploadId"),
                 let begun = upload.first("Initiated").flatMap(BackupTimestamp.parse), begun.seconds < now.seconds - 86_400
             else { continue }
-            try abort("/\(bucket)/\(key)", id)
+            try abort("\(root)/\(key)", id)
         }
     }
 
-    fileprivate func path(_ name: String) -> String { "/\(bucket)/\(prefix)\(name)" }
+    fileprivate func path(_ name: String) -> String { "\(root)/\(prefix)\(name)" }
 
     fileprivate func put(_ name: String, _ bytes: [UInt8]) throws(TargetError) {
         var request = S3Request("PUT", path(name))
-        request.fields = lockFields
+        request.fields = objectFields
         request.body = bytes
         _ = try send(request, "write \(name)")
     }
@@ -111,7 +103,7 @@ package final class S3Target: BackupTarget {
     fileprivate func beginParts(_ name: String) throws(TargetError) -> String {
         var request = S3Request("POST", path(name))
         request.query = [("uploads", "")]
-        request.fields = lockFields
+        request.fields = objectFields
         guard let id = try S3Response(send(request, "write \(name)").body).first("UploadId") else {
             throw error(.failed, "the store returned no upload ID for \(name)")
         }
@@ -145,40 +137,48 @@ package final class S3Target: BackupTarget {
         _ = try send(request, "abort the upload of \(path)", accepts: [200, 204, 404])
     }
 
-    private var lockFields: [(name: String, value: String)] {
-        guard lockSeconds > 0 else { return [] }
-        let until = BackupTimestamp(seconds: Int64(Clock.wall() / 1_000_000_000) + lockSeconds)
-        return [("x-amz-object-lock-mode", "COMPLIANCE"), ("x-amz-object-lock-retain-until-date", "\(until)")]
+    private var objectFields: [(name: String, value: String)] {
+        var fields = [
+            ("x-amz-server-side-encryption", settings.serverSideEncryption),
+            ("x-amz-server-side-encryption-aws-kms-key-id", settings.kmsKey),
+        ]
+        if settings.objectLockSeconds > 0 {
+            let until = BackupTimestamp(seconds: Int64(Clock.wall() / 1_000_000_000) + settings.objectLockSeconds)
+            fields += [("x-amz-object-lock-mode", "COMPLIANCE"), ("x-amz-object-lock-retain-until-date", "\(until)")]
+        }
+        return fields.compactMap { name, value in value.map { (name, $0) } }
     }
 
     // MARK: Requests
 
     /// Retries the request after transient errors. All requests here are idempotent.
-    private func send(_ request: S3Request, _ what: String, accepts: Set<Int> = [200]) throws(TargetError) -> BlockingHTTPClient.Response {
+    private func send(_ request: S3Request, _ what: String, accepts: Set<Int> = [200]) throws(TargetError) -> CurlClient.Response {
         var request = request
-        if !request.body.isEmpty, let digest = ContentMD5.text(request.body) { request.fields.append(("Content-MD5", digest)) }
-        let end = Clock.monotonic() + timeoutSeconds * 1_000_000_000
+        if request.method == "PUT" || !request.body.isEmpty, let digest = ContentMD5.text(request.body) {
+            request.fields.append(("Content-MD5", digest))
+        }
+        let end = Clock.monotonic() + Self.retrySeconds * 1_000_000_000
         var pause: UInt64 = 250_000_000
         while true {
             let now = BackupTimestamp(nanoseconds: Int64(Clock.wall()))
-            let fields = request.signed(credentials, host: client.origin.authority, region: region, at: now)
+            var fields = request.signed(try credentials.current(at: now), host: host, region: settings.region, at: now)
+            (fields["Host"], fields["Content-Type"]) = (host, "application/octet-stream")
             var problem: TargetError
-            switch client.send(request.method, request.target, fields, request.body) {
-            case .failure(let reason):
-                problem = error(.unreachable, "\(what): \(reason)")
-                if case .tls = reason { throw problem }
-            case .success(let response):
+            var isPermanent: Bool
+            do throws(CurlClient.Failure) {
+                let response = try client.send(request.method, "\(scheme)//\(host)\(request.target)", fields, request.body)
                 if accepts.contains(response.status) { return response }
                 problem = refusal(response, what)
-                guard response.status >= 500 && problem.kind != .full || [408, 429].contains(response.status) else { throw problem }
-            }
-            guard Clock.monotonic() + pause < end else { throw problem }
+                isPermanent = response.status < 500 && ![408, 429].contains(response.status) || problem.kind == .full
+                if [400, 401, 403].contains(response.status) { credentials.forget() }
+            } catch let failure { (problem, isPermanent) = (error(.unreachable, "\(what): \(failure.reason)"), failure.isPermanent) }
+            guard !isPermanent, Clock.monotonic() + pause < end else { throw problem }
             usleep(UInt32(pause / 1000))
             pause = min(pause * 2, 10_000_000_000)
         }
     }
 
-    private func refusal(_ response: BlockingHTTPClient.Response, _ what: String) -> TargetError {
+    private func refusal(_ response: CurlClient.Response, _ what: String) -> TargetError {
         let parsed = S3Response(response.body)
         let code = parsed.first("Code") ?? "status \(response.status)"
         let text = "\(what): \(code)" + (parsed.first("Message").map { ": \($0)" } ?? "")
@@ -191,7 +191,7 @@ package final class S3Target: BackupTarget {
         }
         switch response.status {
         case 301, 307, 308: return error(.setup, "\(text); the bucket is in another region: set region, or endpoint")
-        case 401, 403: return error(.refused, "\(text); the key needs GetObject, PutObject, DeleteObject and ListBucket on \(bucket)")
+        case 401, 403: return error(.refused, "\(text); check the key, and that its policy is that of docs/how-to/backup-to-s3.md")
         case 404: return error(.missing, text)
         case 507: return error(.full, text)
         case 503: return error(.unreachable, text)

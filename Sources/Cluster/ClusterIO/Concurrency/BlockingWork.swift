@@ -50,7 +50,9 @@ extension Array where Element: Sendable {
 }
 
 /// Waits for asynchronous work on a thread that has nothing else to do. It must not be called from a task.
-package func blockOn<Value: Sendable, Failure: Error>(_ body: @escaping @Sendable () async throws(Failure) -> Value) throws(Failure) -> Value {
+package func blockOn<Value: Sendable, Failure: Error>(_ body: @escaping @Sendable () async throws(Failure) -> Value) throws(Failure)
+    -> Value
+{
     let queue = BlockingQueue<Result<Value, Failure>>()
     Task {
         do throws(Failure) { queue.push(.success(try await body())) } catch { queue.push(.failure(error)) }

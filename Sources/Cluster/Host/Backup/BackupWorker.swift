@@ -99,7 +99,8 @@ package struct BackupWorker: Sendable {
         let paths = directories[cluster]
         var settings = BackupRunner.Settings(
             cluster: cluster, uid: String(decoding: try FileSystem.read(paths.uidFile), as: UTF8.self),
-            try BackupCredentials(try FileSystem.read(paths.backupSigner), source: paths.backupSigner), backupSettings: backupSettings, host: host, endpoints: inventory.voters.map(\.clientURL),
+            try BackupCredentials(try FileSystem.read(paths.backupSigner), source: paths.backupSigner), backupSettings: backupSettings,
+            host: host, endpoints: inventory.voters.map(\.clientURL),
             tls: TLSCredentials(toMembersOf: inventory, in: directories[cluster].client).tls,
             directory: directories[cluster].backups, binary: binary, coveyVersion: ReleaseVersion.covey,
             inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)

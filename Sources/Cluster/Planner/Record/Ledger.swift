@@ -151,7 +151,9 @@ package struct Ledger: Sendable, Equatable {
             cluster: cluster, state: state, token: token, clusterID: clusterID, bootstrapped: bootstrapped,
             generation: generation, digest: InventoryDigest(hex: digest), members: members)
         (isClosed, isMigrating) = (json["closed"]?.bool ?? false, json["migrating"]?.bool ?? false)
-        if let parent = json["parentID"]?.uint64, let revision = json["branchRevision"]?.int64 { branch = .init(parent: parent, revision: revision) }
+        if let parent = json["parentID"]?.uint64, let revision = json["branchRevision"]?.int64 {
+            branch = .init(parent: parent, revision: revision)
+        }
     }
 
     package init(

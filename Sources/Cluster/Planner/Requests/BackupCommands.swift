@@ -31,7 +31,8 @@ package struct BackupFileRequest: AgentCommand {
     }
 
     package init?(_ json: JSONValue) {
-        guard let target = json["target"]?.string, let name = json["name"]?.string, (0..<1 << 60).contains(json["offset"]?.int64 ?? 0) else {
+        guard let target = json["target"]?.string, let name = json["name"]?.string, (0..<1 << 60).contains(json["offset"]?.int64 ?? 0)
+        else {
             return nil
         }
         self.init(target: target, name: name, offset: json["offset"]?.int64, after: json["after"]?.string ?? "")

@@ -30,7 +30,8 @@ extension Subcommand {
         _ = try session.membership(view)
         session.agents.exclude(view.unreachable.keys)
         let (taker, before) = try await session.backupHost()
-        try await session.coordinator.run(BackupRequest(host: taker, archive: try command.encryptedCAs(), pins: command.flag("pin")), view: view)
+        try await session.coordinator.run(
+            BackupRequest(host: taker, archive: try command.encryptedCAs(), pins: command.flag("pin")), view: view)
         session.console.log(taker, "taking a backup")
         let tracker = BackupProgressTracker(before, requested: (view.agents[taker]?.wallClock ?? 0) / 1_000_000_000)
         try await session.poll(seconds: command.values.duration("timeout") / GoDuration.second, "the backup is not verified") {

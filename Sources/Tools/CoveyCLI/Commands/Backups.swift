@@ -36,18 +36,21 @@ extension Subcommand {
     ) { try BackupCommand(command: $0, source: $1).get() }
 
     static let pinBackup = onTargets(
-        Command("pin", "BACKUP", "keep a full backup, whatever the retention policy says", options: backupOptions + [CommonOptions.backupTimeline])
+        Command(
+            "pin", "BACKUP", "keep a full backup, whatever the retention policy says",
+            options: backupOptions + [CommonOptions.backupTimeline])
     ) { try BackupCommand(command: $0, source: $1).setPinned(true) }
 
     static let unpinBackup = onTargets(
-        Command("unpin", "BACKUP", "let the retention policy remove a pinned backup", options: backupOptions + [CommonOptions.backupTimeline])
+        Command(
+            "unpin", "BACKUP", "let the retention policy remove a pinned backup", options: backupOptions + [CommonOptions.backupTimeline])
     ) { try BackupCommand(command: $0, source: $1).setPinned(false) }
 
     static let pruneBackups = onTargets(
         Command(
             "prune", "", "remove backups that are outside the inventory's retention policy",
             description: "The host that takes backups also does this, after each verified backup.",
-            options: CommonOptions.standard + [
+            options: CommonOptions.standard + CommonOptions.backupLocation.filter { ["credentials", "trusted-ca"].contains($0.name) } + [
                 Option("target", .text, "Only this target of the inventory."), Option("dry-run", .bool, "Only show what would be removed."),
             ])
     ) { try BackupCommand(command: $0, source: $1).prune() }
@@ -194,11 +197,13 @@ private struct BackupCommand {
         let (catalog, now) = (try source.catalog(), BackupTimestamp(nanoseconds: Int64(Clock.wall())))
         var facts: [JSONValue] = []
         for target in catalog.sources {
-            let result = try BackupPruner.prune(target.archive.target, target.listing, uid: uid, retention, now: now, reallyRemoves: !dryRun)
+            let result = try BackupPruner.prune(
+                target.archive.target, target.listing, uid: uid, retention, now: now, reallyRemoves: !dryRun)
             facts.append(
                 .object([
                     .init("target", .string(target.name)), .init("backups", .array(result.backups.map { .string($0.short) })),
-                    .init("filesWithChanges", .number(result.changeFiles.count)), .init("refusal", result.refusal.map { .string($0) } ?? .null),
+                    .init("filesWithChanges", .number(result.changeFiles.count)),
+                    .init("refusal", result.refusal.map { .string($0) } ?? .null),
                 ]))
             let removed = dryRun ? "would be removed" : "removed"
             for name in result.backups { TerminalOutput.data("\(target.name): \(name.short) \(removed)\n") }

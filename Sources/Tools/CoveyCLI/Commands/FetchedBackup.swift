@@ -47,7 +47,8 @@ struct BackupDownloader {
     static func isRequested(_ command: ClusterCommand) -> Bool {
         // An argument that names an existing file means that file.
         if let word = command.words.first, word != "latest", FileSystem.isAccessible(word) { return false }
-        return command.words.first == "latest" || ["target", "identity", "at", "revision", "timeline"].contains(where: command.values.isSet)
+        return command.words.first == "latest"
+            || ["target", "identity", "at", "revision", "timeline"].contains(where: command.values.isSet)
     }
 
     /// `isForAll`: the whole cluster will be rebuilt from the backup, possibly on new hosts.

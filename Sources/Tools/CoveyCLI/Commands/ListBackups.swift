@@ -44,7 +44,10 @@ private struct BackupOverview {
         for timeline in order {
             for (source, manifest, isSigned) in rows.filter({ $0.1.name.timeline == timeline }).sorted(by: { $0.1.name < $1.1.name }) {
                 let isPinned = source.listing.pinned.contains(manifest.name)
-                let state = [isSigned ? manifest.state.label : "unauthenticated", isPinned ? "pinned" : nil, manifest.isEncrypted ? nil : "not encrypted"]
+                let state = [
+                    isSigned ? manifest.state.label : "unauthenticated", isPinned ? "pinned" : nil,
+                    manifest.isEncrypted ? nil : "not encrypted",
+                ]
                 table.add(
                     [
                         manifest.name.short, timeline.short, "\(manifest.facts.keys)",
@@ -90,10 +93,14 @@ private struct BackupOverview {
         for source in catalog.sources {
             let listing = source.listing
             var problems = listing.unreadable + Set(listing.rejected.map { "some backups are not authenticated: \($0.reason)" }).sorted()
-            for manifest in listing.manifests { if case .suspect(let why) = manifest.state { problems.append("\(manifest.name.short) is suspect: \(why)") } }
+            for manifest in listing.manifests {
+                if case .suspect(let why) = manifest.state { problems.append("\(manifest.name.short) is suspect: \(why)") }
+            }
             notes += problems.map { "! \(source.name): \($0)" }
             notes += listing.incomplete.map { "\(source.name): \($0.short) is being taken, or was interrupted" }
-            notes += listing.otherClusters.sorted().map { "\(source.name): not shown: the backups of another cluster with this name, \($0)" }
+            notes += listing.otherClusters.sorted().map {
+                "\(source.name): not shown: the backups of another cluster with this name, \($0)"
+            }
         }
         // Without a usable backup there is no age to show, and the notes above say why.
         if let newest = bestEffort({ try catalog.candidates(.newest) })?.first {

@@ -21,7 +21,10 @@ extension Subcommand {
                 Asks for confirmation first. All old data is quarantined, old members can never rejoin, and the revision is
                 bumped so that every watch restarts. Clients are admitted after the other members have rejoined.
                 Exit codes: 0 done, 3 not confirmed, 4 stopped midway, 6 the plan is out of date and nothing was changed.
-                """, options: CommonOptions.standard + [CommonOptions.yes, CommonOptions.exclude, CommonOptions.catchUpTimeout, CommonOptions.backupIdentity] + CommonOptions.backupLocation)
+                """,
+            options: CommonOptions.standard + [
+                CommonOptions.yes, CommonOptions.exclude, CommonOptions.catchUpTimeout, CommonOptions.backupIdentity,
+            ] + CommonOptions.backupLocation)
     ) { command, session throws(OperationError) in
         let path = command.words.first ?? ""
         let plan = try RecoveryPlan(reading: path)

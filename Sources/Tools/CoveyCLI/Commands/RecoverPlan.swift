@@ -122,7 +122,8 @@ private struct RecoverPlanCommand {
                 "Data loss: unknown since \(UTCTime.stamp(backup.time.bounded)) UTC. Any later writes are lost.",
             ]
         } else if let ahead, let member {
-            plan.losses.insert("CERTAIN DATA LOSS: revisions \(member.revision + 1) to \(ahead.revision), which the \(ahead.name) has.", at: 0)
+            plan.losses.insert(
+                "CERTAIN DATA LOSS: revisions \(member.revision + 1) to \(ahead.revision), which the \(ahead.name) has.", at: 0)
         }
         if !survey.problems.isEmpty { plan.losses.append("Not every source could be used (see above), so a better one may exist.") }
         return plan
@@ -153,7 +154,8 @@ private struct RecoverPlanCommand {
 
     private var backupArguments: String {
         let given = CommonOptions.backupLocation.filter { command.values.isSet($0.name) }.map { option in
-            " --\(option.name)" + (option.name == "accept-unsigned" ? "" : " " + command.values.text(option.name))
+            " --\(option.name)"
+                + (["accept-unsigned", "virtual-hosted"].contains(option.name) ? "" : " " + command.values.text(option.name))
         }
         return given.joined() + (command.inventory.backup?.recipients.isEmpty == true ? "" : " --identity KEY-FILE")
     }
@@ -183,7 +185,8 @@ private struct RecoverPlanCommand {
         }
         TerminalOutput.data(
             "\(cluster) can be recovered from \(plan.source).\n" + plan.losses.map { "  - \($0)\n" }.joined()
-                + "Nothing was changed. To execute the plan: covey recover apply \(path) \(fileArgument)\(plan.backup == nil ? "" : backupArguments)\n")
+                + "Nothing was changed. To execute the plan: covey recover apply \(path) \(fileArgument)\(plan.backup == nil ? "" : backupArguments)\n"
+        )
         return 0
     }
 }

@@ -85,7 +85,8 @@ extension Subcommand {
             // This machine cannot query the hosts yet.
             if TerminalOutput.isJSONMode.isSet {
                 TerminalOutput.json([
-                    "cluster": .string(command.inventory.name), "backup": .string(backup.title), "moment": .string("\(backup.point.moment)"),
+                    "cluster": .string(command.inventory.name), "backup": .string(backup.title),
+                    "moment": .string("\(backup.point.moment)"),
                 ])
             }
             TerminalOutput.data("\(command.inventory.name) would be restored from \(backup.title): \(backup.point.withAge)\n")

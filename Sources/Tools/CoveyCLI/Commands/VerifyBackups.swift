@@ -80,7 +80,8 @@ private struct BackupTrial {
             }
             if problem == nil {
                 TerminalOutput.data(
-                    "\(target.name): \(title): a member has the cluster's \(backup.facts.keys) keys and hash at revision \(backup.facts.revision)\n")
+                    "\(target.name): \(title): a member has the cluster's \(backup.facts.keys) keys and hash at revision \(backup.facts.revision)\n"
+                )
             }
             return problem.map { "\(target.name): \(title): \($0)" }
         }

@@ -29,10 +29,19 @@ struct BackupSource: Sendable {
     /// The settings for a location given on the command line; nil when a target's name or nothing was given.
     static func explicitTarget(_ values: OptionValues) -> TargetSettings? {
         guard values.option("target") != nil, let place = TargetSettings.location(values.text("target")) else { return nil }
-        var settings = TargetSettings(name: "given", place: place)
-        func given(_ name: String) -> String? { values.text(name).isEmpty ? nil : values.text(name) }
-        (settings.endpoint, settings.trustedCA, settings.credentials) = (given("endpoint"), given("trusted-ca"), given("credentials"))
-        settings.region = values.text("region")
+        return override(TargetSettings(name: "given", place: place), with: values)
+    }
+
+    /// The inventory's credentials and CA are files on the hosts, which this machine may not have.
+    private static func override(_ target: TargetSettings, with values: OptionValues) -> TargetSettings {
+        func given(_ name: String) -> String? { values.option(name) != nil && values.isSet(name) ? values.text(name) : nil }
+        var settings = target
+        if let file = given("credentials") {
+            (settings.usesInstanceProfile, settings.credentials) = file == "instance-profile" ? (true, nil) : (false, file)
+        }
+        (settings.endpoint, settings.trustedCA) = (given("endpoint") ?? target.endpoint, given("trusted-ca") ?? target.trustedCA)
+        settings.region = given("region") ?? target.region
+        if values.option("virtual-hosted") != nil, values.bool("virtual-hosted") { settings.addressing = .virtual }
         return settings
     }
 
@@ -69,7 +78,7 @@ struct BackupSource: Sendable {
         guard !known.isEmpty else {
             throw UsageError(description: "the inventory has no backup target (spec.backup.targets); specify one: --target LOCATION")
         }
-        (targets, self.agents) = (known.filter { wanted == nil || $0.name == wanted }, agents)
+        (targets, self.agents) = (known.filter { wanted == nil || $0.name == wanted }.map { Self.override($0, with: values) }, agents)
         guard targets.isEmpty, let wanted else { return }
         let names = known.map(\.name).joined(separator: ", ")
         throw UsageError(
@@ -110,12 +119,16 @@ struct BackupSource: Sendable {
         let clusters = Set(catalog.sources.flatMap(\.listing.allManifests).map { "\($0.name.timeline.cluster) \($0.uid)" }).sorted()
         guard uid != nil || values.isSet("timeline") || clusters.count <= 1 else {
             throw UsageError(
-                description: "the target has backups of several clusters: \(clusters.joined(separator: ", ")). Choose one: --from-cluster UID")
+                description:
+                    "the target has backups of several clusters: \(clusters.joined(separator: ", ")). Choose one: --from-cluster UID")
         }
         if let other = catalog.sources.flatMap(\.listing.otherClusters).first, catalog.history.entries.isEmpty {
-            throw UsageError(description: "the target has only backups of another cluster with this name. To use them, add: --from-cluster \(other)")
+            throw UsageError(
+                description: "the target has only backups of another cluster with this name. To use them, add: --from-cluster \(other)")
         }
-        for failure in catalog.failures where !catalog.history.entries.isEmpty { TerminalOutput.error("! may have newer data: \(failure)\n") }
+        for failure in catalog.failures where !catalog.history.entries.isEmpty {
+            TerminalOutput.error("! may have newer data: \(failure)\n")
+        }
         let (timeline, point) = (try timeline(catalog), try restorePoint())
         if let word, point != nil { throw UsageError(description: "--at and --revision select the backup automatically; omit \(word)") }
         let wanted = try point ?? (word == nil ? usually : nil) ?? .backup(try catalog.find(word ?? "latest", in: timeline))
@@ -133,7 +146,8 @@ struct BackupSource: Sendable {
             try candidate.source.archive.restore(candidate.chain, with: identities, to: path, progress: progress)
         }
         if result.value.isEarlier {
-            TerminalOutput.error("! no host was recording changes at the requested time, so the data is that of \(result.value.point.moment)\n")
+            TerminalOutput.error(
+                "! no host was recording changes at the requested time, so the data is that of \(result.value.point.moment)\n")
         }
         return result
     }
@@ -162,7 +176,8 @@ extension RecoveryPoint {
 
 extension CommonOptions {
     static let scratch = Option("scratch", .text, default: "/var/tmp", "Directory with space for a temporary copy of the data.")
-    static let backupTimeline = Option("timeline", .text, "The timeline, by its ID in `covey backup ls`. Default: the one that had the data.")
+    static let backupTimeline = Option(
+        "timeline", .text, "The timeline, by its ID in `covey backup ls`. Default: the one that had the data.")
     static let backupLocation = [
         Option(
             "target", .text,
@@ -170,7 +185,8 @@ extension CommonOptions {
         Option("endpoint", .text, "Address of the S3-compatible store, https://HOST:PORT. Not needed for Amazon S3."),
         Option("region", .text, default: "us-east-1", "The region of the bucket."),
         Option("trusted-ca", .text, "CA bundle that verifies the store's certificate."),
-        Option("credentials", .text, "Credentials file, when --target is a location."),
+        Option("credentials", .text, "The target's credentials file on this machine, or: instance-profile."),
+        Option("virtual-hosted", .bool, "Put the bucket in the host name of --endpoint."),
         Option("from-cluster", .text, "The UID of the cluster that the backup belongs to, if it is not the inventory's."),
         Option("accept-unsigned", .bool, "Do not check signatures, for lack of a recovery kit. The target could have forged the data."),
     ]

@@ -22,7 +22,9 @@ final class HostDirectoryTarget: BackupTarget {
 
     private func query(_ request: BackupFileRequest) throws(TargetError) -> JSONValue {
         do throws(OperationError) {
-            return try blockOn { [agents, host] () async throws(OperationError) in try await agents.query(request, of: host, policy: .patientProbe) }
+            return try blockOn { [agents, host] () async throws(OperationError) in
+                try await agents.query(request, of: host, policy: .patientProbe)
+            }
         } catch { throw TargetError(.unreachable, title, error.text) }
     }
 

@@ -64,13 +64,15 @@ struct RecoverySurvey: Sendable {
 
     func text(current: ClusterID, chosen: RecoverySource?) -> String {
         var table = TableOutput(["SOURCE", "TIMELINE", "REVISION", "AS OF", "KNOWN LOSS", ""])
-        for source in sources.sorted(by: { ($0.timeline == current ? 1 : 0, $0.revision) > ($1.timeline == current ? 1 : 0, $1.revision) }) {
+        for source in sources.sorted(by: { ($0.timeline == current ? 1 : 0, $0.revision) > ($1.timeline == current ? 1 : 0, $1.revision) })
+        {
             let loss = sources.knownLoss(of: source)
             table.add(
                 [
                     source.name, String(hex16(source.timeline.rawValue).prefix(8)), "\(source.revision)",
                     source.time > 0 ? UTCTime.stamp(source.time.bounded) : "unknown",
-                    source.timeline != current ? "the current timeline" : loss > 0 ? "\(loss) revisions" : "-", source == chosen ? "chosen" : "",
+                    source.timeline != current ? "the current timeline" : loss > 0 ? "\(loss) revisions" : "-",
+                    source == chosen ? "chosen" : "",
                 ], nil)
         }
         return (table.isEmpty ? "" : table.text) + problems.map { "! \($0)\n" }.joined() + "\n"
