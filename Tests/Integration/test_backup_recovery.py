@@ -16,7 +16,7 @@ from harness import ROOT
 from harness.addresses import free_ports
 from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Deployment, Machine, Process, until
 
-LOGIN = "--user=root:secret"
+LOGIN = "--user=admin:secret"
 
 
 def now():
@@ -51,7 +51,7 @@ class BackedUpCluster(Deployment):
     def backup_host(self):
         def takes_backups(host):
             report = host.root / "var/lib/covey-backup/main/report.json"
-            return host.server_pid() and report.exists() and json.loads(report.read_text())["isTaking"]
+            return host.server_pid() and report.exists() and json.loads(report.read_text())["taking"]
         return until(lambda: next(filter(takes_backups, self.hosts), None), "no host takes the backups")
 
     def wait_until_uploaded(self):
@@ -106,7 +106,7 @@ class Reference:
 def change_randomly(operator, generator):
     number = generator.randrange(10**9)
     leases = operator.ctl("lease", "list").stdout.splitlines()[1:]
-    users = [user for user in operator.ctl("user", "list").stdout.split() if user != "root"]
+    users = [user for user in operator.ctl("user", "list").stdout.split() if user.startswith("user")]
     key = "data/%02d" % generator.randrange(8)
     operator.ctl("put", key, number, *(["--lease", generator.choice(leases)] if leases and number % 2 else []))
     operator.ctl("del", "data/%02d" % generator.randrange(16))
@@ -131,7 +131,8 @@ def test_every_moment_on_every_timeline_is_restored_exactly(env, directory):
     # Only the point-in-time window keeps anything.
     cluster = BackedUpCluster(env, directory, retention="{hourly: 0, daily: 0, monthly: 0}")
     operator, voters = cluster.operator, ["n1", "n2", "n3"]
-    operator.run("sh", "-c", "echo secret | covey ctl user passwd root --interactive=false", variables=operator.client_variables())
+    operator.ctl("user", "add", "admin:secret")
+    operator.ctl("user", "grant-role", "admin", "root")
 
     def compact():
         operator.ctl("compact", operator.status()["revision"])
@@ -209,8 +210,7 @@ def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
 def test_recovery_uses_a_backup_that_has_more_than_the_survivor(env, directory):
     cluster = BackedUpCluster(env, directory)
     operator, uploader = cluster.operator, cluster.backup_host()
-    followers = [member["name"] for member in operator.status()["members"] if member["isMember"] and not member["isLeader"]]
-    survivor = next(host for host in cluster.voters if host.name in followers and host is not uploader)
+    survivor = next(host for host in cluster.voters if host is not uploader)
     survivor.kill()
     operator.ctl("put", "data/late", "acknowledged", host=uploader)
     operator.ctl("user", "add", "late", "--no-password", host=uploader)
@@ -293,7 +293,7 @@ def test_every_command_of_the_guides_works(env, directory):
     guides.run(operator, "covey util .*")
 
     # Everything is lost: first with the recovery kit, and then without.
-    operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", "main-recovery-kit.age")
+    operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", "kit.age")
     for name, pattern in (("kit", "cluster.yaml"), ("bare", "new.yaml")):
         for host in cluster.hosts:
             host.kill()
@@ -301,13 +301,13 @@ def test_every_command_of_the_guides_works(env, directory):
         laptop = Machine(env.covey, cluster.directory / name, pattern)
         add_key(laptop)
         if name == "kit":
-            shutil.copy(operator.directory / "main-recovery-kit.age", laptop.directory)
+            shutil.copy(operator.directory / "kit.age", laptop.directory / "main-recovery-kit.age")
             guides.run(laptop, "covey kit import .*")
         else:
             laptop.file.write_text(guides.run(laptop, "covey backup get .*unsigned.*").stdout)
         (words,) = guides.find("covey restore .* --to " + pattern)
         restore = Process([*words, "--yes", *cluster.remote_shell], laptop.directory / "restore.log", cwd=laptop.directory, env=laptop.variables)
-        for host in (cluster.n1, cluster.n2, cluster.n4):
+        for host in cluster.hosts:
             restore.wait_for(host.name + "  enrolled")
             host.start()
         restore.wait(0)

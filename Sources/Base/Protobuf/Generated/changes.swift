@@ -127,16 +127,19 @@ package enum CoveyPB {
         package var compactRevision: Int64 = 0
         package var currentRevision: Int64 = 0
         package var records: Bytes = []
+        package var clusterId: UInt64 = 0
 
         package init() {}
         package init(
-            lastRevision: Int64 = 0, more: Bool = false, compactRevision: Int64 = 0, currentRevision: Int64 = 0, records: Bytes = []
+            lastRevision: Int64 = 0, more: Bool = false, compactRevision: Int64 = 0, currentRevision: Int64 = 0, records: Bytes = [],
+            clusterId: UInt64 = 0
         ) {
             self.lastRevision = lastRevision
             self.more = more
             self.compactRevision = compactRevision
             self.currentRevision = currentRevision
             self.records = records
+            self.clusterId = clusterId
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -147,12 +150,14 @@ package enum CoveyPB {
                 case 3: try reader.read(&compactRevision)
                 case 4: try reader.read(&currentRevision)
                 case 5: try reader.read(&records)
+                case 6: try reader.read(&clusterId)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(6, clusterId)
             writer.field(5, records)
             writer.field(4, currentRevision)
             writer.field(3, compactRevision)
@@ -168,6 +173,7 @@ package enum CoveyPB {
                 FieldDescriptor(3, "compact_revision", .int64),
                 FieldDescriptor(4, "current_revision", .int64),
                 FieldDescriptor(5, "records", .bytes),
+                FieldDescriptor(6, "cluster_id", .uint64),
             ])
     }
 
@@ -191,17 +197,19 @@ package enum CoveyPB {
         package var entries: [CoveyPB.StateEntry] = []
         package var removed: [CoveyPB.StateEntry] = []
         package var time: Int64 = 0
+        package var clusterId: UInt64 = 0
 
         package init() {}
         package init(
             revision: Int64 = 0, buckets: [String] = [], entries: [CoveyPB.StateEntry] = [], removed: [CoveyPB.StateEntry] = [],
-            time: Int64 = 0
+            time: Int64 = 0, clusterId: UInt64 = 0
         ) {
             self.revision = revision
             self.buckets = buckets
             self.entries = entries
             self.removed = removed
             self.time = time
+            self.clusterId = clusterId
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -212,12 +220,14 @@ package enum CoveyPB {
                 case 3: try reader.read(&entries)
                 case 4: try reader.read(&removed)
                 case 5: try reader.read(&time)
+                case 6: try reader.read(&clusterId)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(6, clusterId)
             writer.field(5, time)
             writer.field(4, removed)
             writer.field(3, entries)
@@ -233,6 +243,7 @@ package enum CoveyPB {
                 FieldDescriptor(3, "entries", .message({ CoveyPB.StateEntry.descriptor }), .repeated),
                 FieldDescriptor(4, "removed", .message({ CoveyPB.StateEntry.descriptor }), .repeated),
                 FieldDescriptor(5, "time", .int64),
+                FieldDescriptor(6, "cluster_id", .uint64),
             ])
     }
 

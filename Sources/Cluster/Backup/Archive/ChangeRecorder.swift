@@ -118,10 +118,11 @@ package final class ChangeRecorder: Sendable {
                 if error.code == .unimplemented { return }
                 throw error
             }
+            if response.clusterId != 0 { try checkTimeline(response.clusterId) }
             // Record the current revision now, because changes reach the member's store only some time after they are committed.
             clock.record(response.currentRevision)
             if response.compactRevision > next {
-                skip(through: response.compactRevision)
+                try await skip(through: response.compactRevision)
                 continue
             }
             try buffer.withLock { try $0.add(records: response.records, timestamp: clock.moment(of:)) }
@@ -137,7 +138,7 @@ package final class ChangeRecorder: Sendable {
         while let event = try await watch.next() {
             switch event {
             case .progress: break
-            case .gap(let revisions): skip(through: revisions.upperBound + 1)
+            case .gap(let revisions): try await skip(through: revisions.upperBound + 1)
             case .changes(let changes):
                 let records = changes.map(Self.record)
                 clock.record(records.last?.revision ?? 0)
@@ -157,7 +158,13 @@ package final class ChangeRecorder: Sendable {
         return ChangeRecord(.put, revision: pair.modRevision, pair: wire.encoded())
     }
 
-    private func skip(through revision: Int64) {
+    /// After a restore, another timeline responds at the same address.
+    private func checkTimeline(_ cluster: UInt64?) throws(ArchiveError) {
+        guard cluster == settings.buffer.timeline.id else { throw .failed("the cluster was restored or recreated") }
+    }
+
+    private func skip(through revision: Int64) async throws {
+        try checkTimeline(try await client.kv.range(RangeRequest(key: [0]), CallOptions(endpoint: settings.endpoint)).header?.clusterId)
         status.withLock { ($0.gap, $0.continuousSince) = (revision, revision) }
         buffer.withLock { $0.beginRun(Self.newRun(), after: revision) }
     }
@@ -169,8 +176,10 @@ package final class ChangeRecorder: Sendable {
     private func readStates() async {
         var poller = StatePoller(client, endpoint: settings.endpoint)
         while !Task.isCancelled {
-            do throws(ClientError) {
-                var checkpoint = try await poller.poll()
+            do {
+                let found = try await poller.poll()
+                try checkTimeline(found.cluster)
+                var checkpoint = found.checkpoint
                 // The changes that the state depends on must not get a later time than the state.
                 clock.record(checkpoint.revision)
                 checkpoint.received = ClusterRevisionClock.now

@@ -15,20 +15,20 @@ struct StatePoller {
     /// It grows with the state, so that a million leases do not keep a member busy.
     var pause: Duration { .milliseconds(250) + .microseconds(20) * last.buckets.values.reduce(0) { $0 + $1.count } }
 
-    mutating func poll() async throws(ClientError) -> ChangeBuffer.Checkpoint {
+    mutating func poll() async throws(ClientError) -> (checkpoint: ChangeBuffer.Checkpoint, cluster: UInt64) {
         let requested = ClusterRevisionClock.now
-        let (state, revision) = try await read()
+        let (state, header) = try await read()
         // Unchanged states share their memory.
         if state != last { last = state }
-        return .init(state: last, revision: revision, requested: requested, received: ClusterRevisionClock.now)
+        return (.init(state: last, revision: header.revision, requested: requested, received: ClusterRevisionClock.now), header.clusterId)
     }
 
-    private mutating func read() async throws(ClientError) -> (ClusterState, revision: Int64) {
+    private mutating func read() async throws(ClientError) -> (ClusterState, ResponseHeader) {
         let options = CallOptions(endpoint: endpoint)
         if !isEtcd {
             do throws(ClientError) {
                 let response = try await client.changes.readState(options)
-                return (ClusterState(response), response.revision)
+                return (ClusterState(response), ResponseHeader(clusterId: response.clusterId, revision: response.revision))
             } catch {
                 guard error.code == .unimplemented else { throw error }
                 isEtcd = true
@@ -47,6 +47,6 @@ struct StatePoller {
         var state = ClusterState()
         state.buckets[ClusterState.leases] = leases
         // This revision includes the deletion of the keys of each lease that is not listed.
-        return (state, try await client.kv.range(RangeRequest(key: [0]), options).header?.revision ?? 0)
+        return (state, try await client.kv.range(RangeRequest(key: [0]), options).header ?? ResponseHeader())
     }
 }

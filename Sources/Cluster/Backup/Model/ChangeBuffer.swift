@@ -4,7 +4,7 @@ import Protobuf
 
 package struct ChangeBuffer: Sendable {
     package struct Origin: Sendable {
-        var timeline: BackupTimeline
+        package var timeline: BackupTimeline
         var host: String
         var coveyVersion: String
 

@@ -27,13 +27,13 @@ final class ChangeFeedService {
     func register(in methods: MethodTable) {
         methods.add(RPC.Changes.read.path, for: .administrator, CoveyPB.ChangesRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
-            let (store, current) = (member.store, state.kv.currentRevision)
+            let (store, current, cluster) = (member.store, state.kv.currentRevision, state.responseHeader.clusterId)
             // Fast path: there are no new changes. This is the common case, because an up-to-date client polls.
             if request.firstRevision > current {
                 return member.respond(
                     reply, with: CoveyPB.ChangesResponse(lastRevision: request.firstRevision - 1, currentRevision: current))
             }
-            scans.run(member.loop, { Self.changes(request, store, current) }) { [weak self] body in
+            scans.run(member.loop, { Self.changes(request, store, current, cluster) }) { [weak self] body in
                 self?.member.respond(reply, .success(body))
             }
         }
@@ -48,17 +48,17 @@ final class ChangeFeedService {
     }
 
     private func sendState(_ reply: Reply, atLeast revision: Int64) {
-        let store = member.store
-        scans.run(member.loop, { CoveyPB.State(store.view(), atLeast: revision).encoded() }) { [weak self] body in
+        let (store, cluster) = (member.store, state.responseHeader.clusterId)
+        scans.run(member.loop, { CoveyPB.State(store.view(), atLeast: revision, cluster: cluster).encoded() }) { [weak self] body in
             self?.member.respond(reply, .success(body))
         }
     }
 
-    private static func changes(_ request: CoveyPB.ChangesRequest, _ store: LMDBStore, _ current: Int64) -> Bytes {
+    private static func changes(_ request: CoveyPB.ChangesRequest, _ store: LMDBStore, _ current: Int64, _ cluster: UInt64) -> Bytes {
         let found = ChangeHistoryChunk(from: request.firstRevision, store.view(), bytesMax: changesBytesMax)
         return CoveyPB.ChangesResponse(
             lastRevision: found.last, more: found.isMore, compactRevision: found.compacted, currentRevision: current,
-            records: found.records
+            records: found.records, clusterId: cluster
         ).encoded()
     }
 }
