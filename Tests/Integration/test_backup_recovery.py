@@ -74,7 +74,7 @@ def contents(ctl):
     leases = ctl("lease", "list").stdout.splitlines()[1:]
     return {
         "keys": pairs,
-        "leases": sorted(re.sub(r"remaining\(.*?\)", "", ctl("lease", "timetolive", lease, "--keys").stdout.partition(", attached")[0]) for lease in leases),
+        "leases": sorted(ctl("lease", "timetolive", lease).stdout.partition(", remaining")[0] for lease in leases),
         "users": [ctl("user", "get", user).stdout for user in ctl("user", "list").stdout.split()],
         "roles": [ctl("role", "get", role).stdout for role in ctl("role", "list").stdout.split()],
         "authentication": ctl("auth", "status").stdout.splitlines()[0]}
@@ -87,10 +87,11 @@ def restored_contents(cluster, *point):
     operator.run("covey", "util", "snapshot", "restore", "restored.db", "--data-dir", "restored")
     url = "http://127.0.0.1:%d" % client
     server = Process(
-        [cluster.binary, "server", "--data-dir", operator.directory / "restored", "--listen-client-urls", url, "--advertise-client-urls", url,
-         "--listen-peer-urls", "http://127.0.0.1:%d" % peer], cluster.directory / "restored.log")
+        [cluster.binary, "server", "--data-dir", operator.directory / "restored", "--listen-client-urls", url,
+         "--advertise-client-urls", url, "--listen-peer-urls", "http://127.0.0.1:%d" % peer], cluster.directory / "restored.log")
     try:
-        return contents(lambda *words: operator.run("covey", "ctl", "--endpoints", url, "--dial-timeout=60s", "--command-timeout=60s", LOGIN, *words))
+        ctl = ["covey", "ctl", "--endpoints", url, "--dial-timeout=60s", "--command-timeout=60s", LOGIN]
+        return contents(lambda *words: operator.run(*ctl, *words))
     finally:
         server.kill()
         shutil.rmtree(operator.directory / "restored")
@@ -306,7 +307,8 @@ def test_every_command_of_the_guides_works(env, directory):
         else:
             laptop.file.write_text(guides.run(laptop, "covey backup get .*unsigned.*").stdout)
         (words,) = guides.find("covey restore .* --to " + pattern)
-        restore = Process([*words, "--yes", *cluster.remote_shell], laptop.directory / "restore.log", cwd=laptop.directory, env=laptop.variables)
+        restore = Process(
+            [*words, "--yes", *cluster.remote_shell], laptop.directory / "restore.log", cwd=laptop.directory, env=laptop.variables)
         for host in cluster.hosts:
             restore.wait_for(host.name + "  enrolled")
             host.start()

@@ -31,8 +31,8 @@ class Store:
         (self.port, console), self.ca = free_ports(2), directory / "certs/public.crt"
         self.ca.parent.mkdir()
         openssl(
-            "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=store", "-keyout", directory / "certs/private.key", "-out", self.ca,
-            "-addext", "subjectAltName=IP:127.0.0.1,DNS:%s.s3.test" % BUCKET)
+            "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=store", "-keyout", directory / "certs/private.key",
+            "-out", self.ca, "-addext", "subjectAltName=IP:127.0.0.1,DNS:%s.s3.test" % BUCKET)
         variables = {
             "MINIO_ROOT_USER": "admin", "MINIO_ROOT_PASSWORD": "password", "MINIO_DOMAIN": "s3.test", "MINIO_UPDATE": "off",
             "MINIO_KMS_SECRET_KEY": "backups:" + base64.b64encode(os.urandom(32)).decode(), "HOME": str(directory)}
@@ -69,7 +69,8 @@ def serve_cloud(store, credentials):
         def do_GET(self):
             used.add("metadata")
             fields = dict(re.findall(r"<(\w+)>([^<]*)</", credentials.replace("SessionToken", "Token")))
-            self.respond(self.headers["X-aws-ec2-metadata-token"] == "session", json.dumps(fields) if self.path.endswith("/role") else "role")
+            text = json.dumps(fields) if self.path.endswith("/role") else "role"
+            self.respond(self.headers["X-aws-ec2-metadata-token"] == "session", text)
 
         def do_POST(self):
             used.add("web identity")
@@ -102,10 +103,10 @@ def test_documented_policy_suffices_with_temporary_credentials_and_a_proxy(env, 
         "{url: 's3://%s/prod', endpoint: 'https://s3.test:%d', trustedCA: %s, addressing: virtual, proxy: '%s', instanceProfile: true, "
         "serverSideEncryption: 'aws:kms', kmsKey: backups}" % (BUCKET, store.port, store.ca, cloud))
     retention = "{hourly: 0, daily: 0, monthly: 0, pointInTime: 0s}"
-    cluster = Deployment(
-        env, directory, voters=1, backup="{targets: {far: %s}, encryptTo: [%s], changes: 1s, retention: %s}" % (target, AGE_RECIPIENT, retention))
-    operator = cluster.bootstrap().operator
-    for name, content in (("key.txt", AGE_IDENTITY), ("token", "a.b+c\n"), ("role", "role_arn = arn:aws:iam::1:role/covey\nweb_identity_token_file = token\n")):
+    setting = "{targets: {far: %s}, encryptTo: [%s], changes: 1s, retention: %s}" % (target, AGE_RECIPIENT, retention)
+    operator = Deployment(env, directory, voters=1, backup=setting).bootstrap().operator
+    role = "role_arn = arn:aws:iam::1:role/covey\nweb_identity_token_file = token\n"
+    for name, content in (("key.txt", AGE_IDENTITY), ("token", "a.b+c\n"), ("role", role)):
         (operator.directory / name).touch(0o600)
         (operator.directory / name).write_text(content)
 

@@ -179,7 +179,8 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         }.value
         let revision = restored.point.revision
         #expect(try bucket("key", path) == story.stored(revision), "revision \(revision)")
-        for (name, entries) in state(revision).buckets where revision > 40 {
+        // Until the first change after the full backup, its own buckets are used.
+        for (name, entries) in state(revision).buckets where revision >= 42 {
             #expect(try bucket(name, path) == entries, "\(name) at \(revision)")
         }
         #expect(try DatabaseFile(path).facts().alarms == ["NOSPACE"])

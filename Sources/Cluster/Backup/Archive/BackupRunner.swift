@@ -136,9 +136,10 @@ package final class BackupRunner: Sendable {
         client.close()
     }
 
-    private static let pollNanoseconds: UInt64 = 10_000_000_000
+    /// No changes are uploaded between the loss of the backup host and the next poll.
+    private static let pollNanoseconds: UInt64 = 2_000_000_000
     /// The number of polls between two listings of the targets while another host takes the backups.
-    private static let standbyPolls = 30
+    private static let standbyPolls = 150
 
     /// Runs `act` for each target in parallel. Each target becomes available for other work as soon as its own call returns.
     private func with(
@@ -170,7 +171,7 @@ package final class BackupRunner: Sendable {
                 let due = request != nil ? free : free.filter(isDue)
                 if !due.isEmpty { await backUp(due, pins: request == Self.pinRequest, &group) }
             }
-            if tick % 10 == 9 { await poller.poll() }
+            if tick % 2 == 1 { await poller.poll() }
             tick += 1
             // Cancellation ends the loop through its condition.
             try? await Task.sleep(nanoseconds: 1_000_000_000)

@@ -185,7 +185,8 @@ private struct RecoverPlanCommand {
         }
         TerminalOutput.data(
             "\(cluster) can be recovered from \(plan.source).\n" + plan.losses.map { "  - \($0)\n" }.joined()
-                + "Nothing was changed. To execute the plan: covey recover apply \(path) \(fileArgument)\(plan.backup == nil ? "" : backupArguments)\n"
+                + "Nothing was changed. To execute the plan: covey recover apply \(path) \(fileArgument)"
+                + (plan.backup == nil ? "" : backupArguments) + "\n"
         )
         return 0
     }

@@ -80,7 +80,8 @@ private struct BackupTrial {
             }
             if problem == nil {
                 TerminalOutput.data(
-                    "\(target.name): \(title): a member has the cluster's \(backup.facts.keys) keys and hash at revision \(backup.facts.revision)\n"
+                    "\(target.name): \(title): a member has the cluster's \(backup.facts.keys) keys and hash at "
+                        + "revision \(backup.facts.revision)\n"
                 )
             }
             return problem.map { "\(target.name): \(title): \($0)" }
@@ -101,6 +102,7 @@ private struct BackupTrial {
             let fetched = Clock.monotonic()
             let base = candidate.chain.base
             let problem = try difference(of: path, from: base)
+            let match = "PASS: the cluster's \(base.facts.keys) keys and hash at revision \(base.facts.revision)"
             let (download, start) = (fetched - began, Clock.monotonic() - fetched)
             if source.values.asJSON {
                 TerminalOutput.json([
@@ -114,7 +116,7 @@ private struct BackupTrial {
                 """
                 source    \(base.name.short) in \(candidate.source.name), plus \(restored.changes) changes
                 restored  \(restored.point.withAge)
-                compared  \(problem.map { "FAIL: \($0)" } ?? "PASS: the cluster's \(base.facts.keys) keys and hash at revision \(base.facts.revision)")
+                compared  \(problem.map { "FAIL: \($0)" } ?? match)
                 time      \(ProgressLog.seconds(download)) to fetch, \(ProgressLog.seconds(start)) to start a member and compare it
 
                 """)

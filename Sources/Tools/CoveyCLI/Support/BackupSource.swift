@@ -114,7 +114,8 @@ struct BackupSource: Sendable {
         values.isSet("timeline") ? try catalog.timeline(values.text("timeline")) : nil
     }
 
-    /// What the user asked for: a backup by name, or the cluster's state at a time or revision. Nil for `usually` is the latest full backup.
+    /// What the user asked for: a backup by name, or the cluster's state at a time or revision.
+    /// Nil for `usually` is the latest full backup.
     func candidates(_ catalog: BackupCatalog, _ word: String?, usually: RestoreChain.RestorePoint?) throws -> [BackupCatalog.Candidate] {
         let clusters = Set(catalog.sources.flatMap(\.listing.allManifests).map { "\($0.name.timeline.cluster) \($0.uid)" }).sorted()
         guard uid != nil || values.isSet("timeline") || clusters.count <= 1 else {
