@@ -77,7 +77,9 @@ enum Command {
             let (planner, view) = (RecoveryPlanner(coordinator), await coordinator.reader.observe(.full))
             if remedy == .recover {
                 guard !planner.hasQuorum(view) else { throw OperationError(code: 3, text: "the cluster has quorum") }
-                return try await coordinator.run(planner.recovery(planner.plan(await planner.assess(view), view), view), view: view)
+                let plan = try planner.plan(await planner.assess(view), view)
+                if !world.injectsFaults { world.check(plan, view) }
+                return try await coordinator.run(planner.recovery(plan, view), view: view)
             }
             guard let host = coordinator.inventory.voters.first(where: { view.agents[$0.name] != nil }) else {
                 throw OperationError(
@@ -207,6 +209,22 @@ extension Remedy {
         case .resume: .resume(operation: "")
         case .abort: .abort(operation: "")
         default: self
+        }
+    }
+}
+
+extension World {
+    /// No reachable voter may have more than the chosen one, and a plan that promises no loss must have every acknowledged write.
+    fileprivate func check(_ plan: RecoveryPlan, _ view: ClusterView) {
+        guard let chosen = host(plan.best.name).disk else { return violation("the recovery plan chose a host without data") }
+        for host in honestHosts where view.agents[host.name] != nil && !host.areDisksUnreadable {
+            guard let disk = host.disk, disk.cluster === chosen.cluster, disk.revision > chosen.revision,
+                view.ledger?.voters.contains(where: { $0.name == host.name && $0.memberID == disk.member }) == true
+            else { continue }
+            violation("the recovery plan chose \(plan.best.name), although \(host.name) has more")
+        }
+        if chosen.revision < chosen.cluster.revision, plan.losses.contains(where: { $0.hasPrefix("Data loss: none") }) {
+            violation("the recovery plan promises no loss, but \(plan.best.name) lacks acknowledged writes")
         }
     }
 }
