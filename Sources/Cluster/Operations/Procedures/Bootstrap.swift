@@ -65,9 +65,25 @@ struct Bootstrap: Sendable {
     func identify(_ names: [String]) async throws(OperationError) -> (cluster: UInt64, members: [String: UInt64]) {
         var view = ClusterView()
         func ids() -> [String: UInt64] { view.members.compactMapValues { $0.facts?.memberID } }
-        try await operation.wait(seconds: 60, "not all members are healthy", of: names.count == 1 ? names[0] : nil) {
-            view = await operation.coordinator.reader.probeMembers(names, isDetailed: true)
-            return view.workingGroup(among: Array(ids().values)).count == names.count
+        do throws(OperationError) {
+            try await operation.wait(seconds: 60, "not all members are healthy", of: names.count == 1 ? names[0] : nil) {
+                view = await operation.coordinator.reader.probeMembers(names, isDetailed: true)
+                return view.workingGroup(among: Array(ids().values)).count == names.count
+                    || view.members.values.contains(where: \.isLoginRefused)
+            }
+        } catch var error {
+            for (name, member) in view.members.sorted(by: { $0.key < $1.key }) {
+                switch member.health {
+                case .down(let reason), .unhealthy(let reason), .unknown(let reason): error.text += "\n  \(name): \(reason)"
+                default: break
+                }
+            }
+            throw error
+        }
+        if let name = names.first(where: { view.members[$0]?.isLoginRefused == true }) {
+            throw OperationError(
+                code: 4,
+                text: "authentication is on, and the agent on \(name) cannot log in. \(MemberView.loginAdvice(operation.inventory.name))")
         }
         let expected = Set(
             operation.inventory.hosts.filter { names.contains($0.name) }.map { "\(hex16(ids()[$0.name] ?? 0))=\($0.peerURL)" })
