@@ -37,10 +37,12 @@ extension Subcommand {
                 "Possible until `covey finalize`. The inventory is not changed: if it specifies the new binary, change it back yourself.",
             options: CommonOptions.standard + [CommonOptions.soak, CommonOptions.yes])
     ) { command, session throws(OperationError) in
-        let members = try session.membership(await session.reader.observe(.hosts)).members.map(\.name)
-        let former = try await session.agents.previousReleases(members).sorted { $0.key < $1.key }.map {
-            "\($0.key)=\($0.value)"
-        }
+        let view = await session.reader.observe(.hosts)
+        let members = try session.membership(view).members.map(\.name)
+        let previous = try await session.agents.previousReleases(members)
+        // An unfinished upgrade has left some members as they were. Their previous release is that of an earlier upgrade.
+        let upgraded = previous.filter { _, release in members.contains { view.agents[$0]?.activeRelease == release } }
+        let former = (upgraded.isEmpty ? previous : upgraded).sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
         guard !former.isEmpty else {
             throw OperationError(
                 code: 3, text: "there is nothing to roll back to: no member has a previous release, or covey finalize has removed it")
