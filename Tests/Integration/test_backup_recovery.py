@@ -60,9 +60,12 @@ class BackedUpCluster(Deployment):
 
         def is_uploaded():
             timeline = "%016x" % json.loads(self.operator.ctl("put", "tick", "", "-w", "json").stdout)["header"]["cluster_id"]
-            periods = json.loads(self.operator.covey("backup", "ls", "-o", "json").stdout)["timelines"]
-            return any(period["id"] == timeline and datetime.datetime.fromisoformat(period["to"]) > since for period in periods)
+            return self.has_uploaded(since, timeline)
         until(is_uploaded, "the changes do not reach the target")
+
+    def has_uploaded(self, moment, timeline=""):
+        periods = json.loads(self.operator.covey("backup", "ls", "-o", "json").stdout)["timelines"]
+        return any(period["id"].startswith(timeline) and datetime.datetime.fromisoformat(period["to"]) > moment for period in periods)
 
     def change_files(self):
         return sorted(self.target.glob("main/*/changes/*.changes"))
@@ -208,15 +211,15 @@ def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
     assert operator.ctl("get", "data/00").stdout == "data/00\nthird\n"
 
 
-def test_recovery_uses_a_backup_that_has_more_than_the_survivor(env, directory):
+@pytest.mark.parametrize("change", ["put data/late acknowledged", pytest.param("user add late --no-password", marks=pytest.mark.thorough)])
+def test_recovery_uses_a_backup_that_has_more_than_the_survivor(env, directory, change):
     cluster = BackedUpCluster(env, directory)
     operator, uploader = cluster.operator, cluster.backup_host()
     survivor = next(host for host in cluster.voters if host is not uploader)
     survivor.kill()
-    operator.ctl("put", "data/late", "acknowledged", host=uploader)
-    operator.ctl("user", "add", "late", "--no-password", host=uploader)
-    expected = contents(lambda *words: operator.ctl(*words, host=uploader))
-    cluster.wait_until_uploaded()
+    operator.ctl(*change.split(), host=uploader)
+    expected, since = contents(lambda *words: operator.ctl(*words, host=uploader)), now()
+    until(lambda: cluster.has_uploaded(since), "the change does not reach the target")
     for host in cluster.voters:
         host.kill()
     survivor.start()

@@ -16,15 +16,20 @@ package struct RecoverySource: Sendable, Equatable {
     /// Up to when it has every write, in seconds since 1970; 0 if that is unknown.
     package var time: Int64
 
-    package init(_ kind: Kind, timeline: ClusterID, revision: Int64, time: Int64) {
-        (self.kind, self.timeline, self.revision, self.time) = (kind, timeline, revision, time)
+    /// The last Raft entry that it has; 0 if that is unknown. Leases, users and roles change without a new revision.
+    package var index: LogIndex
+
+    package init(_ kind: Kind, timeline: ClusterID, revision: Int64, time: Int64, index: LogIndex) {
+        (self.kind, self.timeline, self.revision, self.time, self.index) = (kind, timeline, revision, time, index)
     }
 
     /// `liveRevision` is what a running server reports, whose store cannot be inspected.
     package init(_ kind: Kind, _ state: OfflineMemberState, liveRevision: Int64? = nil) {
         // Entries beyond the commit index do not count, because a leader that was cut off has many that were never acknowledged.
         let unapplied = Int64(clamping: state.commit - min(state.commit, state.applied))
-        self.init(kind, timeline: state.cluster, revision: state.revision.map { $0 + unapplied } ?? liveRevision ?? 0, time: state.changed)
+        self.init(
+            kind, timeline: state.cluster, revision: state.revision.map { $0 + unapplied } ?? liveRevision ?? 0, time: state.changed,
+            index: state.end.index)
     }
 
     package var name: String {
@@ -36,18 +41,19 @@ package struct RecoverySource: Sendable, Equatable {
     }
 
     package var isBackup: Bool { if case .backup = kind { true } else { false } }
+
+    /// What this source has beyond another one of its timeline; nil if nothing.
+    package func lead(over other: RecoverySource) -> String? {
+        guard timeline == other.timeline else { return nil }
+        if revision > other.revision { return "\(revision - other.revision) revisions" }
+        // The end of a disk's log may never have been committed, so only a backup's index counts.
+        return isBackup && other.index > 0 && index > other.index ? "\(index - other.index) log entries" : nil
+    }
 }
 
 extension [RecoverySource] {
-    /// The backup of the current timeline that has writes which the member lacks, if there is one.
-    package func backup(aheadOf member: RecoverySource, in timeline: ClusterID) -> RecoverySource? {
-        filter { $0.isBackup && $0.timeline == timeline && $0.revision > member.revision }.max {
-            ($0.revision, $0.time) < ($1.revision, $1.time)
-        }
-    }
-
-    /// How many revisions the other sources of the timeline are known to have beyond this one.
-    package func knownLoss(of source: RecoverySource) -> Int64 {
-        (filter { $0.timeline == source.timeline }.map(\.revision).max() ?? source.revision) - source.revision
+    /// The source that is furthest ahead of this one, if any.
+    package func best(aheadOf source: RecoverySource) -> RecoverySource? {
+        filter { $0.lead(over: source) != nil }.max { ($0.revision, $0.index, $0.time) < ($1.revision, $1.index, $1.time) }
     }
 }

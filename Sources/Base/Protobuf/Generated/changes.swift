@@ -198,11 +198,12 @@ package enum CoveyPB {
         package var removed: [CoveyPB.StateEntry] = []
         package var time: Int64 = 0
         package var clusterId: UInt64 = 0
+        package var appliedIndex: UInt64 = 0
 
         package init() {}
         package init(
             revision: Int64 = 0, buckets: [String] = [], entries: [CoveyPB.StateEntry] = [], removed: [CoveyPB.StateEntry] = [],
-            time: Int64 = 0, clusterId: UInt64 = 0
+            time: Int64 = 0, clusterId: UInt64 = 0, appliedIndex: UInt64 = 0
         ) {
             self.revision = revision
             self.buckets = buckets
@@ -210,6 +211,7 @@ package enum CoveyPB {
             self.removed = removed
             self.time = time
             self.clusterId = clusterId
+            self.appliedIndex = appliedIndex
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -221,12 +223,14 @@ package enum CoveyPB {
                 case 4: try reader.read(&removed)
                 case 5: try reader.read(&time)
                 case 6: try reader.read(&clusterId)
+                case 7: try reader.read(&appliedIndex)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(7, appliedIndex)
             writer.field(6, clusterId)
             writer.field(5, time)
             writer.field(4, removed)
@@ -244,6 +248,7 @@ package enum CoveyPB {
                 FieldDescriptor(4, "removed", .message({ CoveyPB.StateEntry.descriptor }), .repeated),
                 FieldDescriptor(5, "time", .int64),
                 FieldDescriptor(6, "cluster_id", .uint64),
+                FieldDescriptor(7, "applied_index", .uint64),
             ])
     }
 

@@ -96,7 +96,13 @@ package struct ChangeStream {
     /// How far the segments have led, and what was in the way.
     package struct End: Sendable {
         package var point: RecoveryPoint
+        package var index: UInt64 = 0
         package var damage: [ArchiveError] = []
+
+        fileprivate mutating func advance(to header: ChangeSegmentHeader) {
+            point.advance(to: header.last, header.complete)
+            index = max(index, header.index)
+        }
     }
 
     let target: any BackupTarget
@@ -119,13 +125,13 @@ package struct ChangeStream {
                     guard let segment = found else { break }
                     guard segment.header.sequence == next else { continue }
                     next += 1
-                    end.point.advance(to: segment.header.last, segment.header.complete)
+                    end.advance(to: segment.header)
                     guard try body(segment) else { return end }
                 }
             }
             if run.isBroken { end.damage.append(run.missingSegment) }
             guard let heartbeat = chain.heartbeat, heartbeat.run == run.id, heartbeat.sequence == next, next > 0 else { continue }
-            end.point.advance(to: heartbeat.last, heartbeat.complete)
+            end.advance(to: heartbeat)
             guard try body(ChangeSegment(heartbeat: heartbeat)) else { return end }
         }
         return end

@@ -17,18 +17,24 @@ struct StatePoller {
 
     mutating func poll() async throws(ClientError) -> (checkpoint: ChangeBuffer.Checkpoint, cluster: UInt64) {
         let requested = ClusterRevisionClock.now
-        let (state, header) = try await read()
+        let (state, header, index) = try await read()
         // Unchanged states share their memory.
         if state != last { last = state }
-        return (.init(state: last, revision: header.revision, requested: requested, received: ClusterRevisionClock.now), header.clusterId)
+        return (
+            .init(state: last, revision: header.revision, index: index, requested: requested, received: ClusterRevisionClock.now),
+            header.clusterId
+        )
     }
 
-    private mutating func read() async throws(ClientError) -> (ClusterState, ResponseHeader) {
+    private mutating func read() async throws(ClientError) -> (ClusterState, ResponseHeader, index: UInt64) {
         let options = CallOptions(endpoint: endpoint)
         if !isEtcd {
             do throws(ClientError) {
                 let response = try await client.changes.readState(options)
-                return (ClusterState(response), ResponseHeader(clusterId: response.clusterId, revision: response.revision))
+                return (
+                    ClusterState(response), ResponseHeader(clusterId: response.clusterId, revision: response.revision),
+                    response.appliedIndex
+                )
             } catch {
                 guard error.code == .unimplemented else { throw error }
                 isEtcd = true
@@ -47,6 +53,6 @@ struct StatePoller {
         var state = ClusterState()
         state.buckets[ClusterState.leases] = leases
         // This revision includes the deletion of the keys of each lease that is not listed.
-        return (state, try await client.kv.range(RangeRequest(key: [0]), options).header ?? ResponseHeader())
+        return (state, try await client.kv.range(RangeRequest(key: [0]), options).header ?? ResponseHeader(), 0)
     }
 }

@@ -17,10 +17,13 @@ package struct ChangeBuffer: Sendable {
     package struct Checkpoint: Sendable {
         package var state: ClusterState
         package var revision: Int64
+        /// The Raft index that the state includes; 0 if the state is incomplete.
+        package var index: UInt64
         package var requested: BackupTimestamp
         package var received: BackupTimestamp
 
-        package init(state: ClusterState, revision: Int64, requested: BackupTimestamp, received: BackupTimestamp) {
+        package init(state: ClusterState, revision: Int64, index: UInt64 = 0, requested: BackupTimestamp, received: BackupTimestamp) {
+            self.index = index
             (self.state, self.revision, self.requested, self.received) = (state, revision, requested, received)
         }
     }
@@ -44,6 +47,7 @@ package struct ChangeBuffer: Sendable {
     private var waiting: [Checkpoint] = []
     /// The state that this run has recorded.
     private var recorded = ClusterState()
+    private var index: UInt64 = 0
     /// The period that the open segment covers. Nil before the first checkpoint, and after a gap.
     private var observed: (since: BackupTimestamp, until: BackupTimestamp)?
 
@@ -93,6 +97,7 @@ package struct ChangeBuffer: Sendable {
                 open.add(difference)
                 recorded = checkpoint.state
             }
+            index = checkpoint.index
             observed = (observed?.since ?? checkpoint.received, max(observed?.until ?? checkpoint.requested, checkpoint.requested))
         }
         if open.bytes.count > Self.segmentBytes { cut() }
@@ -117,9 +122,11 @@ package struct ChangeBuffer: Sendable {
 
     private var header: ChangeSegmentHeader {
         let never = BackupTimestamp(seconds: 0)
-        return ChangeSegmentHeader(
+        var header = ChangeSegmentHeader(
             origin.timeline, run: run, sequence: sequence, first: open.first, last: open.last, since: observed?.since ?? never,
             complete: observed?.until ?? never)
+        header.index = index
+        return header
     }
 
     private mutating func cut() {

@@ -41,17 +41,20 @@ final class ChangeFeedService {
             member.linearizable { [weak self] failure in
                 guard let self else { return }
                 if let failure { return member.respond(reply, .failure(failure)) }
-                let revision = state.kv.currentRevision
-                member.whenStored { [weak self] in self?.sendState(reply, atLeast: revision) }
+                let (revision, index) = (state.kv.currentRevision, state.appliedIndex)
+                member.whenStored { [weak self] in self?.sendState(reply, atLeast: revision, index: index) }
             }
         }
     }
 
-    private func sendState(_ reply: Reply, atLeast revision: Int64) {
+    private func sendState(_ reply: Reply, atLeast revision: Int64, index: LogIndex) {
         let (store, cluster) = (member.store, state.responseHeader.clusterId)
-        scans.run(member.loop, { CoveyPB.State(store.view(), atLeast: revision, cluster: cluster).encoded() }) { [weak self] body in
-            self?.member.respond(reply, .success(body))
+        let read: @Sendable () -> Bytes = {
+            var found = CoveyPB.State(store.view(), atLeast: revision)
+            (found.clusterId, found.appliedIndex) = (cluster, index)
+            return found.encoded()
         }
+        scans.run(member.loop, read) { [weak self] body in self?.member.respond(reply, .success(body)) }
     }
 
     private static func changes(_ request: CoveyPB.ChangesRequest, _ store: LMDBStore, _ current: Int64, _ cluster: UInt64) -> Bytes {

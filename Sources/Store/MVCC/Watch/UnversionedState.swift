@@ -5,7 +5,7 @@ import Protobuf
 
 extension CoveyPB.State {
     /// Reads them from the store, with the revision that belongs to them. It can run on any thread.
-    package init(_ view: any StoreView, atLeast storedRevision: Int64, cluster: UInt64) {
+    package init(_ view: any StoreView, atLeast storedRevision: Int64) {
         let tables: [StoreTable] = [.auth, .authRoles, .authUsers, .lease]
         var (revision, entries) = (storedRevision, [CoveyPB.StateEntry]())
         view.scan(.key, from: RevisionKey.encode(Revision(main: storedRevision + 1)), to: nil) { key, _ in
@@ -19,6 +19,6 @@ extension CoveyPB.State {
                 return true
             }
         }
-        self.init(revision: revision, buckets: tables.map(\.bucketName), entries: entries, clusterId: cluster)
+        self.init(revision: revision, buckets: tables.map(\.bucketName), entries: entries)
     }
 }

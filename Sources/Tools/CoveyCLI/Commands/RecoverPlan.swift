@@ -110,20 +110,26 @@ private struct RecoverPlanCommand {
         -> RecoveryPlan
     {
         let (current, member) = (ClusterID(view.ledger?.timeline.clusterId ?? 0), assessment.best.flatMap { survey.member($0.name) })
-        let ahead = member.flatMap { survey.sources.backup(aheadOf: $0, in: current) }
-        let backup = command.flag("ignore-backups") ? nil : ahead
+        let backups = command.flag("ignore-backups") ? [] : survey.sources.filter(\.isBackup)
+        let backup = member.flatMap(backups.best)
         TerminalOutput.data(survey.text(current: current, chosen: backup ?? member))
         var plan = try planner.plan(assessment, view)
         if let backup, let member, case .backup(_, let isEncrypted) = backup.kind {
             plan.backup = .init(timeline: backup.timeline, revision: backup.revision)
             plan.losses = [
-                "The \(backup.name) reaches revision \(backup.revision), and \(plan.best.name) only \(member.revision)."
+                "The \(backup.name) has \(backup.lead(over: member) ?? "") that \(plan.best.name) lacks."
                     + (isEncrypted ? " It needs a decryption key; without one, plan again with --ignore-backups." : ""),
                 "Data loss: unknown since \(UTCTime.stamp(backup.time.bounded)) UTC. Any later writes are lost.",
             ]
-        } else if let ahead, let member {
-            plan.losses.insert(
-                "CERTAIN DATA LOSS: revisions \(member.revision + 1) to \(ahead.revision), which the \(ahead.name) has.", at: 0)
+        }
+        // Among members, the planner has compared terms, which say more than revisions.
+        let others = survey.sources.filter { if case .member = $0.kind { false } else { true } }
+        if let chosen = backup ?? member, let better = others.best(aheadOf: chosen), let lead = better.lead(over: chosen) {
+            var text = "CERTAIN DATA LOSS: \(lead), which the \(better.name) has."
+            if case .quarantine(let host, let entry) = better.kind {
+                text += " To lose less, run this INSTEAD of the plan: covey quarantine restore \(host) \(entry) \(fileArgument)"
+            }
+            plan.losses.insert(text, at: 0)
         }
         if !survey.problems.isEmpty { plan.losses.append("Not every source could be used (see above), so a better one may exist.") }
         return plan

@@ -52,7 +52,7 @@ struct RecoverySurvey: Sendable {
                     sources.append(
                         RecoverySource(
                             .backup(target: target.name, isEncrypted: chain.base.isEncrypted), timeline: ClusterID(timeline.id),
-                            revision: end.point.revision, time: end.point.moment.seconds))
+                            revision: end.point.revision, time: end.point.moment.seconds, index: end.index))
                     problems += end.damage.prefix(1).map { "\(target.name): \($0)" }
                 } catch { problems.append("backups were not inspected: \(error)") }
             }
@@ -66,12 +66,12 @@ struct RecoverySurvey: Sendable {
         var table = TableOutput(["SOURCE", "TIMELINE", "REVISION", "AS OF", "KNOWN LOSS", ""])
         for source in sources.sorted(by: { ($0.timeline == current ? 1 : 0, $0.revision) > ($1.timeline == current ? 1 : 0, $1.revision) })
         {
-            let loss = sources.knownLoss(of: source)
+            let loss = sources.best(aheadOf: source)?.lead(over: source)
             table.add(
                 [
                     source.name, String(hex16(source.timeline.rawValue).prefix(8)), "\(source.revision)",
                     source.time > 0 ? UTCTime.stamp(source.time.bounded) : "unknown",
-                    source.timeline != current ? "the current timeline" : loss > 0 ? "\(loss) revisions" : "-",
+                    source.timeline != current ? "the current timeline" : loss ?? "-",
                     source == chosen ? "chosen" : "",
                 ], nil)
         }
