@@ -246,6 +246,18 @@ private let child: BackupManifest = {
         #expect(history.timeline(at: .moment(at("2026-12-18T14:11:00Z"))) == child.name.timeline)
     }
 
+    @Test func `unauthenticated manifests neither reorder timelines nor displace backups`() {
+        var (old, new) = (manifest(1, "2026-12-18T14:20:00Z"), manifest(1, "2026-12-18T01:00:00Z", in: child.name.timeline))
+        (old.branch, new.branch) = (.init(parent: child.name.timeline.id, revision: 1), nil)
+        #expect(
+            TimelineHistory(backups + [child], unauthenticated: [old, new]).entries.map(\.timeline) == [timeline, child.name.timeline])
+
+        var all = listing([backups[0]], segments)
+        all.rejected = [manifest(5, "2026-12-01T00:00:00Z"), manifest(99, "2026-12-18T14:00:01Z")].map { .init($0, reason: "") }
+        let policy = RetentionPolicy(hourly: 1, daily: 0, monthly: 0, pointInTimeSeconds: 0)
+        #expect(policy.removable(all, in: [timeline], now: at("2026-12-18T15:00:00Z")) == .init(backups: [all.rejected[0].manifest.name]))
+    }
+
     @Test func `the backups of another cluster with the same name are left out`() {
         var (own, other) = (backups[0], child)
         (own.uid, other.uid) = ("own", "other")

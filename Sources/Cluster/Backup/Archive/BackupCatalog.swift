@@ -27,7 +27,9 @@ package final class BackupCatalog {
     package init() {}
 
     /// Includes backups that are not authenticated, so that an older timeline is never taken for the newest one without notice.
-    package var history: TimelineHistory { TimelineHistory(sources.flatMap(\.listing.allManifests)) }
+    package var history: TimelineHistory {
+        TimelineHistory(sources.flatMap(\.listing.manifests), unauthenticated: sources.flatMap(\.listing.rejected).map(\.manifest))
+    }
 
     /// Finds a timeline by the beginning of its ID.
     package func timeline(_ text: String) throws(ArchiveError) -> BackupTimeline {

@@ -91,20 +91,27 @@ package struct TimelineHistory: Sendable {
 
     package let entries: [Entry]
 
-    package init(_ manifests: [BackupManifest]) {
-        var remaining = Dictionary(grouping: manifests, by: \.name.timeline).map { timeline, backups in
-            let oldest = backups.min { $0.name < $1.name } ?? backups[0]
-            return Entry(
-                timeline: timeline, started: oldest.timelineStarted ?? oldest.taken, branch: oldest.branch,
-                firstRevision: oldest.facts.revision)
-        }.sorted { ($0.started, $0.firstRevision) < ($1.started, $1.firstRevision) }
-        var ordered: [Entry] = []
+    /// `unauthenticated` manifests only add timelines that are otherwise unknown. They cannot change the others, or their order.
+    package init(_ manifests: [BackupManifest], unauthenticated: [BackupManifest] = []) {
+        var (remaining, ordered) = (Self.entries(manifests), [Entry]())
         // A parent comes before its children, whatever the clocks said.
         while !remaining.isEmpty {
             let index = remaining.firstIndex { entry in !remaining.contains { $0.timeline.id == entry.branch?.parent } }
             ordered.append(remaining.remove(at: index ?? 0))
         }
+        for entry in Self.entries(unauthenticated) where !ordered.contains(where: { $0.timeline == entry.timeline }) {
+            ordered.insert(entry, at: ordered.lastIndex { $0.started <= entry.started }.map { $0 + 1 } ?? 0)
+        }
         entries = ordered
+    }
+
+    private static func entries(_ manifests: [BackupManifest]) -> [Entry] {
+        Dictionary(grouping: manifests, by: \.name.timeline).map { timeline, backups in
+            let oldest = backups.min { $0.name < $1.name } ?? backups[0]
+            return Entry(
+                timeline: timeline, started: oldest.timelineStarted ?? oldest.taken, branch: oldest.branch,
+                firstRevision: oldest.facts.revision)
+        }.sorted { ($0.started, $0.firstRevision) < ($1.started, $1.firstRevision) }
     }
 
     /// The timeline that the cluster was on at that point. For a point before all backups, the first one.

@@ -92,7 +92,7 @@ private struct BackupOverview {
         var notes = catalog.failures.map { "! \($0)" }
         for source in catalog.sources {
             let listing = source.listing
-            var problems = listing.unreadable + Set(listing.rejected.map { "some backups are not authenticated: \($0.reason)" }).sorted()
+            var problems = listing.unreadable
             for manifest in listing.manifests {
                 if case .suspect(let why) = manifest.state { problems.append("\(manifest.name.short) is suspect: \(why)") }
             }

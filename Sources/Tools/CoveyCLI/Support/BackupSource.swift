@@ -101,6 +101,11 @@ struct BackupSource: Sendable {
                 add(settings.name) { try BackupTargetFactory.open(settings) }
             }
         }
+        for source in catalog.sources {
+            for reason in Set(source.listing.rejected.map(\.reason)).sorted() {
+                TerminalOutput.error("! \(source.name): some backups are not authenticated, and are ignored: \(reason)\n")
+            }
+        }
         if trust.acceptsUnsigned { TerminalOutput.error("! signatures are not checked, so the target could have forged these backups\n") }
         return catalog
     }
