@@ -104,6 +104,18 @@ package final class BackupArchive {
         }
     }
 
+    /// Checks only that the files of a full backup exist and have their sizes, which takes one small request each.
+    func checkPresence(of manifest: BackupManifest) throws(ArchiveError) {
+        guard try readIfExists(manifest.name.manifest, 1)?.isEmpty == false else {
+            throw .damaged(name: manifest.name.manifest, what: "it is gone")
+        }
+        for (name, wanted) in [(manifest.snapshotName, manifest.stored), (manifest.operatorName, manifest.operatorBundle)] {
+            guard let wanted, try onTarget({ () throws(TargetError) in try target.read(name, at: wanted.bytes - 1, count: 2) }).count != 1
+            else { continue }
+            throw .damaged(name: name, what: "it no longer has \(wanted.bytes) bytes")
+        }
+    }
+
     private func compare(_ found: BackupManifest.StoredFile?, _ wanted: BackupManifest.StoredFile, _ name: String) throws(ArchiveError) {
         guard let found, found.bytes == wanted.bytes else {
             throw .damaged(name: name, what: "it has \(found?.bytes ?? 0) bytes instead of \(wanted.bytes)")

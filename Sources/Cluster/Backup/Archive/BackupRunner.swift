@@ -157,7 +157,9 @@ package final class BackupRunner: Sendable {
     /// Takes backups for as long as this host is the elected backup host.
     private func work(_ group: inout DiscardingTaskGroup) async {
         reportFile.phase("idle")
-        let tasks = targets.flatMap { place in [Task { await record(place) }, Task { await maintain(place) }] }
+        let tasks = targets.flatMap { place in
+            [Task { await record(place) }, Task { await maintain(place) }, Task { await watchBase(place) }]
+        }
         defer {
             for task in tasks { task.cancel() }
             for place in targets { place.recorder.withLock { $0 = nil } }
@@ -247,6 +249,30 @@ package final class BackupRunner: Sendable {
                 }
                 report(damage: damage, place)
             } catch { failed(place, error) }
+        }
+    }
+
+    /// The changes are worth nothing without the newest full backup, so it is checked in every interval at first, and later every minute.
+    private func watchBase(_ place: TargetState) async {
+        var checked: Int64 = 0
+        while !Task.isCancelled {
+            // Cancellation ends the loop through its condition.
+            try? await Task.sleep(for: .seconds(settings.backup.changesSeconds > 0 ? min(settings.backup.changesSeconds, 60) : 5))
+            guard let base = place.chain.withLock({ $0?.base }), case .verified(let since) = base.state, case let now = Self.now.seconds,
+                reportFile.targetReport(place.name).taken != nil, now < since.seconds + 60 || abs(now - checked) >= 60
+            else { continue }
+            checked = now
+            do throws(ArchiveError) {
+                try await place.changes.run { [settings] target throws(ArchiveError) in
+                    try BackupArchive(target, settings.credentials.trust).checkPresence(of: base)
+                }
+            } catch {
+                // The recorder reports a target that fails, and a newer backup may have replaced this one meanwhile.
+                guard error.isDamage, place.chain.withLock({ $0?.base.name }) == base.name else { continue }
+                report(damage: ["\(error)"], place)
+                place.failedAt.withLock { $0 = now }
+                reportFile.update(place.name) { $0.taken = nil }
+            }
         }
     }
 
