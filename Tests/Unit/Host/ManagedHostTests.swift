@@ -266,7 +266,10 @@ final class RecordingBackend: ServiceBackend {
         backend.process = 4711
         host.enforceRecord()
         #expect(try FileSystem.exists(file), "the bootstrap has not been verified")
-        ledger.state = .active
+        (ledger.state, ledger.isClosed) = (.active, true)
+        try write(ledger)
+        #expect(try render().contains("client-admission-file") && FileSystem.exists(file), "a recovery has not finished")
+        ledger.isClosed = false
         try write(ledger)
         #expect(try !FileSystem.exists(file))
         #expect(try !render().contains("client-admission-file"))

@@ -1,5 +1,5 @@
-// While a cluster is being created, its client ports admit only operators and agents. Data from an early client would be lost if the
-// bootstrap were aborted.
+// While a cluster is being created or recovered, its client ports admit only operators and agents. Data from an early client would be
+// lost if the operation had to start again.
 //
 // This needs the bundled server, because etcd would have to restart to admit others. It also needs client certificates that Covey issues,
 // because the common names of external ones are unknown.

@@ -29,16 +29,17 @@ package struct MemberFiles {
         guard ledger.members.contains(where: { $0.name == machine.name }), inventory.adoptedUnit(of: machine.name) == nil else { return [] }
         let own = try machine.perform { () throws(LocalOverride.Refusal) in try localSettings() }
         let names = try upstreamNames(inventory, forNextStart: forNextStart)
+        let admission = ledger.state == .pending || ledger.isClosed ? BootstrapAllowlistFile(machine).file(inventory) : nil
         if machine.backend.name == "systemd" {
             return HostFileRenderer.all(
                 inventory, me, identity(ledger), binary: unitBinaryPath(),
-                admission: BootstrapAllowlistFile(machine).file(inventory),
+                admission: admission,
                 hasRevocations: true, own: own, names: names
             ).map { RenderedFile(path: machine.paths.root + $0.path, text: $0.text) }
         }
         let places = MemberPaths(
             data: machine.paths.data(inventory), wal: inventory.walDirectory.map { machine.paths.root + $0 },
-            tls: machine.paths.tls, admission: BootstrapAllowlistFile(machine).file(inventory),
+            tls: machine.paths.tls, admission: admission,
             revocations: machine.paths.configuration,
             ackWatermark: machine.paths.ackWatermarkDirectory + "/watermark",
             accessLog: machine.paths.ackWatermarkDirectory + "/access.log")

@@ -157,7 +157,7 @@ package struct ServerSettings: Sendable, Equatable {
             if host.clientsUseTLS { set("client-crl-file", "\(directory)/\(CertificateFiles.revokedClients)") }
             if host.peersUseTLS { set("peer-crl-file", "\(directory)/\(CertificateFiles.revokedPeers)") }
         }
-        if let file = directories.admission, identity.state == .new { set("client-admission-file", file) }
+        if let file = directories.admission { set("client-admission-file", file) }
         set("log-level", inventory.logLevel)
         set("log-format", inventory.logFormat)
         // Under systemd the log goes directly to the journal, with its fields, and otherwise to standard error.
