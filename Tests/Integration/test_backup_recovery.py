@@ -302,6 +302,8 @@ def test_every_command_of_the_guides_works(env, directory):
     guides.values["/var/lib/covey/main"] = cluster.n1.data
     guides.run(operator, "covey util .*")
 
+    highest = max(int(file.name[:19]) for file in cluster.target.glob("main/*/full/*.json"))
+
     # Everything is lost: first with the recovery kit, and then without.
     operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", "kit.age")
     for name, pattern in (("kit", "cluster.yaml"), ("bare", "new.yaml")):
@@ -316,6 +318,7 @@ def test_every_command_of_the_guides_works(env, directory):
         else:
             laptop.file.write_text(guides.run(laptop, "covey backup get .*unsigned.*").stdout)
         (words,) = guides.find("covey restore .* --to " + pattern)
+        words += ["--timeline", guides.values["4f1c9a0b"]] if name == "bare" else []
         restore = Process(
             [*words, "--yes", *cluster.remote_shell], laptop.directory / "restore.log", cwd=laptop.directory, env=laptop.variables)
         for host in cluster.hosts:
@@ -323,5 +326,7 @@ def test_every_command_of_the_guides_works(env, directory):
             host.start()
         restore.wait(0)
         laptop.expect_keys()
+        assert laptop.status()["revision"] > highest
+        highest = laptop.status()["revision"]
         until(lambda: laptop.covey("backup", "now", "--timeout", "2m", code=(0, 1, 3)).code == 0, "no backup was taken")
     assert not guides.untested

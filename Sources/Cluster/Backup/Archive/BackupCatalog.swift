@@ -31,6 +31,15 @@ package final class BackupCatalog {
         TimelineHistory(sources.flatMap(\.listing.manifests), unauthenticated: sources.flatMap(\.listing.rejected).map(\.manifest))
     }
 
+    /// What the timelines with authenticated backups have reached.
+    package var highestRevision: Int64 {
+        sources.flatMap { source in
+            history.entries.compactMap {
+                source.listing.chains(to: .newest, in: $0.timeline, acceptsUnverified: true).first?.reach.revision
+            }
+        }.max() ?? 0
+    }
+
     /// Finds a timeline by the beginning of its ID.
     package func timeline(_ text: String) throws(ArchiveError) -> BackupTimeline {
         let found = history.entries.map(\.timeline).filter { ClusterIDText.text($0.id).hasPrefix(text) }

@@ -26,6 +26,8 @@ struct FetchedBackup: Sendable {
     var timeline: BackupTimeline
     /// The token of the timeline from which the backup comes; empty when unknown.
     var token: String
+    /// The highest revision that any timeline in the targets has reached.
+    var highestRevision: Int64
 
     func remove() { FileSystem.removeBestEffort(path) }
 }
@@ -80,7 +82,7 @@ struct BackupDownloader {
         let (name, changes) = (used.chain.base.name, restored.changes == 0 ? "" : ", plus \(restored.changes) later changes")
         let backup = FetchedBackup(
             path: path, title: "\(name.short) of timeline \(name.timeline.short) in \(used.source.archive.target.title)\(changes)",
-            point: restored.point, timeline: name.timeline, token: Self.token(files))
+            point: restored.point, timeline: name.timeline, token: Self.token(files), highestRevision: catalog.highestRevision)
         events.log("fetched \(backup.title)  \(ProgressLog.seconds(Clock.monotonic() - began))")
         do { try enrollment?.wait() } catch {
             backup.remove()

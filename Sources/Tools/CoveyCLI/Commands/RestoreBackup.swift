@@ -137,7 +137,8 @@ private struct RestoreBackupCommand {
                     + "\(session.coordinator.file)\n\(BackupDownloader.reclaimAdvice)")
         }
         let seen = await RecoveryPlanner(session.coordinator).lastRevision(view)
-        let bump = try RecoveryPlanner.bump(restored: backup.revision, seen: seen ?? 0, view)
+        let highest = [seen, fetched?.highestRevision].compactMap(\.self).filter(RevisionBump.isPlausible).max() ?? 0
+        let bump = try RecoveryPlanner.bump(restored: backup.revision, seen: highest, view)
         var apiServers: [String] = []
         for name in view.agents.keys.sorted() where isForKubernetes {
             if try await session.agents.apiServerState(name) != nil { apiServers.append(name) }
