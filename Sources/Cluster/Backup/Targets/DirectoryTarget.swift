@@ -48,7 +48,7 @@ package final class DirectoryTarget: BackupTarget {
             guard let status = try onDisk({ () throws(SystemError) in try FileSystem.statusIfExists(root + "/" + whole) }) else { continue }
             if status.isDirectory {
                 try visit(whole + "/", prefix, body)
-            } else if whole.hasPrefix(prefix) {
+            } else if status.isRegularFile, whole.hasPrefix(prefix) {
                 body(whole, status)
             }
         }
@@ -56,7 +56,7 @@ package final class DirectoryTarget: BackupTarget {
 
     package func read(_ name: String, at offset: Int64, count: Int) throws(TargetError) -> [UInt8] {
         try onDisk { () throws(SystemError) in
-            try DiskFile(opening: root + "/" + name, O_RDONLY).readAvailable(Int(offset)..<Int(offset) + count)
+            try DiskFile(opening: root + "/" + name, O_RDONLY | O_NONBLOCK).readAvailable(Int(offset)..<Int(offset) + count)
         }
     }
 

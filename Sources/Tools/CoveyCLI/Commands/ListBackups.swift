@@ -74,7 +74,8 @@ private struct BackupOverview {
             for (target, period) in periods {
                 table.add(
                     [
-                        exchange(&label, with: ""), "\(BackupTimestamp(seconds: period.from.moment.seconds + 1))",
+                        exchange(&label, with: ""),
+                        "\(BackupTimestamp(seconds: min(period.from.moment.seconds + 1, period.to.moment.seconds)))",
                         "\(BackupTimestamp(seconds: period.to.moment.seconds))", "\(period.from.revision)-\(period.to.revision)", target,
                     ],
                     [
@@ -90,6 +91,10 @@ private struct BackupOverview {
 
     private var notes: [String] {
         var notes = catalog.failures.map { "! \($0)" }
+        for target in source.targets where !backups.isEmpty {
+            let copies = catalog.sources.filter { $0.name.prefix { $0 != "@" } == target.name }
+            if !copies.isEmpty, copies.allSatisfy(\.listing.allManifests.isEmpty) { notes.append("! \(target.name) has no backups") }
+        }
         for source in catalog.sources {
             let listing = source.listing
             var problems = listing.unreadable
