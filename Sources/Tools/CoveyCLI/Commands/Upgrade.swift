@@ -42,10 +42,18 @@ extension Subcommand {
         let previous = try await session.agents.previousReleases(members)
         // An unfinished upgrade has left some members as they were. Their previous release is that of an earlier upgrade.
         let upgraded = previous.filter { _, release in members.contains { view.agents[$0]?.activeRelease == release } }
-        let former = (upgraded.isEmpty ? previous : upgraded).sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
+        let reverted = upgraded.isEmpty ? previous : upgraded
+        let former = reverted.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
         guard !former.isEmpty else {
             throw OperationError(
                 code: 3, text: "there is nothing to roll back to: no member has a previous release, or covey finalize has removed it")
+        }
+        let results = Set(members.compactMap { reverted[$0] ?? view.agents[$0]?.activeRelease }).subtracting([""])
+        guard results.count == 1 else {
+            throw OperationError(
+                code: 3,
+                text: "a rollback would leave the members on different releases: \(results.sorted().joined(separator: ", ")). Nothing was "
+                    + "changed.\nName the binary that you want in spec.server.artifact, and run: covey upgrade")
         }
         try await session.coordinator.run(RollbackProcedure(recorded: former))
         if session.inventory.artifact.file != nil {
