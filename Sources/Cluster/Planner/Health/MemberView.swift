@@ -43,8 +43,8 @@ package struct MemberView: Sendable, Equatable {
     package static let loginRefused = "the member does not accept this client as the user root"
 
     package static func loginAdvice(_ cluster: String) -> String {
-        "Write USER:PASSWORD of a user with the role root to /etc/covey/backup/\(cluster).login on each host (owner covey, mode 0600). "
-            + "If no such password is known, restore other data"
+        "Write USER:PASSWORD of a user with the role root to /etc/covey/backup/\(cluster).login on each host (owner covey, mode 0600; "
+            + "create the directory). If an attacker has changed every such password, restore other data"
     }
 
     package var isLoginRefused: Bool { if case .unknown(let reason) = health { reason.hasPrefix(Self.loginRefused) } else { false } }
