@@ -20,8 +20,12 @@ package struct RecoveryPlan: Sendable, Equatable {
     package struct Backup: Sendable, Equatable {
         package var timeline: ClusterID
         package var revision: Int64
+        /// The Raft index that the restored data must include.
+        package var index: LogIndex
 
-        package init(timeline: ClusterID, revision: Int64) { (self.timeline, self.revision) = (timeline, revision) }
+        package init(timeline: ClusterID, revision: Int64, index: LogIndex) {
+            (self.timeline, self.revision, self.index) = (timeline, revision, index)
+        }
     }
 
     package var cluster: String
@@ -100,7 +104,12 @@ package struct RecoveryPlan: Sendable, Equatable {
             .init("losses", .array(losses.map { .string($0) })), .init("excluded", .array(excluded.map { .string($0) })),
             .init(
                 "backup",
-                backup.map { .object([.init("timeline", .string("\($0.timeline)")), .init("revision", .number($0.revision))]) } ?? .null),
+                backup.map {
+                    .object([
+                        .init("timeline", .string("\($0.timeline)")), .init("revision", .number($0.revision)),
+                        .init("index", .number($0.index)),
+                    ])
+                } ?? .null),
         ])
     }
 
@@ -123,9 +132,11 @@ package struct RecoveryPlan: Sendable, Equatable {
             losses: losses.compactMap(\.string))
         self.excluded = excluded.compactMap(\.string)
         guard let source = json["backup"], source != .null else { return }
-        guard let id = source["timeline"]?.string.flatMap({ UInt64($0, radix: 16) }), let revision = source["revision"]?.int64 else {
+        guard let id = source["timeline"]?.string.flatMap({ UInt64($0, radix: 16) }), let revision = source["revision"]?.int64,
+            let index = source["index"]?.uint64
+        else {
             return nil
         }
-        backup = Backup(timeline: ClusterID(id), revision: revision)
+        backup = Backup(timeline: ClusterID(id), revision: revision, index: index)
     }
 }

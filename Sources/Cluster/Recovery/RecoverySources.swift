@@ -12,6 +12,7 @@ package struct RecoverySource: Sendable, Equatable {
     package var kind: Kind
     package var timeline: ClusterID
     /// The last revision that is known to be committed. For a disk it is an upper bound, because not every log entry has a revision.
+    /// It is 0 if it is unknown, as for an etcd that runs but does not serve.
     package var revision: Int64
     /// Up to when it has every write, in seconds since 1970; 0 if that is unknown.
     package var time: Int64
@@ -45,7 +46,7 @@ package struct RecoverySource: Sendable, Equatable {
     /// What this source has beyond another one of its timeline; nil if nothing.
     package func lead(over other: RecoverySource) -> String? {
         guard timeline == other.timeline else { return nil }
-        if revision > other.revision { return "\(revision - other.revision) revisions" }
+        if other.revision > 0, revision > other.revision { return "\(revision - other.revision) revisions" }
         // The end of a disk's log may never have been committed, so only a backup's index counts.
         return isBackup && other.index > 0 && index > other.index ? "\(index - other.index) log entries" : nil
     }

@@ -155,7 +155,10 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         var buffer = ChangeBuffer(.init(timeline, host: "kv1", coveyVersion: "1"), run: run, after: revisions.lowerBound - 1)
         for revision in revisions {
             buffer.add((history ?? story).changes.filter { $0.revision == revision }) { (time($0), $0) }
-            buffer.add(.init(state: state(revision), revision: revision, requested: time(revision), received: time(revision)))
+            buffer.add(
+                .init(
+                    state: state(revision), revision: revision, index: UInt64(2 * revision), requested: time(revision),
+                    received: time(revision)))
             guard let next = buffer.next(isDue: revision % 10 == 0, orHeartbeat: false) else { continue }
             var header = next.header
             header.isEncrypted = true
@@ -224,6 +227,13 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         for point: RestoreChain.RestorePoint in [.revision(39), .revision(121), .moment(time(39)), .moment(time(121))] {
             #expect(throws: ArchiveError.self) { try restore(point) }
         }
+    }
+
+    @Test func `a restore fails unless it has the Raft entry that a recovery plan promised`() throws {
+        var chain = try #require(try listing.chains(to: .revision(120), in: timeline).first)
+        #expect(try chain.base.facts.index == 9 && archive.reach(of: chain).index == 240)
+        chain.requiredIndex = 241
+        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: directory("x.db")) }
     }
 
     enum Attack: CaseIterable { case truncate, flip, drop, swap, replay, forge, forgeAsOperator, forgeAsEvicted }

@@ -110,7 +110,7 @@ package struct ChangeStream {
 
     /// Passes each verified segment that continues the chain to `body`, until that returns false. The heartbeat follows its run.
     func read(_ chain: RestoreChain, _ body: (ChangeSegment) throws(ArchiveError) -> Bool) throws(ArchiveError) -> End {
-        var end = End(point: RecoveryPoint(revision: chain.base.facts.revision, moment: chain.base.taken))
+        var end = End(point: RecoveryPoint(revision: chain.base.facts.revision, moment: chain.base.taken), index: chain.base.facts.index)
         for run in chain.runs {
             var next: Int64 = 0
             for file in run.files where file.sequence.contains(next) && file.first <= end.point.revision + 1 {

@@ -76,6 +76,8 @@ package final class DatabaseFile {
                     try image.forEach(bucket) { (key, value) throws(BoltDamage) in
                         let isCompaction = [UInt8](key) == Array("finishedCompactRev".utf8)
                         if isCompaction && value.byteCount >= 8 { facts.compactRevision = Self.number(value) }
+                        let isIndex = [UInt8](key) == Array("consistent_index".utf8)
+                        if isIndex && value.byteCount == 8 { facts.index = UInt64(clamping: Self.number(value)) }
                     }
                 case "lease": try image.forEach(bucket) { (_, _) throws(BoltDamage) in facts.leases += 1 }
                 case "alarm":

@@ -40,6 +40,7 @@ struct StatePoller {
                 isEtcd = true
             }
         }
+        let index = try await client.maintenance.status(StatusRequest(), options).raftAppliedIndex
         // A list of leases is not linearizable by itself.
         _ = try await client.kv.range(RangeRequest(key: [0]), options)
         var leases: [[UInt8]: [UInt8]] = [:]
@@ -53,6 +54,6 @@ struct StatePoller {
         var state = ClusterState()
         state.buckets[ClusterState.leases] = leases
         // This revision includes the deletion of the keys of each lease that is not listed.
-        return (state, try await client.kv.range(RangeRequest(key: [0]), options).header ?? ResponseHeader(), 0)
+        return (state, try await client.kv.range(RangeRequest(key: [0]), options).header ?? ResponseHeader(), index)
     }
 }

@@ -17,7 +17,7 @@ package struct ChangeBuffer: Sendable {
     package struct Checkpoint: Sendable {
         package var state: ClusterState
         package var revision: Int64
-        /// The Raft index that the state includes; 0 if the state is incomplete.
+        /// The Raft index that the state includes.
         package var index: UInt64
         package var requested: BackupTimestamp
         package var received: BackupTimestamp

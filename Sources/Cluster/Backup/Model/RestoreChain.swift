@@ -74,6 +74,8 @@ package struct RestoreChain: Equatable, Sendable {
     package var reach: RecoveryPoint
     /// The furthest point that any file claims. If a restore of the newest data ends before it, something is missing.
     package var promised: RecoveryPoint
+    /// A restore fails unless it includes this Raft entry. Two targets may have different users at the same revision.
+    package var requiredIndex: UInt64 = 0
 
     /// `runs` and `heartbeat` are those of the base's timeline.
     package init(_ restorePoint: RestorePoint, base: BackupManifest, runs: [ChangeRun], heartbeat: ChangeSegmentHeader? = nil) {

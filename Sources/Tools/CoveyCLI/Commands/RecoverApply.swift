@@ -72,7 +72,9 @@ extension ClusterCommand {
             Result {
                 let source = try BackupSource(values, file, excluded: hosts)
                 let (catalog, timeline) = (try source.catalog(), BackupTimeline(cluster: inventory.name, id: backup.timeline.rawValue))
-                _ = try source.restore(try catalog.candidates(.revision(backup.revision), in: timeline), catalog, to: path)
+                var candidates = try catalog.candidates(.revision(backup.revision), in: timeline)
+                for number in candidates.indices { candidates[number].chain.requiredIndex = backup.index }
+                _ = try source.restore(candidates, catalog, to: path)
             }
         }
         guard case .failure(let error) = result else { return }

@@ -115,7 +115,7 @@ private struct RecoverPlanCommand {
         TerminalOutput.data(survey.text(current: current, chosen: backup ?? member))
         var plan = try planner.plan(assessment, view)
         if let backup, let member, case .backup(_, let isEncrypted) = backup.kind {
-            plan.backup = .init(timeline: backup.timeline, revision: backup.revision)
+            plan.backup = .init(timeline: backup.timeline, revision: backup.revision, index: backup.index)
             plan.losses = [
                 "The \(backup.name) has \(backup.lead(over: member) ?? "") that \(plan.best.name) lacks."
                     + (isEncrypted ? " It needs a decryption key; without one, plan again with --ignore-backups." : ""),
