@@ -31,14 +31,8 @@ package final class BackupCatalog {
         TimelineHistory(sources.flatMap(\.listing.manifests), unauthenticated: sources.flatMap(\.listing.rejected).map(\.manifest))
     }
 
-    /// What the timelines with authenticated backups have reached.
-    package var highestRevision: Int64 {
-        sources.flatMap { source in
-            history.entries.compactMap {
-                source.listing.chains(to: .newest, in: $0.timeline, acceptsUnverified: true).first?.reach.revision
-            }
-        }.max() ?? 0
-    }
+    /// The highest revision of an authenticated full backup. The names of change files could be forged.
+    package var highestRevision: Int64 { sources.flatMap(\.listing.manifests).map(\.facts.revision).max() ?? 0 }
 
     /// Finds a timeline by the beginning of its ID.
     package func timeline(_ text: String) throws(ArchiveError) -> BackupTimeline {

@@ -26,7 +26,7 @@ struct FetchedBackup: Sendable {
     var timeline: BackupTimeline
     /// The token of the timeline from which the backup comes; empty when unknown.
     var token: String
-    /// The highest revision that any timeline in the targets has reached.
+    /// The highest revision of a full backup of any timeline.
     var highestRevision: Int64
 
     func remove() { FileSystem.removeBestEffort(path) }
