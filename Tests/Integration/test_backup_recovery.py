@@ -185,8 +185,10 @@ def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
     until(truncate_and_check, "the damage does not show in the status")
     cluster.back_up()
 
-    os.truncate(max(cluster.target.glob("main/*/full/*.snapshot.*")), 100)
-    until(lambda: "no longer has" in " ".join(operator.status()["reasons"]), "the damage does not show in the status")
+    snapshot = max(cluster.target.glob("main/*/full/*.snapshot.*"))
+    with snapshot.open("r+b") as file:
+        file.write(bytes(100))
+    until(lambda: "differs from its manifest" in " ".join(operator.status()["reasons"]), "the damage does not show in the status")
     cluster.back_up()
     for file in sorted(cluster.target.glob("main/*/full/*.json"))[:-1]:
         file.unlink()

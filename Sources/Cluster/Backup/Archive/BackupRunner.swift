@@ -66,6 +66,8 @@ package final class BackupRunner: Sendable {
         }
     }
 
+    /// Limits what checks of the newest backup cost in transfer fees.
+    private static let rereadBytesPerSecond: Int64 = 32 << 10
     /// A target that failed is tried again after this long, or when the next backup is due.
     private static let retrySeconds: Int64 = 300
 
@@ -252,9 +254,10 @@ package final class BackupRunner: Sendable {
         }
     }
 
-    /// The changes are worth nothing without the newest full backup, so it is checked in every interval at first, and later every minute.
+    /// The changes are worth nothing without the newest full backup, so its presence is checked in every interval at first, and later
+    /// every minute. Its content is read again after the first interval, and then as often as `rereadBytesPerSecond` allows.
     private func watchBase(_ place: TargetState) async {
-        var checked: Int64 = 0
+        var (checked, reread) = (Int64(0), (name: BackupName?.none, at: Int64(0)))
         while !Task.isCancelled {
             // Cancellation ends the loop through its condition.
             try? await Task.sleep(for: .seconds(settings.backup.changesSeconds > 0 ? min(settings.backup.changesSeconds, 60) : 5))
@@ -262,9 +265,14 @@ package final class BackupRunner: Sendable {
                 reportFile.targetReport(place.name).taken != nil, now < since.seconds + 60 || abs(now - checked) >= 60
             else { continue }
             checked = now
+            let isDue = reread.name != base.name || abs(now - reread.at) >= base.stored.bytes / Self.rereadBytesPerSecond
+            let rereads = isDue && now - since.seconds > settings.backup.changesSeconds
+            if rereads { reread = (base.name, now) }
             do throws(ArchiveError) {
-                try await place.changes.run { [settings] target throws(ArchiveError) in
-                    try BackupArchive(target, settings.credentials.trust).checkPresence(of: base)
+                try await place.thread.run { [settings] target throws(ArchiveError) in
+                    let archive = BackupArchive(target, settings.credentials.trust)
+                    try archive.checkPresence(of: base)
+                    if rereads { try archive.verifyFiles(of: base) }
                 }
             } catch {
                 // The recorder reports a target that fails, and a newer backup may have replaced this one meanwhile.
