@@ -72,11 +72,13 @@ final class BackupMemberPoller: Sendable {
         let seen = current
         guard let source = seen.own else { throw .failed("\(host) has no voting member to back up") }
         var (own, newest, isReplaced): (UInt64, UInt64, Bool) = (0, 0, false)
+        var responding: [String] = []
         for endpoint in seen.voters {
             do throws(ClientError) {
                 let options = CallOptions(deadline: .after(.seconds(5)), endpoint: endpoint)
                 let status = try await client.maintenance.status(StatusRequest(), options)
                 isReplaced = isReplaced || status.header?.clusterId != timeline.id
+                responding.append(endpoint)
                 newest = max(newest, status.raftAppliedIndex)
                 if endpoint == source { own = status.raftAppliedIndex }
             } catch {
@@ -89,6 +91,6 @@ final class BackupMemberPoller: Sendable {
         guard own + Self.lagMax >= newest else {
             throw .failed("the member of \(host) is \(newest - own) entries behind the others; the backup waits until it has caught up")
         }
-        return (source, seen.voters)
+        return (source, responding)
     }
 }

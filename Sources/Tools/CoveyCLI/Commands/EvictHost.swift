@@ -70,7 +70,8 @@ struct EvictionChecklist {
         ]
         if inventory.backup != nil {
             items.append(
-                "Backup targets: replace their credentials on the other hosts, and check the backups: covey backup verify\(option)")
+                "Backup targets: replace their credentials on the other hosts, and take a new backup: covey backup now\(option). "
+                    + "The backups that \(name) has signed, even pinned ones, now need --accept-unsigned: covey backup ls\(option)")
         }
         for role in CARole.allCases {
             let settings = role.settings(inventory)
