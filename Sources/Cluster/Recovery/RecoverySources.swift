@@ -19,8 +19,10 @@ package struct RecoverySource: Sendable, Equatable {
 
     /// The last Raft entry that it has; 0 if that is unknown. Leases, users and roles change without a new revision.
     package var index: LogIndex
+    package var term: Term
 
-    package init(_ kind: Kind, timeline: ClusterID, revision: Int64, time: Int64, index: LogIndex) {
+    package init(_ kind: Kind, timeline: ClusterID, revision: Int64, time: Int64, index: LogIndex, term: Term) {
+        self.term = term
         (self.kind, self.timeline, self.revision, self.time, self.index) = (kind, timeline, revision, time, index)
     }
 
@@ -30,7 +32,7 @@ package struct RecoverySource: Sendable, Equatable {
         let unapplied = Int64(clamping: state.commit - min(state.commit, state.applied))
         self.init(
             kind, timeline: state.cluster, revision: state.revision.map { $0 + unapplied } ?? liveRevision ?? 0, time: state.changed,
-            index: state.end.index)
+            index: state.end.index, term: state.end.term)
     }
 
     package var name: String {
@@ -48,7 +50,10 @@ package struct RecoverySource: Sendable, Equatable {
         guard timeline == other.timeline else { return nil }
         if other.revision > 0, revision > other.revision { return "\(revision - other.revision) revisions" }
         // The end of a disk's log may never have been committed, so only a backup's index counts.
-        return isBackup && other.index > 0 && index > other.index ? "\(index - other.index) log entries" : nil
+        guard isBackup, other.index > 0 else { return nil }
+        // A leader that was cut off has a long log, but lacks what later terms have committed.
+        if term > other.term { return "later log entries" }
+        return index > other.index ? "\(index - other.index) log entries" : nil
     }
 }
 

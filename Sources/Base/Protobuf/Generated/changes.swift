@@ -199,11 +199,12 @@ package enum CoveyPB {
         package var time: Int64 = 0
         package var clusterId: UInt64 = 0
         package var appliedIndex: UInt64 = 0
+        package var appliedTerm: UInt64 = 0
 
         package init() {}
         package init(
             revision: Int64 = 0, buckets: [String] = [], entries: [CoveyPB.StateEntry] = [], removed: [CoveyPB.StateEntry] = [],
-            time: Int64 = 0, clusterId: UInt64 = 0, appliedIndex: UInt64 = 0
+            time: Int64 = 0, clusterId: UInt64 = 0, appliedIndex: UInt64 = 0, appliedTerm: UInt64 = 0
         ) {
             self.revision = revision
             self.buckets = buckets
@@ -212,6 +213,7 @@ package enum CoveyPB {
             self.time = time
             self.clusterId = clusterId
             self.appliedIndex = appliedIndex
+            self.appliedTerm = appliedTerm
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -224,12 +226,14 @@ package enum CoveyPB {
                 case 5: try reader.read(&time)
                 case 6: try reader.read(&clusterId)
                 case 7: try reader.read(&appliedIndex)
+                case 8: try reader.read(&appliedTerm)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(8, appliedTerm)
             writer.field(7, appliedIndex)
             writer.field(6, clusterId)
             writer.field(5, time)
@@ -249,6 +253,7 @@ package enum CoveyPB {
                 FieldDescriptor(5, "time", .int64),
                 FieldDescriptor(6, "cluster_id", .uint64),
                 FieldDescriptor(7, "applied_index", .uint64),
+                FieldDescriptor(8, "applied_term", .uint64),
             ])
     }
 

@@ -96,12 +96,13 @@ package struct ChangeStream {
     /// How far the segments have led, and what was in the way.
     package struct End: Sendable {
         package var point: RecoveryPoint
-        package var index: UInt64 = 0
+        package var index: UInt64
+        package var term: UInt64
         package var damage: [ArchiveError] = []
 
         fileprivate mutating func advance(to header: ChangeSegmentHeader) {
             point.advance(to: header.last, header.complete)
-            index = max(index, header.index)
+            (index, term) = (max(index, header.index), max(term, header.term))
         }
     }
 
@@ -110,7 +111,9 @@ package struct ChangeStream {
 
     /// Passes each verified segment that continues the chain to `body`, until that returns false. The heartbeat follows its run.
     func read(_ chain: RestoreChain, _ body: (ChangeSegment) throws(ArchiveError) -> Bool) throws(ArchiveError) -> End {
-        var end = End(point: RecoveryPoint(revision: chain.base.facts.revision, moment: chain.base.taken), index: chain.base.facts.index)
+        var end = End(
+            point: RecoveryPoint(revision: chain.base.facts.revision, moment: chain.base.taken), index: chain.base.facts.index,
+            term: chain.base.facts.term)
         for run in chain.runs {
             var next: Int64 = 0
             for file in run.files where file.sequence.contains(next) && file.first <= end.point.revision + 1 {

@@ -74,10 +74,13 @@ package final class DatabaseFile {
                     }
                 case "meta":
                     try image.forEach(bucket) { (key, value) throws(BoltDamage) in
-                        let isCompaction = [UInt8](key) == Array("finishedCompactRev".utf8)
-                        if isCompaction && value.byteCount >= 8 { facts.compactRevision = Self.number(value) }
-                        let isIndex = [UInt8](key) == Array("consistent_index".utf8)
-                        if isIndex && value.byteCount == 8 { facts.index = UInt64(clamping: Self.number(value)) }
+                        guard value.byteCount >= 8 else { return }
+                        switch String(decoding: [UInt8](key), as: UTF8.self) {
+                        case "finishedCompactRev": facts.compactRevision = Self.number(value)
+                        case "consistent_index": facts.index = UInt64(clamping: Self.number(value))
+                        case "term": facts.term = UInt64(clamping: Self.number(value))
+                        default: break
+                        }
                     }
                 case "lease": try image.forEach(bucket) { (_, _) throws(BoltDamage) in facts.leases += 1 }
                 case "alarm":

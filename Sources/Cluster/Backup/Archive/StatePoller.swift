@@ -21,7 +21,9 @@ struct StatePoller {
         // Unchanged states share their memory.
         if state != last { last = state }
         return (
-            .init(state: last, revision: header.revision, index: index, requested: requested, received: ClusterRevisionClock.now),
+            .init(
+                state: last, revision: header.revision, index: index, term: header.raftTerm, requested: requested,
+                received: ClusterRevisionClock.now),
             header.clusterId
         )
     }
@@ -32,7 +34,8 @@ struct StatePoller {
             do throws(ClientError) {
                 let response = try await client.changes.readState(options)
                 return (
-                    ClusterState(response), ResponseHeader(clusterId: response.clusterId, revision: response.revision),
+                    ClusterState(response),
+                    ResponseHeader(clusterId: response.clusterId, revision: response.revision, raftTerm: response.appliedTerm),
                     response.appliedIndex
                 )
             } catch {

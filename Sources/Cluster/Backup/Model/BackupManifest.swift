@@ -98,6 +98,7 @@ package struct SnapshotSummary: Equatable, Sendable {
     package var revision: Int64
     /// The last Raft entry that it includes; 0 if that is unknown.
     package var index: UInt64 = 0
+    package var term: UInt64 = 0
     /// The history before this revision was compacted.
     package var compactRevision: Int64
     /// The hash that HashKV returns at that revision on every member; nil until it is computed.
@@ -142,6 +143,7 @@ extension BackupManifest {
         if case .suspect(let why) = state { members.append(.init("suspectBecause", .string(why))) }
         members += [
             .init("takenAt", .string("\(taken)")), .init("revision", .number(facts.revision)), .init("index", .number(facts.index)),
+            .init("term", .number(facts.term)),
             .init("compactRevision", .number(facts.compactRevision)), .init("hashKV", facts.hashKV.map { .number($0) } ?? .null),
             .init("keys", .number(facts.keys)), .init("records", .number(facts.records)), .init("leases", .number(facts.leases)),
             .init("auth", .bool(facts.usesAuth)), .init("authRevision", .number(facts.authRevision)),
@@ -181,7 +183,7 @@ extension BackupManifest {
         facts.hashKV = json["hashKV"]?.uint64.flatMap { UInt32(exactly: $0) }
         (facts.keys, facts.records, facts.leases) = (try number("keys"), try number("records"), try number("leases"))
         (facts.usesAuth, facts.authRevision) = (json["auth"]?.bool ?? false, try number("authRevision"))
-        (facts.alarms, facts.index) = (try texts("alarms"), json["index"]?.uint64 ?? 0)
+        (facts.alarms, facts.index, facts.term) = (try texts("alarms"), json["index"]?.uint64 ?? 0, json["term"]?.uint64 ?? 0)
         guard let stored = StoredFile(json["stored"]) else { throw bad("stored") }
         guard let snapshot = StoredFile(json["snapshot"]) else { throw bad("snapshot") }
         self.init(name, facts, stored: stored, snapshot: snapshot, recipients: try texts("recipients"), host: json["host"]?.string ?? "")

@@ -17,13 +17,16 @@ package struct ChangeBuffer: Sendable {
     package struct Checkpoint: Sendable {
         package var state: ClusterState
         package var revision: Int64
-        /// The Raft index that the state includes.
+        /// The last Raft entry that the state includes.
         package var index: UInt64
+        package var term: UInt64
         package var requested: BackupTimestamp
         package var received: BackupTimestamp
 
-        package init(state: ClusterState, revision: Int64, index: UInt64 = 0, requested: BackupTimestamp, received: BackupTimestamp) {
-            self.index = index
+        package init(
+            state: ClusterState, revision: Int64, index: UInt64 = 0, term: UInt64 = 0, requested: BackupTimestamp, received: BackupTimestamp
+        ) {
+            (self.index, self.term) = (index, term)
             (self.state, self.revision, self.requested, self.received) = (state, revision, requested, received)
         }
     }
@@ -47,7 +50,7 @@ package struct ChangeBuffer: Sendable {
     private var waiting: [Checkpoint] = []
     /// The state that this run has recorded.
     private var recorded = ClusterState()
-    private var index: UInt64 = 0
+    private var entry: (index: UInt64, term: UInt64) = (0, 0)
     /// The period that the open segment covers. Nil before the first checkpoint, and after a gap.
     private var observed: (since: BackupTimestamp, until: BackupTimestamp)?
 
@@ -97,7 +100,7 @@ package struct ChangeBuffer: Sendable {
                 open.add(difference)
                 recorded = checkpoint.state
             }
-            index = checkpoint.index
+            entry = (checkpoint.index, checkpoint.term)
             observed = (observed?.since ?? checkpoint.received, max(observed?.until ?? checkpoint.requested, checkpoint.requested))
         }
         if open.bytes.count > Self.segmentBytes { cut() }
@@ -125,7 +128,7 @@ package struct ChangeBuffer: Sendable {
         var header = ChangeSegmentHeader(
             origin.timeline, run: run, sequence: sequence, first: open.first, last: open.last, since: observed?.since ?? never,
             complete: observed?.until ?? never)
-        header.index = index
+        (header.index, header.term) = entry
         return header
     }
 

@@ -19,6 +19,7 @@ package struct ChangeSegmentHeader: Equatable, Sendable {
     package var complete: BackupTimestamp
     /// Every Raft entry up to this index has been recorded; 0 if that is unknown.
     package var index: UInt64 = 0
+    package var term: UInt64 = 0
     package var isEncrypted = false
     /// Nil for a heartbeat.
     package var content: BackupManifest.StoredFile?
@@ -41,7 +42,8 @@ package struct ChangeSegmentHeader: Equatable, Sendable {
             .init("kind", .string("covey-changes")), .init("cluster", .string(timeline.cluster)),
             .init("clusterID", .string(ClusterIDText.text(timeline.id))), .init("run", .string(run)), .init("sequence", .number(sequence)),
             .init("first", .number(first)), .init("last", .number(last)), .init("since", .string("\(since)")),
-            .init("complete", .string("\(complete)")), .init("index", .number(index)), .init("isEncrypted", .bool(isEncrypted)),
+            .init("complete", .string("\(complete)")), .init("index", .number(index)), .init("term", .number(term)),
+            .init("isEncrypted", .bool(isEncrypted)),
             .init("content", content?.json ?? .null),
         ])
     }
@@ -58,7 +60,7 @@ package struct ChangeSegmentHeader: Equatable, Sendable {
         self.init(
             BackupTimeline(cluster: cluster, id: id), run: run, sequence: sequence, first: first, last: last, since: since,
             complete: complete)
-        index = json["index"]?.uint64 ?? 0
+        (index, term) = (json["index"]?.uint64 ?? 0, json["term"]?.uint64 ?? 0)
         (isEncrypted, content) = (json["isEncrypted"]?.bool == true, BackupManifest.StoredFile(json["content"]))
         guard content?.bytes ?? 0 <= Self.contentBytesMax else { return nil }
     }

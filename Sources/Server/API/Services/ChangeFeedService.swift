@@ -41,17 +41,17 @@ final class ChangeFeedService {
             member.linearizable { [weak self] failure in
                 guard let self else { return }
                 if let failure { return member.respond(reply, .failure(failure)) }
-                let (revision, index) = (state.kv.currentRevision, state.appliedIndex)
-                member.whenStored { [weak self] in self?.sendState(reply, atLeast: revision, index: index) }
+                let (revision, index, term) = (state.kv.currentRevision, state.appliedIndex, state.appliedTerm)
+                member.whenStored { [weak self] in self?.sendState(reply, atLeast: revision, index: index, term: term) }
             }
         }
     }
 
-    private func sendState(_ reply: Reply, atLeast revision: Int64, index: LogIndex) {
+    private func sendState(_ reply: Reply, atLeast revision: Int64, index: LogIndex, term: Term) {
         let (store, cluster) = (member.store, state.responseHeader.clusterId)
         let read: @Sendable () -> Bytes = {
             var found = CoveyPB.State(store.view(), atLeast: revision)
-            (found.clusterId, found.appliedIndex) = (cluster, index)
+            (found.clusterId, found.appliedIndex, found.appliedTerm) = (cluster, index, term)
             return found.encoded()
         }
         scans.run(member.loop, read) { [weak self] body in self?.member.respond(reply, .success(body)) }
