@@ -241,6 +241,22 @@ def test_recovery_uses_a_backup_that_has_more_than_the_survivor(env, directory, 
     assert contents(lambda *words: operator.ctl(*words, host=survivor)) == expected
 
 
+@pytest.mark.thorough
+def test_survivor_that_missed_a_restore_is_not_recovered(env, directory):
+    cluster = BackedUpCluster(env, directory)
+    operator = cluster.operator
+    cluster.n3.kill()
+    operator.covey("restore", "-i", "key.txt", "--yes")
+    operator.ctl("put", "after", "the restore", host=cluster.n1)
+    cluster.back_up()
+    cluster.n1.kill()
+    cluster.n2.kill()
+    cluster.n3.start()
+    refused = operator.covey("recover", "plan", code=3)
+    operator.follow(re.search(r"covey restore latest .*", refused.output)[0].replace("KEY-FILE", "key.txt"))
+    assert operator.ctl("get", "after", host=cluster.n3).stdout == "after\nthe restore\n"
+
+
 class Guides:
     """Runs the commands of the guides, with this test's values in place of the examples."""
 

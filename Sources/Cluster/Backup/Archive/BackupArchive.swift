@@ -105,7 +105,7 @@ package final class BackupArchive {
     }
 
     /// Checks only that the files of a full backup exist and have their sizes, which takes one small request each.
-    func checkPresence(of manifest: BackupManifest) throws(ArchiveError) {
+    package func checkPresence(of manifest: BackupManifest) throws(ArchiveError) {
         guard try readIfExists(manifest.name.manifest, 1)?.isEmpty == false else {
             throw .damaged(name: manifest.name.manifest, what: "it is gone")
         }

@@ -80,8 +80,9 @@ extension ClusterCommand {
         guard case .failure(let error) = result else { return }
         throw OperationError(
             code: 3,
-            text: "\(error)\nNothing was changed. To recover without the backup, and lose more: "
-                + "\(Remedy.recover.command(file: file.path)) --ignore-backups")
+            text:
+                "\((error as? ArchiveError)?.cause ?? "\(error)")\nNothing was changed. Plan again with another target (--target NAME), or "
+                + "without the backups, and lose more: \(Remedy.recover.command(file: file.path)) --ignore-backups")
     }
 }
 

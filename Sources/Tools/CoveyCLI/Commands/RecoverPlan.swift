@@ -112,6 +112,16 @@ private struct RecoverPlanCommand {
         let (current, member) = (ClusterID(view.ledger?.timeline.clusterId ?? 0), assessment.best.flatMap { survey.member($0.name) })
         let backups = command.flag("ignore-backups") ? [] : survey.sources.filter(\.isBackup)
         let backup = member.flatMap(backups.best)
+        if let newest = survey.newestTimeline, newest.timeline.id != current.rawValue, !command.flag("ignore-backups"),
+            newest.started.seconds > view.ledger?.bootstrapped ?? 0
+        {
+            TerminalOutput.data(survey.text(current: ClusterID(newest.timeline.id), chosen: nil))
+            throw OperationError(
+                code: 3,
+                text: "the reachable hosts have missed a restore or a recovery at \(newest.started), so their data is outdated.\n"
+                    + "Bring back a host of timeline \(newest.timeline.short), or continue from its backups: covey restore latest "
+                    + "\(fileArgument)\(backupArguments)\nTo lose everything since then instead, add: --ignore-backups")
+        }
         TerminalOutput.data(survey.text(current: current, chosen: backup ?? member))
         var plan = try planner.plan(assessment, view)
         if let backup, let member, case .backup(_, let isEncrypted) = backup.kind {

@@ -13,6 +13,8 @@ struct RecoverySurvey: Sendable {
     private(set) var sources: [RecoverySource] = []
     /// What could not be inspected.
     private(set) var problems: [String] = []
+    /// The last timeline that has authenticated backups.
+    private(set) var newestTimeline: TimelineHistory.Entry?
     /// Inspecting an entry reads its whole log.
     private static let quarantinedPerHost = 3
 
@@ -33,20 +35,30 @@ struct RecoverySurvey: Sendable {
         let found = await backups
         sources += found.sources
         problems += found.problems
+        newestTimeline = found.newest
     }
 
     /// Reads the changes after the last full backup of each timeline, so that the revision is proven.
-    private static func backups(_ command: ClusterCommand) -> (sources: [RecoverySource], problems: [String]) {
-        guard command.inventory.backup != nil || command.values.isSet("target") else { return ([], []) }
+    private static func backups(_ command: ClusterCommand) -> (
+        sources: [RecoverySource], problems: [String], newest: TimelineHistory.Entry?
+    ) {
+        guard command.inventory.backup != nil || command.values.isSet("target") else { return ([], [], nil) }
         let catalog: BackupCatalog
         do { catalog = try BackupSource(command.values, command.file, excluded: command.values.list("exclude")).catalog() } catch {
-            return ([], ["the backups were not inspected: \(error)"])
+            return ([], ["the backups were not inspected: \(error)"], nil)
         }
         var (sources, problems) = ([RecoverySource](), catalog.failures.map { "backups were not inspected: \($0)" })
         for target in catalog.sources {
             problems += Set(target.listing.rejected.map { "some backups in \(target.name) are not authenticated: \($0.reason)" }).sorted()
             for timeline in catalog.history.entries.map(\.timeline) {
-                guard let chain = target.listing.chains(to: .newest, in: timeline).first else { continue }
+                let usable = target.listing.chains(to: .newest, in: timeline).first { chain in
+                    do throws(ArchiveError) { try target.archive.checkPresence(of: chain.base) } catch {
+                        problems.append("\(target.name): \(error)")
+                        return false
+                    }
+                    return true
+                }
+                guard let chain = usable else { continue }
                 do throws(ArchiveError) {
                     let end = try target.archive.reach(of: chain)
                     sources.append(
@@ -57,7 +69,7 @@ struct RecoverySurvey: Sendable {
                 } catch { problems.append("backups were not inspected: \(error)") }
             }
         }
-        return (sources, problems)
+        return (sources, problems, TimelineHistory(catalog.sources.flatMap(\.listing.manifests)).entries.last)
     }
 
     func member(_ host: String) -> RecoverySource? { sources.first { $0.kind == .member(host: host) } }
