@@ -64,7 +64,8 @@ package struct RecoveryPlanner: Sendable {
                 voter.problem = error.text.replacing("agent on \(name): ", with: "").reported
             }
             // A former member writes its files when its host returns, so their time says nothing about the data.
-            if former.contains(name) { voter.offlineState?.changed = 0 }
+            // etcd writes to its store when it starts, so the file's time proves nothing.
+            if former.contains(name) || voter.offlineState?.engine == "etcd" { voter.offlineState?.changed = 0 }
             if let state = voter.offlineState, let host = coordinator.inventory.hosts.first(where: { $0.name == name }) {
                 voter.isCutOff =
                     agent.address == host.address && state.members.contains { $0.id == state.member && !$0.peerURLs.contains(host.peerURL) }
@@ -122,7 +123,7 @@ package struct RecoveryPlanner: Sendable {
         let states = assessment.ranked.compactMap(\.offlineState)
         let restored = state.revisionMax ?? view.members[best.name]?.facts?.revision ?? 1
         var losses = DataLossEstimate(of: state, among: states).messages(
-            best.name, lost: lost, changed: UTCTime.stamp(state.changed.bounded) + " UTC")
+            best.name, lost: lost, changed: state.changed > 0 ? UTCTime.stamp(state.changed.bounded) + " UTC" : "\(best.name) lost contact")
         if view.dataOwner(on: best.name) == .formerMember {
             losses = [
                 "CERTAIN DATA LOSS: \(best.name) is no longer a member, and its data ends at revision \(restored), at an unknown time. "
