@@ -33,7 +33,7 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
         }
     }
 
-    var reach: RecoveryPoint? { if case .endsEarly(_, let point, _) = self { point } else { nil } }
+    package var reach: RecoveryPoint? { if case .endsEarly(_, let point, _) = self { point } else { nil } }
 
     /// The description without advice.
     package var cause: String {

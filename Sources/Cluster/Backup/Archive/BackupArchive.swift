@@ -171,7 +171,7 @@ package final class BackupArchive {
             (restored.point.moment, restored.isEarlier) = (max(observed, changes.moment), observed < moment)
             isReached = observed >= moment || end.damage.isEmpty && end.point.moment > moment
         }
-        guard isReached, end.index >= chain.requiredIndex else {
+        guard isReached, end.index >= chain.requiredIndex, restored.point.moment >= chain.requiredMoment else {
             let point = wanted == nil ? end.point : restored.point
             let isCut = chain.promised.revision > end.point.revision || chain.promised.moment > end.point.moment
             let gap = isCut ? "the changes that follow are missing, although later ones exist" : "no later changes were uploaded"

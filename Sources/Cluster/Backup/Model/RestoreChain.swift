@@ -76,6 +76,8 @@ package struct RestoreChain: Equatable, Sendable {
     package var promised: RecoveryPoint
     /// A restore fails unless it includes this Raft entry. Two targets may have different users at the same revision.
     package var requiredIndex: UInt64 = 0
+    /// A restore to a time at which nothing was recorded gives earlier data, but none from before this.
+    package var requiredMoment = BackupTimestamp(seconds: 0)
 
     /// `runs` and `heartbeat` are those of the base's timeline.
     package init(_ restorePoint: RestorePoint, base: BackupManifest, runs: [ChangeRun], heartbeat: ChangeSegmentHeader? = nil) {

@@ -148,8 +148,19 @@ struct BackupSource: Sendable {
         _ candidates: [BackupCatalog.Candidate], _ catalog: BackupCatalog, to path: String, progress: BackupArchive.Progress = { _, _ in }
     ) throws -> (candidate: BackupCatalog.Candidate, value: BackupArchive.Restored) {
         let identities = try identities()
-        let result = try catalog.firstIntact(of: candidates, log: { TerminalOutput.error("! \($0)\n") }) { candidate throws(ArchiveError) in
-            try candidate.source.archive.restore(candidate.chain, with: identities, to: path, progress: progress)
+        func restore(notBefore moment: BackupTimestamp?) throws(ArchiveError) -> (BackupCatalog.Candidate, BackupArchive.Restored) {
+            try catalog.firstIntact(of: candidates, log: { TerminalOutput.error("! \($0)\n") }) { candidate throws(ArchiveError) in
+                var chain = candidate.chain
+                if let moment { chain.requiredMoment = moment }
+                return try candidate.source.archive.restore(chain, with: identities, to: path, progress: progress)
+            }
+        }
+        // One target may have a gap at a time that another one has recorded.
+        let wanted: BackupTimestamp? = if case .moment(let moment)? = candidates.first?.chain.restorePoint { moment } else { nil }
+        let result: (candidate: BackupCatalog.Candidate, value: BackupArchive.Restored)
+        do throws(ArchiveError) { result = try restore(notBefore: wanted) } catch {
+            guard wanted != nil, let closest = error.reach else { throw error }
+            result = try restore(notBefore: closest.moment)
         }
         if result.value.isEarlier {
             TerminalOutput.error(
