@@ -72,6 +72,7 @@ def test_an_agent_is_killed_at_every_step_of_a_replacement(testbed):
     print(replace_with_kills_at(testbed, ALL_KILL_POINTS))
 
 
+@pytest.mark.long
 def test_the_quorum_is_lost_in_the_middle_of_a_replacement(testbed):
     """Drill 8: the operation stops, names the member that restores the quorum, and can be resumed once that member is back."""
     fleet, started_at = testbed.cluster, time.monotonic()

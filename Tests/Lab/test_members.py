@@ -120,7 +120,7 @@ def test_a_broken_member_is_restarted_first(testbed):
     print(longest_gap_summary(testbed, started_at))
 
 
-@runs_on(FLEET, *UPSTREAM, brief=FLEET)
+@runs_on(FLEET, *UPSTREAM, brief=FLEET, long=UPSTREAM)
 def test_a_dead_member_is_replaced(testbed):
     """Drill 5: a host loses power and drops all packets. When it returns, it is no longer a member."""
     fleet, started_at = testbed.cluster, time.monotonic()

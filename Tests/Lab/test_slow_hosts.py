@@ -69,6 +69,7 @@ def replace_with_fault_at_promotion(testbed, fault, heal, seconds):
     return f"fault injected {when} the promotion, {outcome}; {longest_gap_summary(testbed, started_at)}"
 
 
+@pytest.mark.long
 def test_a_slow_learner_is_not_promoted(testbed):
     """Drill 10: at 1 MiB/s the learner cannot catch up within the timeout, so the addition is rolled back."""
     fleet, started_at = testbed.cluster, time.monotonic()
