@@ -28,7 +28,7 @@ struct RequestBackupStep: JSONCommandStep, SynchronousStep {
 
     func act() throws(AgentError) -> String {
         let path = machine.paths.backups + "/" + BackupRunner.requestFileName
-        let content = request.payload().pins ? BackupRunner.pinRequest : []
+        let content = BackupRunner.Request(number: request.payload().number, pins: request.payload().pins).bytes
         try machine.perform { () throws(SystemError) in try FileSystem.write(content, to: path, mode: 0o644) }
         return "backup requested"
     }

@@ -18,8 +18,6 @@ import WAL
 package final class BackupRunner: Sendable {
     /// A file with this name in the directory requests a backup now. It is deleted when the backup starts.
     package static let requestFileName = "now"
-    /// The content of a request for a pinned backup.
-    package static let pinRequest = Array("pin".utf8)
     /// While a file with this name exists, no backup begins, because members are being changed or defragmented.
     package static let holdName = "hold"
     package static let reportName = "report.json"
@@ -37,6 +35,21 @@ package final class BackupRunner: Sendable {
     private let poller: BackupMemberPoller
     /// Polled if the change stream lacks users and roles. Nil while it is unknown.
     private let access = Mutex<AccessControl?>(nil)
+
+    /// The content of the request file: the number, and `pin` if the backup is to be pinned.
+    package struct Request: Sendable {
+        var number: Int64
+        var pins: Bool
+
+        package init(number: Int64, pins: Bool) { (self.number, self.pins) = (number, pins) }
+
+        package var bytes: [UInt8] { Array("\(number)\(pins ? " pin" : "")".utf8) }
+
+        fileprivate init(_ bytes: [UInt8]) {
+            let words = String(decoding: bytes, as: UTF8.self).split(separator: " ")
+            self.init(number: words.first.flatMap { Int64($0) } ?? 0, pins: words.contains("pin"))
+        }
+    }
 
     private struct AccessControl {
         var isEnabled: Bool
@@ -56,6 +69,8 @@ package final class BackupRunner: Sendable {
         let maintainer: TargetMaintainer
         /// The verified backup that the maintainer has not seen yet.
         let unmaintained: Mutex<BackupManifest?> = Mutex(nil)
+        /// The request that the next backup serves.
+        let request: Mutex<Request?> = Mutex(nil)
         /// Whether the target is being listed, or a backup is being uploaded to it.
         let isBusy = Mutex(false)
         var isFree: Bool { !isBusy.withLock { $0 } }
@@ -171,9 +186,11 @@ package final class BackupRunner: Sendable {
             if tick % 5 == 0 { await pollAccessControl() }
             let free = targets.filter(\.isFree)
             if !free.isEmpty && !FileSystem.mayExist(settings.directory + "/" + Self.holdName) {
-                let request = consumeRequest()
-                let due = request != nil ? free : free.filter(isDue)
-                if !due.isEmpty { await backUp(due, pins: request == Self.pinRequest, &group) }
+                if let new = consumeRequest().map(Request.init) {
+                    for place in targets { place.request.withLock { $0 = Request(number: new.number, pins: new.pins || $0?.pins == true) } }
+                }
+                let due = free.filter { $0.request.withLock { $0 != nil } || isDue($0) }
+                if !due.isEmpty { await backUp(due, &group) }
             }
             if tick % 2 == 1 { await poller.poll() }
             tick += 1
@@ -336,8 +353,9 @@ package final class BackupRunner: Sendable {
     }
 
     /// Returns after the test restore of the copy. The uploads continue in the background, independently for each target.
-    private func backUp(_ due: [TargetState], pins: Bool, _ group: inout DiscardingTaskGroup) async {
+    private func backUp(_ due: [TargetState], _ group: inout DiscardingTaskGroup) async {
         for place in due { place.recorder.withLock { $0 }?.beginRun() }
+        let requests = Dictionary(uniqueKeysWithValues: due.map { ($0.name, $0.request.withLock { exchange(&$0, with: nil) }) })
         let copy = LocalCopy(settings.directory)
         let staged: StagedSnapshot
         let verifier: VoterHashVerifier
@@ -350,7 +368,7 @@ package final class BackupRunner: Sendable {
         with(due, &group) { work, place in
             do throws(ArchiveError) {
                 let manifest = try await work.send(staged, verifier, place)
-                await work.finalize(place, manifest, pins: pins, await verdict.value)
+                await work.finalize(place, manifest, requests[place.name] ?? nil, await verdict.value)
             } catch { work.failed(place, error) }
             work.reportPhase(done: place)
             withExtendedLifetime(copy) {}
@@ -413,12 +431,12 @@ package final class BackupRunner: Sendable {
         return manifest
     }
 
-    private func finalize(_ place: TargetState, _ taken: BackupManifest, pins: Bool, _ problem: String?) async {
+    private func finalize(_ place: TargetState, _ taken: BackupManifest, _ request: Request?, _ problem: String?) async {
         var manifest = taken
         manifest.state = problem.map { .suspect($0) } ?? .verified(Self.now)
         do throws(ArchiveError) {
             try await place.thread.run { [manifest, fullBackup] target throws(ArchiveError) in
-                if pins { try onTarget { () throws(TargetError) in try target.writeAll(manifest.name.pin, []) } }
+                if request?.pins == true { try onTarget { () throws(TargetError) in try target.writeAll(manifest.name.pin, []) } }
                 try fullBackup.write(manifest, target)
             }
             if let problem { throw .failed("backup \(manifest.name.short) is suspect: \(problem)") }
@@ -429,6 +447,7 @@ package final class BackupRunner: Sendable {
         place.chain.withLock { $0 = RestoreChain(.newest, base: verified, runs: []) }
         reportFile.update(place.name) { target in
             (target.verified, target.hasCAKeys, target.failure, target.damage) = (verified.name, verified.hasCAKeys, nil, nil)
+            target.request = request?.number ?? target.request
             target.changesRevision = max(target.changesRevision, verified.facts.revision)
         }
         place.unmaintained.withLock { $0 = verified }

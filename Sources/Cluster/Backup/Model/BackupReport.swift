@@ -23,6 +23,8 @@ package struct BackupReport: Equatable, Sendable {
         package var hasCAKeys = false
         /// The number of full backups that failed since this process started.
         package var failures: Int64 = 0
+        /// The number of the last request that a verified backup has served. Release 0.1 does not report it.
+        package var request: Int64? = 0
 
         package init(name: String) { self.name = name }
     }
@@ -86,6 +88,7 @@ extension BackupReport.Target {
         if let changesMoment { members.append(.init("changesMoment", .string("\(changesMoment)"))) }
         if let failure { members.append(.init("failure", .string(failure))) }
         if let changesFailure { members.append(.init("changesFailure", .string(changesFailure))) }
+        if let request { members.append(.init("request", .number(request))) }
         if let damage { members.append(.init("damage", .string(damage))) }
         members += [.init("hasCAKeys", .bool(hasCAKeys)), .init("failures", .number(failures))]
         return .object(members)
@@ -94,6 +97,7 @@ extension BackupReport.Target {
     fileprivate init?(_ json: JSONValue) {
         guard let name = json["name"]?.string else { return nil }
         self.init(name: name)
+        request = json["request"]?.int64
         func backup(_ key: String) -> BackupName? {
             guard let text = json[key]?.string, case .manifest(let name) = BackupObjectName(text) else { return nil }
             return name

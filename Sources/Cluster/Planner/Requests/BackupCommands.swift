@@ -7,10 +7,12 @@ import Primitives
 package struct BackupNowCommand: AgentCommand {
     package static let name = "backup"
     package var pins: Bool
+    /// Grows from request to request.
+    package var number: Int64
 
-    package init(pins: Bool) { self.pins = pins }
-    package init?(_ json: JSONValue) { pins = json["pins"]?.bool == true }
-    package var json: JSONValue { .object([.init("pins", .bool(pins))]) }
+    package init(pins: Bool, number: Int64) { (self.pins, self.number) = (pins, number) }
+    package init?(_ json: JSONValue) { self.init(pins: json["pins"]?.bool == true, number: json["number"]?.int64 ?? 0) }
+    package var json: JSONValue { .object([.init("pins", .bool(pins)), .init("number", .number(number))]) }
 }
 
 /// Lists or reads the files of a directory target on a host. The response is null if the directory or the file does not exist.

@@ -30,10 +30,11 @@ extension Subcommand {
         _ = try session.membership(view)
         session.agents.exclude(view.unreachable.keys)
         let (taker, before) = try await session.backupHost()
+        let requested = view.agents[taker]?.wallClock ?? 0
         try await session.coordinator.run(
-            BackupRequest(host: taker, archive: try command.encryptedCAs(), pins: command.flag("pin")), view: view)
+            BackupRequest(host: taker, archive: try command.encryptedCAs(), pins: command.flag("pin"), number: requested), view: view)
         session.console.log(taker, "taking a backup")
-        let tracker = BackupProgressTracker(before, requested: (view.agents[taker]?.wallClock ?? 0) / 1_000_000_000)
+        let tracker = BackupProgressTracker(before, requested: requested)
         try await session.poll(seconds: command.values.duration("timeout") / GoDuration.second, "the backup is not verified") {
             // An agent that does not respond is polled again.
             guard let json = try? await session.agents.query(BackupStatusQuery(), of: taker), let report = BackupReport(json) else {
@@ -54,6 +55,7 @@ private struct BackupRequest: Procedure {
     let host: String
     var archive: StoreCAArchiveCommand?
     var pins = false
+    var number: Int64 = 0
     var arguments: [String] { [host] }
 
     func phases(_ operation: OpenOperation) -> [Phase] {
@@ -61,7 +63,7 @@ private struct BackupRequest: Procedure {
             .unlisted {
                 do throws(OperationError) {
                     if let archive { for name in operation.agents.hosts { try await operation.execute(archive, on: name) } }
-                    try await operation.execute(BackupNowCommand(pins: pins), on: host)
+                    try await operation.execute(BackupNowCommand(pins: pins, number: number), on: host)
                 } catch {
                     // A refusal closes the operation, which is right because nothing is left half done.
                     throw OperationError(code: 3, text: error.text)
@@ -125,7 +127,7 @@ private final class BackupProgressTracker: Sendable {
     }
 
     private let before: BackupReport
-    /// By the backup host's clock, in seconds. A backup that was already under way does not count.
+    /// The request's number: the backup host's clock, in nanoseconds. A backup that was already under way does not count.
     private let requested: Int64
     private let state = Mutex(State())
     var failures: [String] { state.withLock { $0.failures } }
@@ -142,7 +144,11 @@ private final class BackupProgressTracker: Sendable {
         var (open, failures) = (false, [String]())
         for target in report.targets {
             let old = before.targets.first { $0.name == target.name }
-            if let verified = target.verified, verified != old?.verified, verified.taken.seconds >= requested { continue }
+            if let served = target.request {
+                if served != old?.request, served >= requested { continue }
+            } else if let verified = target.verified, verified != old?.verified, verified.taken.seconds >= requested / 1_000_000_000 {
+                continue
+            }
             if let problem = target.failure, target.failures != old?.failures {
                 failures.append("\(target.name): \(problem)")
             } else if !report.isTaking {
@@ -153,7 +159,7 @@ private final class BackupProgressTracker: Sendable {
         }
         guard !open else { return false }
         for target in report.targets {
-            if let verified = target.verified, verified != before.targets.first(where: { $0.name == target.name })?.verified {
+            if let verified = target.verified, !failures.contains(where: { $0.hasPrefix(target.name + ":") }) {
                 log("\(verified.short) is in \(target.name), verified")
             }
         }
