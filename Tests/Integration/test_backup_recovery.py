@@ -245,15 +245,22 @@ def test_recovery_uses_a_backup_that_has_more_than_the_survivor(env, directory, 
 def test_survivor_that_missed_a_restore_is_not_recovered(env, directory):
     cluster = BackedUpCluster(env, directory)
     operator = cluster.operator
+    colleague = cluster.add_operator("alice")
+    add_key(colleague)
     cluster.n3.kill()
     operator.covey("restore", "-i", "key.txt", "--yes")
     operator.ctl("put", "after", "the restore", host=cluster.n1)
     cluster.back_up()
     cluster.n1.kill()
     cluster.n2.kill()
+    cluster.n4.kill()
     cluster.n3.start()
-    refused = operator.covey("recover", "plan", code=3)
-    operator.follow(re.search(r"covey restore latest .*", refused.output)[0].replace("KEY-FILE", "key.txt"))
+    advice = re.search(r"covey restore latest .*", colleague.covey("recover", "plan", code=3).output)[0]
+    colleague.follow(advice.replace("KEY-FILE", "key.txt --dry-run"))
+
+    # The spare knows of the restore.
+    cluster.n4.start()
+    operator.follow(re.search(r"covey recover apply .*", operator.covey("recover", "plan").output)[0].replace("KEY-FILE", "key.txt"))
     assert operator.ctl("get", "after", host=cluster.n3).stdout == "after\nthe restore\n"
 
 

@@ -111,7 +111,9 @@ private struct RecoverPlanCommand {
     {
         let (current, member) = (ClusterID(view.ledger?.timeline.clusterId ?? 0), assessment.best.flatMap { survey.member($0.name) })
         let backups = command.flag("ignore-backups") ? [] : survey.sources.filter(\.isBackup)
-        let backup = member.flatMap(backups.best)
+        // Any backup of the current timeline is better than the data of one that has ended.
+        let ofCurrent = backups.filter { $0.timeline == current }.max { ($0.revision, $0.index) < ($1.revision, $1.index) }
+        let backup = member.flatMap { $0.timeline == current ? backups.best(aheadOf: $0) : ofCurrent }
         if let newest = survey.newestTimeline, newest.timeline.id != current.rawValue, !command.flag("ignore-backups"),
             newest.started.seconds > view.ledger?.bootstrapped ?? 0
         {
@@ -127,7 +129,7 @@ private struct RecoverPlanCommand {
         if let backup, let member, case .backup(_, let isEncrypted) = backup.kind {
             plan.backup = .init(timeline: backup.timeline, revision: backup.revision, index: backup.index)
             plan.losses = [
-                "The \(backup.name) has \(backup.lead(over: member) ?? "") that \(plan.best.name) lacks."
+                "The \(backup.name) has \(backup.lead(over: member) ?? "the current timeline") that \(plan.best.name) lacks."
                     + (isEncrypted ? " It needs a decryption key; without one, plan again with --ignore-backups." : ""),
                 "Data loss: unknown since \(UTCTime.stamp(backup.time.bounded)) UTC. Any later writes are lost.",
             ]
