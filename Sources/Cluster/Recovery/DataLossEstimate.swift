@@ -66,8 +66,8 @@ package struct DataLossEstimate: Sendable, Equatable {
             all.append("Data loss: none. The hosts that were inspected include a member of every majority.")
         } else {
             all.append(
-                "Data loss\(all.isEmpty ? "" : " beyond that"): unknown since \(changed). "
-                    + "Any later writes that \(others) accepted are lost."
+                "Data loss\(all.isEmpty ? "" : " beyond that"): unknown since \(changed), or since earlier if \(name) was behind. "
+                    + "Any writes that only \(others) had are lost."
             )
             if wasLeader { all.append("\(name) was the leader, so it has every write that was acknowledged until it lost contact.") }
         }

@@ -256,7 +256,7 @@ private struct RestoreBackupCommand {
             lines.append(
                 seen == nil
                     ? "LOST: everything written after the backup. No reachable host can report how much that is."
-                    : "No reachable host has newer data.")
+                    : "LOST: any later changes of leases, users and roles. No reachable host has a higher revision.")
         }
         let serving = view.members.filter { ($0.value.isHealthy || $0.value.isLoginRefused) && view.agents[$0.key] != nil }.keys.sorted()
         if !serving.isEmpty {
