@@ -384,6 +384,13 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         }
     }
 
+    @Test func `a write follows no link that was planted in the target`() throws {
+        try FileSystem.write([1], to: directory("key"), mode: 0o600)
+        for name in ["pin", "pin.part"] { try #require(symlink(directory("key"), directory("target/" + name)) == 0) }
+        try target.writeAll("pin", [])
+        #expect(try FileSystem.read(directory("key")) == [1])
+    }
+
     @Test func `an unmounted share is not written to`() throws {
         let target = DirectoryTarget("/nonexistent/share", name: "near")
         #expect(throws: TargetError.self) { try target.writeAll("a/b", [1]) }

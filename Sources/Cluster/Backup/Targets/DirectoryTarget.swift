@@ -2,6 +2,7 @@
 // the share is not mounted, and the files would fill the host's own disk.
 
 import BackupModel
+import Crypto
 import Glibc
 import Linux
 import Primitives
@@ -66,8 +67,10 @@ package final class DirectoryTarget: BackupTarget {
         try checkRoot()
         let path = root + "/" + name
         try makeDirectories(of: name)
+        // Whoever can write to the directory could plant a link under a name that is known in advance.
+        let temporary = "\(path).\(Hexadecimal.encode(SecureRandom.bytes(8)))\(Self.unfinished)"
         do throws(SystemError) {
-            return DirectoryUpload(self, try AtomicFileWriter(path, temporaryPath: path + Self.unfinished))
+            return DirectoryUpload(self, try AtomicFileWriter(path, temporaryPath: temporary))
         } catch { throw failure(error) }
     }
 
