@@ -397,13 +397,24 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         #expect(try !FileSystem.exists("/nonexistent"))
     }
 
+    @Test func `pruning keeps a backup that follows damaged changes`() throws {
+        let (middle, retention) = (try backUp(100, host), RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600))
+        try backUp(119, host)
+        func pruned() throws -> [BackupName] {
+            try BackupPruner.prune(archive, try listing, uid: "uid", retention, now: time(500), reallyRemoves: false).backups
+        }
+        #expect(try pruned() == [middle.name])
+        try FileSystem.write([0], to: try file(endingAt: 90), mode: 0o600)
+        #expect(try pruned() == [])
+    }
+
     @Test func `pruning removes unfinished backups and keeps retained ones`() throws {
         try target.writeAll(BackupName(timeline, revision: 3, taken: time(-200_000)).snapshot(isEncrypted: true), [1])
         let (retention, files) = (RetentionPolicy(hourly: 1, daily: 1, monthly: 1, pointInTimeSeconds: 60), try listing.changeFiles.count)
-        #expect(try BackupPruner.prune(target, try listing, uid: "uid", retention, now: time(500), reallyRemoves: false).backups == [])
-        _ = try BackupPruner.prune(target, try listing, uid: "other", retention, now: time(500))
+        #expect(try BackupPruner.prune(archive, try listing, uid: "uid", retention, now: time(500), reallyRemoves: false).backups == [])
+        _ = try BackupPruner.prune(archive, try listing, uid: "other", retention, now: time(500))
         #expect(try listing.incomplete.count == 1)
-        _ = try BackupPruner.prune(target, try listing, uid: "uid", retention, now: time(500))
+        _ = try BackupPruner.prune(archive, try listing, uid: "uid", retention, now: time(500))
         #expect(try listing.incomplete.isEmpty && listing.manifests.count == 1 && listing.changeFiles.count == files)
     }
 }

@@ -45,7 +45,8 @@ actor TargetMaintainer {
             damage.append(difference)
         }
         let verdict = try await thread.run { target throws(ArchiveError) in
-            try BackupPruner.prune(target, found, uid: settings.uid, settings.backup.retention, now: now)
+            try BackupPruner.prune(
+                BackupArchive(target, settings.credentials.trust), found, uid: settings.uid, settings.backup.retention, now: now)
         }
         if let refusal = verdict.refusal { log("nothing was pruned: \(refusal)") }
         if !verdict.backups.isEmpty { log("\(verdict.backups.count) old backups were pruned") }

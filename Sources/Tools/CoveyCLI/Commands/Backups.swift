@@ -198,7 +198,7 @@ private struct BackupCommand {
         var facts: [JSONValue] = []
         for target in catalog.sources {
             let result = try BackupPruner.prune(
-                target.archive.target, target.listing, uid: uid, retention, now: now, reallyRemoves: !dryRun)
+                target.archive, target.listing, uid: uid, retention, now: now, reallyRemoves: !dryRun)
             facts.append(
                 .object([
                     .init("target", .string(target.name)), .init("backups", .array(result.backups.map { .string($0.short) })),
