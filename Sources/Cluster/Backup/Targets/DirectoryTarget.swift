@@ -67,7 +67,7 @@ package final class DirectoryTarget: BackupTarget {
         try checkRoot()
         let path = root + "/" + name
         try makeDirectories(of: name)
-        // Whoever can write to the directory could plant a link under a name that is known in advance.
+        // An attacker with write access could put a symbolic link at a predictable temporary name.
         let temporary = "\(path).\(Hexadecimal.encode(SecureRandom.bytes(8)))\(Self.unfinished)"
         do throws(SystemError) {
             return DirectoryUpload(self, try AtomicFileWriter(path, temporaryPath: temporary))
