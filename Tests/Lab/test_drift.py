@@ -1,5 +1,6 @@
 """Manual changes that are visible only on the host. They must be detected, reported, and repaired by `covey apply`."""
 
+import contextlib
 import json
 import subprocess
 import time
@@ -128,8 +129,8 @@ def test_missing_data_of_a_running_member_is_reported(testbed):
     fleet = testbed.cluster
     host, since = fleet.followers()[0], time.time()
     other = fleet.others(host)[0]
-    host.run(["mv", f"/var/lib/covey/{NAME}/member", f"/var/lib/covey/{NAME}/member.away"])
-    try:
+    # The server would exit at its next Raft snapshot, which it cannot write.
+    with testbed.writer.suspended, moved_away(host, f"/var/lib/covey/{NAME}/member"):
         started_at = time.monotonic()
         output = fleet.operate("status", status=12)
         expect(
@@ -142,8 +143,6 @@ def test_missing_data_of_a_running_member_is_reported(testbed):
         until(
             lambda: all(one in host.text(*args) for one in ("covey member rebuild", "is at risk")), 20,
             "the journal does not report the missing data")
-    finally:
-        host.run(["mv", f"/var/lib/covey/{NAME}/member.away", f"/var/lib/covey/{NAME}/member"])
     wait_until_resolved(fleet, host, other)
     print(f"shown by systemctl after {took:.1f} s")
 
@@ -171,6 +170,13 @@ def test_a_full_disk_and_a_crash_loop_are_reported(testbed):
     fleet.wait_healthy()
     wait_until_resolved(fleet, host, other)
     print(f"full disk reported after {full:.1f} s, crash loop {crash_loop:.1f} s after the third crash")
+
+
+@contextlib.contextmanager
+def moved_away(host, path):
+    host.run(["mv", path, path + ".away"])
+    yield
+    host.run(["mv", "-T", path + ".away", path])
 
 
 def expect_in_status(fleet, expected):

@@ -127,7 +127,13 @@ class Fleet(Cluster):
 
     def wait_status_healthy(self, seconds=60):
         """Waits until `covey status` reports HEALTHY. A busy agent may be reported as unreachable for a moment."""
-        until(lambda: " HEALTHY " in self.operate("status", status=(0, 11, 12)).splitlines()[0], seconds, "status does not report HEALTHY")
+        def status():
+            return self.operate("status", status=(0, 11, 12))
+
+        try:
+            until(lambda: " HEALTHY " in status().splitlines()[0], seconds, "status does not report HEALTHY")
+        except LabError as error:
+            raise LabError(f"{error}\n{status()}") from None
 
     def enroll(self, *hosts, wrapper=()):
         """`wrapper` is a command that runs `covey enroll`."""

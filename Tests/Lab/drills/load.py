@@ -29,6 +29,8 @@ class Writer(threading.Thread):
         self.stopping = threading.Event()
         # Set to reconnect with the current certificates.
         self.reconnect = threading.Event()
+        # No write is in flight while another thread holds this.
+        self.suspended = threading.Lock()
         self.failure = None
 
     def run(self):
@@ -52,7 +54,8 @@ class Writer(threading.Thread):
             self.attempted += 1
             started = time.monotonic()
             try:
-                revision = clients[current].put(key, key[::-1])
+                with self.suspended:
+                    revision = clients[current].put(key, key[::-1])
             except (OSError, ValueError) as error:
                 self.refused.append((started, time.monotonic(), clients[current].name, f"{type(error).__name__} {error}"[:120]))
                 current = (current + 1) % len(clients)
