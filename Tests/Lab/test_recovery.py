@@ -2,12 +2,14 @@
 because they create a new cluster."""
 
 import functools
+import re
 import subprocess
 import time
 
 import pytest
 
 from drills import invariants
+from drills.backups import KEY, enable_backups
 from drills.cluster import DATA, NAME, UNIT
 from drills.recovery import expect_settled, stored, write
 from drills.suites import FLEET, UPSTREAM, runs_on
@@ -100,3 +102,32 @@ def test_the_cluster_is_restored_from_a_snapshot(testbed):
     # The cluster has a new ID from here on.
     testbed.cluster_ids = set()
     print(f"serves again after {took:.1f} s")
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("cluster")
+def test_a_backup_has_more_than_the_survivor(testbed):
+    """The survivor was stopped before the last writes, and the other members lose their data."""
+    fleet = testbed.cluster
+    fleet.clear_quarantine()
+    uploader = enable_backups(fleet)
+    survivor = next(host for host in fleet.followers() if host is not uploader)
+    survivor.run(["systemctl", "stop", UNIT])
+    client = fleet.client(uploader)
+    written = {key: client.put(key, b"x") for key in (b"late/%03d" % number for number in range(200))}
+    until(lambda: f"newest data: revision {max(written.values())}," in fleet.operate("backup", "ls"), 30, "the writes are not uploaded")
+    for host in fleet.others(survivor):
+        host.run(["systemctl", "stop", UNIT])
+        host.run(["rm", "-rf", f"{DATA}/member"])
+    output = fleet.operate("recover", "plan")
+    expect(re.search(r"(?m)^backup near.* chosen", output), f"the plan does not choose the backup:\n{output}")
+    key = fleet.directory / "backup.key"
+    key.touch(0o600)
+    key.write_text(KEY)
+    fleet.operate("recover", "apply", f"recovery-{NAME}.json", "-i", key, "--yes")
+    expect({key: value[1] for key, value in stored(fleet, b"late").items()} == written, "writes that the backup has were lost")
+    fleet.settings = []
+    fleet.write_inventory()
+    fleet.operate("apply")
+    expect_settled(fleet)
+    testbed.cluster_ids = set()
