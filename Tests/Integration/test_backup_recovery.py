@@ -219,6 +219,28 @@ def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
     assert operator.ctl("get", "data/00").stdout == "data/00\nthird\n"
 
 
+@pytest.mark.thorough
+def test_status_and_listing_claim_only_what_the_backups_have(env, directory):
+    cluster = BackedUpCluster(env, directory)
+    operator = cluster.operator
+    assert "with the CA keys" in operator.covey("status")
+    operator.covey("certs", "rotate-ca", "peer", "--yes")
+    until(lambda: "WITHOUT" in operator.covey("status", code=(0, 11, 12)), "the outdated CA keys are not reported")
+    cluster.back_up()
+    cluster.wait_until_uploaded()
+
+    away = cluster.target.rename(cluster.target.with_name("away"))
+    assert "no host has the directory" in operator.covey("backup", "pin", "latest", code=1)
+    for host in cluster.hosts:
+        host.kill()
+    away.rename(cluster.target)
+
+    newest = cluster.change_files()[-1]
+    newest.rename(newest.with_name("%s%019d%s" % (newest.name[:20], 999_999, newest.name[39:])))
+    listing = operator.covey("backup", "ls")
+    assert "newest data: revision 999999" not in listing and "claim newer data" in listing
+
+
 @pytest.mark.parametrize("change", ["put data/late acknowledged", pytest.param("user add late --no-password", marks=pytest.mark.thorough)])
 def test_recovery_uses_a_backup_that_has_more_than_the_survivor(env, directory, change):
     cluster = BackedUpCluster(env, directory)

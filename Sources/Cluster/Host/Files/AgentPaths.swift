@@ -65,6 +65,8 @@ package struct ClusterPaths: Sendable, Equatable {
     package var client: String { configuration + "/client" }
     /// The cluster's CAs, encrypted to the backup recipients.
     package var encryptedCAs: String { configuration + "/" + OperatorBundleFile.encryptedCAs }
+    /// The record's `caVersion` when `encryptedCAs` was stored.
+    package var encryptedCAsVersion: String { encryptedCAs + ".version" }
     package var backupSigner: String { configuration + "/" + BackupCredentials.fileName }
     /// A link to the member's binary. Without it, the packaged binary is used.
     package var binaryLink: String { configuration + "/program" }

@@ -42,7 +42,9 @@ enum BackupHealthCheck: HostHealthCheck {
         if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
             return HealthFinding(problem: .backupTarget, evidence: late)
         }
-        return HealthFinding(problem: .backupsAreGood, evidence: healthySummary(report, last))
+        let stored = try FileSystem.readIfExists(machine.paths.encryptedCAsVersion).map { String(decoding: $0, as: UTF8.self) }
+        let summary = healthySummary(report, last, areCAKeysCurrent: stored == machine.knownRecord?.caVersion)
+        return HealthFinding(problem: .backupsAreGood, evidence: summary)
     }
 
     /// A target that hangs reports nothing, so it counts as failed after this long.
@@ -56,14 +58,15 @@ enum BackupHealthCheck: HostHealthCheck {
     }
 
     /// `the last verified backup was taken at ..., revision 918204; changes are sent up to ...; NOT ENCRYPTED`
-    private static func healthySummary(_ report: BackupReport, _ last: String) -> String {
+    private static func healthySummary(_ report: BackupReport, _ last: String, areCAKeysCurrent: Bool) -> String {
         var text = last + (report.verified.map { ", revision \($0.revision)" } ?? "")
         // Only the state of the target that is furthest behind can be relied on.
         if let until = report.targets.compactMap(\.changesMoment).min() {
             text += "; point-in-time recovery up to \(BackupTimestamp(seconds: until.seconds))"
         }
         if report.isEncrypted, report.verified != nil {
-            text += report.targets.allSatisfy(\.hasCAKeys) ? "; with the CA keys" : "; WITHOUT the CA keys (covey backup now adds them)"
+            let hasKeys = areCAKeysCurrent && report.targets.allSatisfy(\.hasCAKeys)
+            text += hasKeys ? "; with the CA keys" : "; WITHOUT the current CA keys (covey backup now adds them)"
         }
         return text + (report.isEncrypted ? "" : "; NOT ENCRYPTED")
     }

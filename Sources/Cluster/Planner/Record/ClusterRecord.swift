@@ -110,6 +110,9 @@ package struct ClusterRecord: Sendable, Equatable {
         caHistory = caHistory.filter { !entries.contains($0) } + entries
     }
 
+    /// Changes with each CA rotation.
+    package var caVersion: String { "\(caHistory.count).\(distrustedCAs.count)" }
+
     /// The CA that issues certificates now, if `ca` has been replaced.
     package func successor(of ca: [UInt8], _ role: String) -> [UInt8]? {
         let history = caHistory.filter { $0.name == role }.map(\.pem)

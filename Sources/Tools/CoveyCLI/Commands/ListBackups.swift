@@ -109,8 +109,28 @@ private struct BackupOverview {
         }
         // Without a usable backup there is no age to show, and the notes above say why.
         if let newest = bestEffort({ try catalog.candidates(.newest) })?.first {
-            notes.append("newest data: \(newest.chain.reach.withAge), in \(newest.source.name)")
+            notes += describe(newest)
         }
         return notes
+    }
+
+    /// A listing must stay quick, so it reads no more changes than this.
+    private static let verifiedBytesMax: Int64 = 256 << 20
+
+    private func describe(_ newest: BackupCatalog.Candidate) -> [String] {
+        let (chain, source) = (newest.chain, newest.source)
+        let sizes = chain.runs.flatMap(\.contiguous).map { source.listing.sizes[$0.description] ?? 0 }
+        var point = RecoveryPoint(revision: chain.base.facts.revision, moment: chain.base.taken)
+        var warning: String?
+        do throws(ArchiveError) {
+            if sizes.reduce(0, { ($0 + $1.bounded).bounded }) > Self.verifiedBytesMax {
+                warning = "the changes after the full backup are too large to be checked here"
+            } else {
+                point = try source.archive.reach(of: chain).point
+                if point < chain.reach { warning = "its file names claim newer data than could be read" }
+            }
+        } catch { warning = "\(error)" }
+        return ["newest data: \(point.withAge), in \(source.name)"]
+            + (warning.map { ["! \(source.name): \($0); run: covey backup verify"] } ?? [])
     }
 }

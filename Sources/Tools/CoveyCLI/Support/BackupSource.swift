@@ -96,7 +96,11 @@ struct BackupSource: Sendable {
         }
         for settings in targets {
             if case .directory(let path) = settings.location, let agents, let cluster, !FileSystem.isAccessible("\(path)/\(cluster)") {
-                for host in agents.hosts { add("\(settings.name)@\(host)") { HostDirectoryTarget(settings, on: host, agents) } }
+                let copies = agents.hosts.map { ($0, HostDirectoryTarget(settings, on: $0, agents)) }
+                for (host, copy) in copies { add("\(settings.name)@\(host)") { copy } }
+                if copies.allSatisfy(\.1.isMissing) {
+                    catalog.failures.append("\(settings.name): no host has the directory \(path); mount it, or apply the inventory")
+                }
             } else {
                 add(settings.name) { try BackupTargetFactory.open(settings) }
             }

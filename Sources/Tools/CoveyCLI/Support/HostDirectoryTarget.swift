@@ -13,6 +13,8 @@ final class HostDirectoryTarget: BackupTarget {
     private let agents: AgentPool
     private let host: String
     private let name: String
+    /// The host has responded that the directory does not exist.
+    private(set) var isMissing = false
     /// A host could otherwise list files without end.
     private static let pagesMax = 200
 
@@ -31,7 +33,10 @@ final class HostDirectoryTarget: BackupTarget {
     func list(_ prefix: String) throws(TargetError) -> [StoredObject] {
         var found: [StoredObject] = []
         for _ in 0..<Self.pagesMax {
-            let page = try query(BackupFileRequest(target: name, name: prefix, after: found.last?.name ?? "")).members ?? []
+            guard let page = try query(BackupFileRequest(target: name, name: prefix, after: found.last?.name ?? "")).members else {
+                isMissing = true
+                return []
+            }
             found += page.map { StoredObject(name: $0.name, bytes: $0.value.int64 ?? 0) }
             if page.count < BackupFileRequest.pageFiles { return found.filter { $0.name.hasPrefix(prefix) } }
         }
