@@ -201,12 +201,13 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         return try scrubber.run(archive, try listing)
     }
 
-    @Test func `an entry that cannot be examined fails a listing only if it is below the prefix`() throws {
+    @Test func `a listing ignores symbolic links`() throws {
         let objects = try target.list("main/").map(\.name)
         try #require(!objects.isEmpty && symlink("loop", directory("target/loop")) == 0)
         #expect(try target.list("main/").map(\.name) == objects)
         try #require(symlink("loop", directory("target/main/loop")) == 0)
-        #expect(throws: TargetError.self) { try target.list("main/") }
+        #expect(try target.list("main/").map(\.name) == objects)
+        #expect(throws: TargetError.self) { try target.writeAll("main/loop/file", [1]) }
     }
 
     @Test func `every revision and every moment is restored with its leases and users, also from merged files`() throws {
@@ -406,6 +407,14 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         #expect(try pruned() == [middle.name])
         try FileSystem.write([0], to: try file(endingAt: 90), mode: 0o600)
         #expect(try pruned() == [])
+    }
+
+    @Test(arguments: [0, 2]) func `pruning keeps a backup whose substitute is damaged`(damaged: Int) throws {
+        try backUp(100, host)
+        try backUp(119, host)
+        try target.writeAll(try listing.bases(of: timeline)[damaged].snapshotName, [0])
+        let retention = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600)
+        #expect(try BackupPruner.prune(archive, try listing, uid: "uid", retention, now: time(500)).backups == [])
     }
 
     @Test func `pruning removes unfinished backups and keeps retained ones`() throws {

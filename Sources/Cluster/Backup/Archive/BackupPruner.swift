@@ -8,8 +8,6 @@ import Primitives
 package enum BackupPruner {
     /// A backup without a manifest that is this old is no longer being taken.
     private static let unfinishedSeconds: Int64 = 86_400
-    /// A run begins with each backup, and with each change of the backup host.
-    private static let runsPerBackupMax = 8
     /// Damage at the beginning of a file costs all of it, so files are not merged beyond this size.
     private static let mergedBytesMax: Int64 = 256 << 20
 
@@ -19,14 +17,11 @@ package enum BackupPruner {
         reallyRemoves: Bool = true
     ) throws(ArchiveError) -> RetentionPolicy.Verdict {
         let timelines = Set(listing.allManifests.filter { $0.uid == uid }.map(\.name.timeline))
-        var verdict = retention.removable(listing, in: timelines, now: now)
         if let problem = listing.unreadable.first {
-            verdict = RetentionPolicy.Verdict(refusal: "\(problem); no backups are pruned until that file is removed")
+            return RetentionPolicy.Verdict(refusal: "\(problem); no backups are pruned until that file is removed")
         }
-        let (target, windowStart) = (archive.target, now.seconds - retention.pointInTimeSeconds)
-        for backup in listing.manifests where verdict.backups.contains(backup.name) && backup.taken.seconds >= windowStart {
-            if try followsDamage(backup, archive, listing) { verdict.backups.removeAll { $0 == backup.name } }
-        }
+        var planner = PruningPlanner(archive, listing)
+        let (target, verdict) = (archive.target, try planner.removable(retention, in: timelines, now: now))
         guard reallyRemoves, verdict.refusal == nil else { return verdict }
         let forgotten = listing.incomplete.filter { timelines.contains($0.timeline) && $0.taken.seconds < now.seconds - unfinishedSeconds }
         do throws(TargetError) {
@@ -39,24 +34,6 @@ package enum BackupPruner {
             for timeline in timelines { try target.removeUnfinished(timeline.directory, now: now) }
         } catch { throw .target(error) }
         return verdict
-    }
-
-    /// The retention policy relies on file names. If the changes before a backup are damaged, later moments need that backup. Earlier
-    /// runs were read when the backups that followed them were pruned.
-    private static func followsDamage(_ backup: BackupManifest, _ archive: BackupArchive, _ listing: BackupListing) throws(ArchiveError)
-        -> Bool
-    {
-        let previous = listing.bases(of: backup.name.timeline).last { $0.name < backup.name }
-        let runs = listing.runs(of: backup.name.timeline).filter {
-            $0.files[0].first <= backup.facts.revision && previous.map($0.precedes) != true
-        }
-        for file in runs.suffix(runsPerBackupMax).flatMap(\.files) where file.first <= backup.facts.revision {
-            do throws(ArchiveError) { try archive.stream.verify(file) } catch {
-                guard error.isDamage else { throw error }
-                return true
-            }
-        }
-        return false
     }
 
     /// Merges the files of each run that `backup` has superseded. A run with a damaged file is left as it is.
@@ -85,5 +62,80 @@ package enum BackupPruner {
             bytes += size
         }
         return groups
+    }
+}
+
+/// The retention policy relies on file names. This reads whatever takes the place of a backup, before that backup may be deleted.
+private struct PruningPlanner {
+    private let archive: BackupArchive
+    /// Without the full backups that were found to be damaged.
+    private var listing: BackupListing
+    private var results: [String: Bool] = [:]
+
+    init(_ archive: BackupArchive, _ listing: BackupListing) { (self.archive, self.listing) = (archive, listing) }
+
+    mutating func removable(_ retention: RetentionPolicy, in timelines: Set<BackupTimeline>, now: BackupTimestamp) throws(ArchiveError)
+        -> RetentionPolicy.Verdict
+    {
+        var verdict = retention.removable(listing, in: timelines, now: now)
+        while let damaged = try damagedSubstitute(verdict) {
+            listing.manifests.removeAll { $0.name == damaged }
+            verdict = retention.removable(listing, in: timelines, now: now)
+        }
+        for timeline in timelines {
+            var base: BackupManifest?
+            for backup in listing.bases(of: timeline) {
+                if verdict.backups.contains(backup.name) {
+                    guard backup.taken.seconds >= now.seconds - retention.pointInTimeSeconds else { continue }
+                    if let base, try areChangesIntact(from: base, to: backup) { continue }
+                    verdict.backups.removeAll { $0 == backup.name }
+                    guard try isIntact(backup) else { continue }
+                }
+                base = backup
+            }
+        }
+        return verdict
+    }
+
+    /// A damaged backup that would remain next to a deleted one, or after deleted changes.
+    private mutating func damagedSubstitute(_ verdict: RetentionPolicy.Verdict) throws(ArchiveError) -> BackupName? {
+        var substitutes: [BackupManifest?] = []
+        let ascending = TimelineHistory(listing.manifests).entries.flatMap { listing.bases(of: $0.timeline) }
+        let isKept = { (backup: BackupManifest) in !verdict.backups.contains(backup.name) }
+        for index in ascending.indices where !isKept(ascending[index]) {
+            substitutes += [ascending[..<index].last(where: isKept), ascending[index...].first(where: isKept)]
+        }
+        for (timeline, files) in Dictionary(grouping: verdict.changeFiles, by: \.timeline) {
+            let runs = ChangeRun.all(files)
+            substitutes.append(listing.bases(of: timeline).first { backup in isKept(backup) && runs.allSatisfy { $0.precedes(backup) } })
+        }
+        for case let backup? in substitutes where try !isIntact(backup) { return backup.name }
+        return nil
+    }
+
+    private mutating func areChangesIntact(from base: BackupManifest, to backup: BackupManifest) throws(ArchiveError) -> Bool {
+        for run in listing.runs(of: base.name.timeline) where !run.precedes(base) {
+            for file in run.files where file.first <= backup.facts.revision {
+                guard try isIntact(file.description, { archive throws(ArchiveError) in try archive.stream.verify(file) }) else {
+                    return false
+                }
+            }
+        }
+        return true
+    }
+
+    private mutating func isIntact(_ backup: BackupManifest) throws(ArchiveError) -> Bool {
+        try isIntact(backup.snapshotName) { archive throws(ArchiveError) in try archive.verifyFiles(of: backup) }
+    }
+
+    private mutating func isIntact(_ name: String, _ verify: (BackupArchive) throws(ArchiveError) -> Void) throws(ArchiveError) -> Bool {
+        if let known = results[name] { return known }
+        var isIntact = true
+        do throws(ArchiveError) { try verify(archive) } catch {
+            guard error.isDamage else { throw error }
+            isIntact = false
+        }
+        results[name] = isIntact
+        return isIntact
     }
 }

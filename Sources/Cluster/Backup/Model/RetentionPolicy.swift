@@ -78,7 +78,7 @@ package struct RetentionPolicy: Equatable, Sendable {
         return Verdict(backups: ascending.map(\.name).filter { !kept.contains($0) }, changeFiles: files)
     }
 
-    /// The first backup, and each later one that has something that the changes do not: it follows a gap, or has other users or roles.
+    /// The first backup, and each later one that has something that the changes do not: what a gap hides, users, roles or CA keys.
     private func bases(among window: ArraySlice<BackupManifest>, _ runs: [ChangeRun]) -> [BackupName] {
         var (bases, reach, previous) = ([BackupName](), Int64(0), BackupManifest?.none)
         for backup in window {
@@ -88,7 +88,8 @@ package struct RetentionPolicy: Equatable, Sendable {
                     (previous.facts.usesAuth, previous.facts.authRevision) == (backup.facts.usesAuth, backup.facts.authRevision)
                 let isCovered =
                     reach >= backup.facts.revision && (isSameAccess || previous.streamsAccessControl && backup.streamsAccessControl)
-                if isCovered || runs.isEmpty { continue }
+                let addsCAKeys = backup.hasCAKeys && !previous.hasCAKeys
+                if isCovered && !addsCAKeys || runs.isEmpty { continue }
             }
             bases.append(backup.name)
             reach = RestoreChain(.newest, base: backup, runs: runs).reach.revision

@@ -46,7 +46,7 @@ package final class DirectoryTarget: BackupTarget {
             // The directory may be shared, so an unrelated entry that cannot be examined must not fail the listing.
             guard whole.hasPrefix(prefix) || prefix.hasPrefix(whole + "/") else { continue }
             // A pruning process may have deleted the file in between.
-            guard let status = try onDisk({ () throws(SystemError) in try FileSystem.statusIfExists(root + "/" + whole) }) else { continue }
+            guard let status = try status(root + "/" + whole) else { continue }
             if status.isDirectory {
                 try visit(whole + "/", prefix, body)
             } else if status.isRegularFile, whole.hasPrefix(prefix) {
@@ -89,7 +89,13 @@ package final class DirectoryTarget: BackupTarget {
         for part in name.split(separator: "/").dropLast() {
             path += "/" + part
             try onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(path) }
+            guard try status(path)?.isDirectory == true else { throw error(.refused, "\(path) is a link or a file; remove it") }
         }
+    }
+
+    /// Links are not followed, because anyone who can write to the target could point them elsewhere.
+    private func status(_ path: String) throws(TargetError) -> FileStatus? {
+        try onDisk { () throws(SystemError) in try FileSystem.statusIfExists(path, followingLinks: false) }
     }
 
     private func onDisk<Value>(_ body: () throws(SystemError) -> Value) throws(TargetError) -> Value {
