@@ -3,6 +3,7 @@
 
 import AgentCore
 import Host
+import Inventory
 import Linux
 import Planner
 
@@ -21,8 +22,7 @@ struct StoreEncryptedCAsStep: JSONCommandStep, SynchronousStep {
         let path = machine.paths.encryptedCAs
         // The file is encrypted, and this host has no key for it.
         try machine.perform { () throws(SystemError) in try FileSystem.write(wanted.encrypted, to: path, mode: 0o644) }
-        let version = Array(request.step.record.caVersion.utf8)
-        try machine.perform { try FileSystem.write(version, to: machine.paths.encryptedCAsVersion, mode: 0o644) }
+        _ = try host.files.writeIfChanged(RenderedFile(path: machine.paths.encryptedCAsVersion, text: request.step.record.caVersion))
         return "\(wanted.encrypted.count) bytes, encrypted"
     }
 }

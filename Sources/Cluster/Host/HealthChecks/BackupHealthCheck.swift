@@ -43,8 +43,9 @@ enum BackupHealthCheck: HostHealthCheck {
             return HealthFinding(problem: .backupTarget, evidence: late)
         }
         let stored = try FileSystem.readIfExists(machine.paths.encryptedCAsVersion).map { String(decoding: $0, as: UTF8.self) }
-        let summary = healthySummary(report, last, areCAKeysCurrent: stored == machine.knownRecord?.caVersion)
-        return HealthFinding(problem: .backupsAreGood, evidence: summary)
+        let storedAt = try FileSystem.statusIfExists(machine.paths.encryptedCAsVersion)?.modified ?? .max
+        let areCurrent = stored == machine.knownRecord?.caVersion && report.verified?.taken.seconds ?? 0 >= storedAt
+        return HealthFinding(problem: .backupsAreGood, evidence: healthySummary(report, last, areCAKeysCurrent: areCurrent))
     }
 
     /// A target that hangs reports nothing, so it counts as failed after this long.

@@ -110,8 +110,10 @@ package struct ClusterRecord: Sendable, Equatable {
         caHistory = caHistory.filter { !entries.contains($0) } + entries
     }
 
-    /// Changes with each CA rotation.
-    package var caVersion: String { "\(caHistory.count).\(distrustedCAs.count)" }
+    /// Changes with each CA rotation, and with the recipients to which backups encrypt the CA keys.
+    package var caVersion: String {
+        "\(caHistory.count).\(distrustedCAs.count) " + (inventory.inventory.backup?.caRecipients ?? []).sorted().joined(separator: " ")
+    }
 
     /// The CA that issues certificates now, if `ca` has been replaced.
     package func successor(of ca: [UInt8], _ role: String) -> [UInt8]? {
