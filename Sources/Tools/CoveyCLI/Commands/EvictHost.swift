@@ -92,7 +92,7 @@ struct EvictionChecklist {
                         + "local proxy: \(action)")
             }
         }
-        if !rotated.isEmpty { items.append("Store a new recovery kit: \(Remedy.exportRecoveryKit.command(file: file))") }
+        items.append("Store a new recovery kit, because earlier ones still trust \(name): \(Remedy.exportRecoveryKit.command(file: file))")
         items.append(
             "Add a replacement under a new name: list it in \(file), then covey enroll HOST\(option) and "
                 + "covey member add HOST\(option)"
