@@ -169,6 +169,21 @@ def test_every_moment_on_every_timeline_is_restored_exactly(env, directory):
     assert operator.covey("backup", "ls").stdout.count("`- ") == 2
     operator.covey("backup", "verify", "-i", "key.txt")
 
+    # An earlier timeline must not pass for the current one.
+    cluster.wait_until_uploaded()
+    current = cluster.target / "main" / ("%016x" % json.loads(operator.ctl("get", "tick", "-w", "json").stdout)["header"]["cluster_id"])
+    for host in cluster.hosts:
+        host.kill()
+    for bundle in current.glob("full/*.operator.*"):
+        bundle.unlink()
+    assert "The data may be intact" in operator.covey("backup", "rehearse", "-i", "key.txt", code=1)
+    for manifest in current.glob("full/*.json"):
+        manifest.unlink()
+    for command in ("verify", "rehearse"):
+        assert "has no authenticated full backup" in operator.covey("backup", command, "-i", "key.txt", code=1)
+    shutil.rmtree(current)
+    assert "has no verified backup" in operator.covey("backup", "verify", code=1)
+
 
 @pytest.mark.thorough
 def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
@@ -228,6 +243,14 @@ def test_status_and_listing_claim_only_what_the_backups_have(env, directory):
     until(lambda: "WITHOUT" in operator.covey("status", code=(0, 11, 12)), "the outdated CA keys are not reported")
     cluster.back_up()
     cluster.wait_until_uploaded()
+
+    victim = cluster.directory / "victim/download.part"
+    victim.parent.mkdir()
+    victim.touch()
+    os.utime(victim, (0, 0))
+    (next(cluster.target.glob("main/*")) / "link").symlink_to(victim.parent)
+    operator.covey("backup", "prune")
+    assert victim.exists()
 
     away = cluster.target.rename(cluster.target.with_name("away"))
     assert "no host has the directory" in operator.covey("backup", "pin", "latest", code=1)

@@ -25,7 +25,7 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
     case cancelled
 
     /// Whether one file is at fault, and not the target or this machine.
-    var isDamage: Bool {
+    package var isDamage: Bool {
         switch self {
         case .damaged, .unauthenticated: true
         case .target(let error): error.kind == .missing

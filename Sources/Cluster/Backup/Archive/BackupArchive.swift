@@ -52,8 +52,30 @@ package final class BackupArchive {
                 listing.changeFiles.append(name)
             }
         }
+        // This comes first, because a forged manifest could assign the timeline to another cluster.
+        listing.orphans = try orphans(in: listing)
         if let uid { listing.keep(uid: uid) }
         return listing
+    }
+
+    private func orphans(in listing: BackupListing) throws(ArchiveError) -> [BackupTimeline: RecoveryPoint] {
+        let known = Set(listing.manifests.map(\.name.timeline))
+        // A heartbeat outlives the pruning of its timeline, so only one that is newer than all backups counts.
+        let newest = listing.manifests.map(\.taken).max() ?? BackupTimestamp(seconds: 0)
+        var found = listing.heartbeats.filter { !known.contains($0.key) && $0.value.complete > newest }.mapValues {
+            RecoveryPoint(revision: $0.last, moment: $0.complete)
+        }
+        for (timeline, files) in Dictionary(grouping: listing.changeFiles, by: \.timeline) where !known.contains(timeline) {
+            for file in files.sorted(by: { $0.last < $1.last }).suffix(2) {
+                do throws(ArchiveError) { try stream.verify(file) } catch {
+                    guard error.isDamage else { throw error }
+                    continue
+                }
+                let point = RecoveryPoint(revision: file.last, moment: file.complete)
+                found[timeline] = max(found[timeline] ?? point, point)
+            }
+        }
+        return found
     }
 
     private func addManifest(_ name: BackupName, to listing: inout BackupListing) throws(ArchiveError) {

@@ -31,8 +31,18 @@ package final class BackupCatalog {
         TimelineHistory(sources.flatMap(\.listing.manifests), unauthenticated: sources.flatMap(\.listing.rejected).map(\.manifest))
     }
 
-    /// The highest revision of an authenticated full backup. The names of change files could be forged.
-    package var highestRevision: Int64 { sources.flatMap(\.listing.manifests).map(\.facts.revision).max() ?? 0 }
+    /// The highest revision that signed data proves. The names of change files could be forged.
+    package var highestRevision: Int64 {
+        (sources.flatMap(\.listing.manifests).map(\.facts.revision) + sources.flatMap(\.listing.orphans.values).map(\.revision)).max() ?? 0
+    }
+
+    /// A timeline that is newer than all backups, and that no target can restore.
+    private var lostTimeline: BackupTimeline? {
+        let manifests = sources.flatMap(\.listing.manifests)
+        return sources.flatMap(\.listing.orphans).first { timeline, point in
+            manifests.allSatisfy { $0.name.timeline != timeline && $0.taken < point.moment }
+        }?.key
+    }
 
     /// Finds a timeline by the beginning of its ID.
     package func timeline(_ text: String) throws(ArchiveError) -> BackupTimeline {
@@ -58,6 +68,11 @@ package final class BackupCatalog {
     package func candidates(
         _ point: RestoreChain.RestorePoint, in chosen: BackupTimeline? = nil, acceptsUnverified: Bool = false
     ) throws(ArchiveError) -> [Candidate] {
+        if chosen == nil, point == .newest, let lost = lostTimeline {
+            throw .failed(
+                "the newest timeline, \(lost.short), has no authenticated full backup. If the cluster runs: covey backup now\n"
+                    + "To use an earlier timeline, and lose this one's writes, add --timeline ID; see: covey backup ls")
+        }
         guard let timeline = chosen ?? history.timeline(at: point) else {
             throw .failed(failures.isEmpty ? "there are no backups; see: covey backup ls" : failures.joined(separator: "\n"))
         }

@@ -11,7 +11,7 @@ package struct TargetScrubber: Sendable {
 
     /// Reads at most about `bytesMax`, beginning with the files that were not read for the longest time. Returns what is wrong.
     package mutating func run(_ archive: BackupArchive, _ listing: BackupListing, bytesMax: Int64 = .max) throws(ArchiveError) -> [String] {
-        var damage = listing.unreadable
+        var damage = listing.damage
         var checks: [(name: String, verify: () throws(ArchiveError) -> Void)] = []
         for timeline in Set(listing.manifests.map(\.name.timeline)).sorted() {
             // Older files may be from before a CA rotation, and cannot be verified on a host.

@@ -20,6 +20,8 @@ package struct BackupListing: Sendable {
     package var incomplete: [BackupName] = []
     /// Why manifests cannot be read.
     package var unreadable: [String] = []
+    /// Timelines that have signed changes but no authenticated backup, with the last point that they are proven to have reached.
+    package var orphans: [BackupTimeline: RecoveryPoint] = [:]
     /// The size of each file, by its name.
     package var sizes: [String: Int64] = [:]
     /// The UIDs of other clusters with the same name, whose backups were left out.
@@ -28,6 +30,11 @@ package struct BackupListing: Sendable {
     package init() {}
 
     package var allManifests: [BackupManifest] { manifests + rejected.map(\.manifest) }
+
+    /// The damage that shows without reading any backup.
+    package var damage: [String] {
+        unreadable + orphans.keys.sorted().map { "timeline \($0.short) has signed changes, but its full backups are missing or damaged" }
+    }
 
     /// Leaves out the timelines of other clusters. Those of release 0.1 name no cluster, and stay.
     package mutating func keep(uid: String) {

@@ -56,12 +56,10 @@ struct BackupDownloader {
     /// `isForAll`: the whole cluster will be rebuilt from the backup, possibly on new hosts.
     mutating func run(isForAll: Bool) throws -> FetchedBackup {
         let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"))
-        let (identities, catalog) = (try source.identities(), try source.catalog())
+        let catalog = try source.catalog()
         // For a restore, "latest" includes all changes after the last full backup.
         let candidates = try source.candidates(catalog, command.words.first { $0 != "latest" }, usually: .newest)
-        let (first, files) = try catalog.firstIntact(of: candidates, log: { _ in }) { candidate throws(ArchiveError) in
-            try candidate.source.archive.operatorFiles(of: candidate.chain.base, with: identities)
-        }
+        let (first, files) = try source.operatorFiles(candidates, catalog)
         let chain = first.chain
         let isSameCluster = try checkOrigin(files, of: chain.base.name.short, isForAll: isForAll)
         try FileSystem.makeDirectories(directory.root)

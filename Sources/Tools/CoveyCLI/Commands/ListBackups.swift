@@ -97,7 +97,7 @@ private struct BackupOverview {
         }
         for source in catalog.sources {
             let listing = source.listing
-            var problems = listing.unreadable
+            var problems = listing.damage
             for manifest in listing.manifests {
                 if case .suspect(let why) = manifest.state { problems.append("\(manifest.name.short) is suspect: \(why)") }
             }

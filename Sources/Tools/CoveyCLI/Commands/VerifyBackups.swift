@@ -37,7 +37,7 @@ private struct BackupTrial {
 
     func verify(_ word: String) throws -> Int32 {
         let name = try catalog.find(word, in: try source.timeline(catalog))
-        var problems = catalog.failures
+        var problems = catalog.failures + [source.missingTimeline(catalog)].compactMap(\.self)
         for target in catalog.sources where !target.listing.sizes.isEmpty {
             TerminalOutput.error("\(target.name): reading \(target.listing.sizes.count) files\n")
             var scrubber = TargetScrubber()
@@ -98,7 +98,9 @@ private struct BackupTrial {
     func rehearse(_ word: String?) throws -> Int32 {
         try source.withScratchFile { path in
             let began = Clock.monotonic()
-            let (candidate, restored) = try source.restore(try source.candidates(catalog, word, usually: .newest), catalog, to: path)
+            let candidates = try source.candidates(catalog, word, usually: .newest)
+            _ = try source.operatorFiles(candidates, catalog)
+            let (candidate, restored) = try source.restore(candidates, catalog, to: path)
             let fetched = Clock.monotonic()
             let base = candidate.chain.base
             let problem = try difference(of: path, from: base)

@@ -22,6 +22,8 @@ struct BackupSource: Sendable {
     /// The name and the UID of the cluster whose backups are wanted; nil for any.
     let cluster: String?
     let uid: String?
+    /// The cluster's timeline, according to the last record that this machine has seen.
+    private var currentTimeline: BackupTimeline?
     private let trust: BackupTrust
     /// Nil unless this is an operator's machine and the targets are the inventory's.
     private let agents: AgentPool?
@@ -56,7 +58,9 @@ struct BackupSource: Sendable {
         if let file, let uid, uid == file.inventory.uid {
             let directory = try StateDirectory(values.text("state-dir"), of: file.inventory)
             let (own, onHost) = (CallerIdentity.toAgents(directory), FileSystem.parent(of: file.path) + "/" + BackupCredentials.fileName)
-            distrusted += try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord()?.evicted ?? []
+            let record = try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord()
+            distrusted += record?.evicted ?? []
+            currentTimeline = record?.activeMembership.map { BackupTimeline(cluster: $0.cluster, id: $0.timeline.clusterId) }
             if ClusterCAs.areOnThisMachine(directory) {
                 let store = try CAStore(directory.pki, .agent)
                 cas = try Certificate.chain(pem: store.bundle) + store.backupCAs()
@@ -114,6 +118,12 @@ struct BackupSource: Sendable {
         return catalog
     }
 
+    /// A target can delete every trace of a timeline, but not this machine's knowledge of it. Nil if it has a backup.
+    func missingTimeline(_ catalog: BackupCatalog) -> String? {
+        guard let currentTimeline, catalog.sources.allSatisfy({ $0.listing.bases(of: currentTimeline).isEmpty }) else { return nil }
+        return "the cluster's current timeline, \(currentTimeline.short), has no verified backup. If the cluster runs: covey backup now"
+    }
+
     func identities() throws -> [AgeIdentity] {
         let path = values.text("identity")
         return path.isEmpty ? [] : try AgeIdentity.load(path)
@@ -139,12 +149,31 @@ struct BackupSource: Sendable {
         for failure in catalog.failures where !catalog.history.entries.isEmpty {
             TerminalOutput.error("! may have newer data: \(failure)\n")
         }
+        for source in catalog.sources { for problem in source.listing.damage { TerminalOutput.error("! \(source.name): \(problem)\n") } }
+        if let problem = missingTimeline(catalog) { TerminalOutput.error("! \(problem)\n") }
         let (timeline, point) = (try timeline(catalog), try restorePoint())
         if let word, point != nil { throw UsageError(description: "--at and --revision select the backup automatically; omit \(word)") }
         let wanted = try point ?? (word == nil ? usually : nil) ?? .backup(try catalog.find(word ?? "latest", in: timeline))
         let found = try catalog.candidates(wanted, in: timeline, acceptsUnverified: values.bool("accept-unverified"))
         if case .suspect(let why) = found[0].chain.base.state { TerminalOutput.error("! this backup is suspect: \(why)\n") }
         return found
+    }
+
+    /// The files that a restore needs besides the data, from the first candidate that has them intact.
+    func operatorFiles(_ candidates: [BackupCatalog.Candidate], _ catalog: BackupCatalog) throws -> (
+        candidate: BackupCatalog.Candidate, value: [OperatorBundleFile]
+    ) {
+        let identities = try identities()
+        do throws(ArchiveError) {
+            return try catalog.firstIntact(of: candidates, log: { _ in }) { candidate throws(ArchiveError) in
+                try candidate.source.archive.operatorFiles(of: candidate.chain.base, with: identities)
+            }
+        } catch {
+            guard error.isDamage else { throw error }
+            throw UsageError(
+                description: "\(error)\nThe data may be intact. Write it to a file with covey backup get --revision REVISION --to FILE, "
+                    + "and then run: covey restore FILE")
+        }
     }
 
     /// Writes a snapshot file from the first candidate that is intact.

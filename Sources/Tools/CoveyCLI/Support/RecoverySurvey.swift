@@ -49,6 +49,7 @@ struct RecoverySurvey: Sendable {
         }
         var (sources, problems) = ([RecoverySource](), catalog.failures.map { "backups were not inspected: \($0)" })
         for target in catalog.sources {
+            problems += target.listing.damage.map { "\(target.name): \($0)" }
             problems += Set(target.listing.rejected.map { "some backups in \(target.name) are not authenticated: \($0.reason)" }).sorted()
             for timeline in catalog.history.entries.map(\.timeline) {
                 let usable = target.listing.chains(to: .newest, in: timeline).first { chain in
