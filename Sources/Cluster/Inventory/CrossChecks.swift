@@ -4,7 +4,7 @@ import CLI
 
 extension Inventory {
     func crossChecks() -> [InventoryProblem] {
-        hostAddresses() + ports() + voterCount() + zones() + times() + sizes() + certificates() + listening()
+        hostAddresses() + ports() + voterCount() + zones() + selfHealing() + times() + sizes() + certificates() + listening()
             + directories() + engines() + accesses() + artifacts() + backupChecks() + foreignUnits() + authentication()
     }
 
@@ -98,6 +98,17 @@ extension Inventory {
             ]
         }
         return []
+    }
+
+    private func selfHealing() -> [InventoryProblem] {
+        var found: [InventoryProblem] = []
+        if let zone = maintenance.leaderZone, !hosts.contains(where: { $0.zone == zone }) {
+            found.append(warning("spec.policy.leaderZone", "no host is in zone \(zone)", "name the zone of a voter"))
+        }
+        if maintenance.replacesMembers, voters.count < 3 {
+            found.append(warning("spec.policy.autoReplace", "needs a quorum without the dead member", "use at least three voters"))
+        }
+        return found
     }
 
     private func zones() -> [InventoryProblem] {

@@ -170,6 +170,7 @@ package struct Inventory: Sendable, Equatable {
     /// The quiet period after an unplanned election before the membership may change, in nanoseconds.
     package var quietTime: Int64
     package var movesLeaderOffSlowDisk: Bool
+    package var maintenance: MaintenanceSettings
     package var hooks: Hooks
     package var ssh: SSHSettings
     /// Nil if no backups are configured, which `covey status` points out.
@@ -283,6 +284,7 @@ extension Inventory {
         minimumTolerance = Int(spec.integer("policy.minTolerance"))
         quietTime = spec.integer("policy.quietTime")
         movesLeaderOffSlowDisk = spec.flag("policy.leaderOffSlowDisk")
+        maintenance = MaintenanceSettings(spec)
         (hooks, ssh) = (Hooks(spec), SSHSettings(spec))
         backup = BackupSettings(spec)
         self.resolved = resolved

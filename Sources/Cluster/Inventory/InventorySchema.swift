@@ -25,6 +25,12 @@ package enum InventorySchema {
         SettingDefinition("spec", .record(spec), required: true, "The desired state of the cluster."),
     ]
 
+    /// Settings of release 0.1 that never had an effect. They are not errors, because signed records and backups may contain them.
+    static func wasRemoved(_ path: String) -> Bool {
+        ["spec.server.channel", "spec.network.peerCIDRs", "spec.policy.finalize"].contains(path)
+            || path.hasPrefix("spec.hosts.") && path.hasSuffix(".agentKey")
+    }
+
     package static let version = "covey/v1"
 
     private static let spec: [SettingDefinition] = [
@@ -44,7 +50,7 @@ package enum InventorySchema {
         SettingDefinition("auth", .record(auth), "Authentication of clients as etcd users."),
         SettingDefinition("log", .record(log), "Log level and format of the server."),
         SettingDefinition("backup", .record(backup), "Backups and point-in-time recovery. Each backup is verified by a test restore."),
-        SettingDefinition("maintenance", .record(maintenance), pending: true, "Maintenance windows and tasks."),
+        SettingDefinition("maintenance", .record(maintenance), "Maintenance windows and tasks."),
         SettingDefinition("policy", .record(policy), "Safety limits and automatic actions."),
         SettingDefinition(
             "ssh", .record(ssh), "How this machine reaches the hosts to install Covey. What is not set here comes from ~/.ssh/config."),
@@ -67,9 +73,6 @@ package enum InventorySchema {
             "version", .text(versionText), follows: "the version of the artifact, or of the hosts' package",
             becomes: "a check before a release is installed",
             "The version to run. A release with another version is refused."),
-        SettingDefinition(
-            "channel", .choice(["stable", "testing"]), default: "stable", pending: true, "Where new versions come from."
-        ),
         SettingDefinition(
             "accessLog", .choice(["writes", "reads", "all"]), becomes: "--access-log-calls",
             "Which requests the access log records: the client and the keys, never the values. Off if unset. See: covey who."),
@@ -136,7 +139,6 @@ package enum InventorySchema {
             For an adopted member: its existing systemd service, such as etcd.service. While the engine is etcd, the member keeps \
             that unit's settings, and Covey monitors, stops and starts it through that unit. Set by `covey adopt`.
             """),
-        SettingDefinition("agentKey", .text(agentKey), pending: true, "Public key of the host's agent."),
     ]
 
     private static let ports: ClosedRange<Int64> = 1...65535
@@ -154,7 +156,6 @@ package enum InventorySchema {
         SettingDefinition(
             "listen", .text(.address), follows: "the host's address", becomes: "the address in the --listen-*-urls",
             "Address to listen on when it is not the host's own, for example 0.0.0.0 behind NAT."),
-        SettingDefinition("peerCIDRs", .list(.text(.cidr), countMax: 64), pending: true, "Networks from which peers may connect."),
     ]
 
     private static let storage: [SettingDefinition] = [
@@ -370,10 +371,15 @@ package enum InventorySchema {
     ]
 
     private static let maintenance: [SettingDefinition] = [
-        SettingDefinition("windows", .list(.text(.any), countMax: 32), pending: true, "Such as `Sun 02:00-04:00 UTC`."),
-        SettingDefinition("defrag", .choice(["auto", "off"]), default: "auto", pending: true, "Return free space to the disk."),
         SettingDefinition(
-            "reboot", .choice(["coordinated", "off"]), default: "coordinated", pending: true, "Reboot hosts one at a time."),
+            "windows", .list(.text(MaintenanceWindow.rule), countMax: 32), follows: "any time",
+            "When routine defragmentation may start, such as `Sun 02:00-04:00 UTC`."),
+        SettingDefinition(
+            "defrag", .choice(["auto", "off"]), default: "auto",
+            "Defragment one member at a time when half of its store is free, and clear NOSPACE alarms if compaction suffices."),
+        SettingDefinition(
+            "reboot", .choice(["coordinated", "off"]), default: "coordinated",
+            "Delay a host's reboot or shutdown, for up to 30 minutes, until the cluster can do without its member."),
     ]
 
     private static let policy: [SettingDefinition] = [
@@ -389,9 +395,15 @@ package enum InventorySchema {
         SettingDefinition(
             "leaderOffSlowDisk", .flag, default: "true",
             "Transfer leadership to a faster voter when the leader's fsync latency exceeds 2.5 times storage.maxFsyncP99."),
+        SettingDefinition("leaderZone", .text(.name), "The zone to which the leadership is moved whenever it has a healthy voter."),
         SettingDefinition(
-            "autoReplace", .choice(["off"]), default: "off", pending: true, "Replace a dead member automatically."),
-        SettingDefinition("finalize", .choice(["manual"]), default: "manual", pending: true, "When an upgrade becomes final."),
+            "autoReplace", .choice(["on", "off"]), default: "off",
+            "Replace a dead member with a spare, and rebuild one whose data is lost, without an operator."),
+        SettingDefinition(
+            "replaceAfter", .duration(5 * GoDuration.second...30 * DurationText.day), default: "10m",
+            "For how long a majority must have seen a member dead before it is replaced. It should exceed the time of a reboot."),
+        SettingDefinition(
+            "replaceInterval", .duration(0...30 * DurationText.day), default: "1h", "The minimum time between two automatic replacements."),
     ]
 
     private static let ssh: [SettingDefinition] = [
@@ -490,12 +502,6 @@ package enum InventorySchema {
         "key", allowed: "ed25519: and 32 bytes in base64, as `covey artifact key` prints it", pattern: "^ed25519:[A-Za-z0-9+/]{43}=$"
     ) { text in
         text.hasPrefix("ed25519:") && Base64.decode(text.dropFirst(8).utf8)?.count == 32
-    }
-
-    private static let agentKey = StringValidationRule(
-        "key", allowed: "ed25519: and a public key in base64", pattern: "^ed25519:.+"
-    ) {
-        $0.hasPrefix("ed25519:") && $0.utf8.count <= 100
     }
 
     private static let retention = StringValidationRule(

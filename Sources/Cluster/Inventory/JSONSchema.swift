@@ -28,7 +28,6 @@ package enum JSONSchema {
 
     private static func property(_ setting: SettingDefinition) -> JSONValue {
         var summary = setting.summary
-        if setting.isPending { summary += " (Has no effect in this version.)" }
         if let follows = setting.follows { summary += " Default: \(follows)." }
         var members: [JSONValue.Member] = [.init("description", .string(summary))]
         members += shape(setting.shape)

@@ -29,6 +29,10 @@ struct SchemaResolver {
             entries = unique(written, path)
         }
         for entry in entries {
+            if let key = keyText(entry.key).map({ join(path, $0) }), InventorySchema.wasRemoved(key) {
+                problems.append(InventoryProblem(.warning, at: entry.key.place, key, "was removed, and is ignored", remedy: "delete it"))
+                continue
+            }
             guard let name = keyText(entry.key), settings.contains(where: { $0.name == name }) else {
                 unknown(entry.key, settings.map(\.name), path)
                 continue
@@ -50,10 +54,6 @@ struct SchemaResolver {
         if setting.isRequired && !isGiven {
             addProblem(place, path, "is missing", "it must be \(setting.shape.allowed)")
             return ResolvedSetting(.absent, .defaults)
-        }
-        if isGiven && setting.isPending && setting.shape.settings == nil {
-            problems.append(
-                InventoryProblem(.warning, at: node?.place ?? place, path, "has no effect in this version"))
         }
         if setting.shape.settings != nil { return resolve(node, setting.shape, at: path, place: place) }
         let fallback = defaultValue(of: setting, path, place)

@@ -64,7 +64,6 @@ package struct SettingExplanation: Sendable, Equatable {
             }
         }
         if !setting.becomes.isEmpty { lines.append(("affects", setting.becomes)) }
-        if setting.isPending { lines.append(("note", "validated, but has no effect in this version")) }
         return SettingExplanation(path: path, value: shown, lines: lines)
     }
 

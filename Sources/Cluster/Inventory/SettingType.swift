@@ -59,12 +59,10 @@ package struct SettingDefinition: Sendable {
     package var summary: String
     /// What the setting turns into, such as a flag of the server or a directive of a unit. Shown in its explanation.
     package var becomes: String
-    /// The value is checked and kept, but has no effect in this version. Setting it causes a warning.
-    package var isPending: Bool
 
     package init(
         _ name: String, _ shape: SettingType, default defaultText: String? = nil, follows: String? = nil,
-        required isRequired: Bool = false, becomes: String = "", pending isPending: Bool = false, _ summary: String
+        required isRequired: Bool = false, becomes: String = "", _ summary: String
     ) {
         self.name = name
         self.shape = shape
@@ -72,7 +70,6 @@ package struct SettingDefinition: Sendable {
         self.follows = follows
         self.isRequired = isRequired
         self.becomes = becomes
-        self.isPending = isPending
         self.summary = summary
     }
 }
@@ -119,12 +116,6 @@ package struct StringValidationRule: Sendable {
             && text.unicodeScalars.allSatisfy {
                 $0.properties.isAlphabetic || ("0"..."9").contains($0) || "/._-+@:=,~".unicodeScalars.contains($0)
             }
-    }
-
-    static let cidr = StringValidationRule("network", allowed: "an IP network such as 10.0.0.0/24") { text in
-        let parts = text.split(separator: "/", omittingEmptySubsequences: false).map(String.init)
-        guard parts.count == 2, AddressText.isIP(parts[0]), let bits = UInt8(parts[1]) else { return false }
-        return bits <= (parts[0].contains(":") ? 128 : 32)
     }
 
     private static func isLower(_ byte: UInt8) -> Bool { (0x61...0x7a).contains(byte) }

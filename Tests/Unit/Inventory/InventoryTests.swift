@@ -37,7 +37,7 @@ import Testing
         Case(threeHosts("network: {clients: 1}"), "c.yaml:7:13: error: spec.network.clients: there is no such key; did you mean client?"),
         Case(
             threeHosts("network: {zzz: 1}"),
-            "c.yaml:7:13: error: spec.network.zzz: there is no such key; allowed: client, listen, metrics, peer, peerCIDRs"),
+            "c.yaml:7:13: error: spec.network.zzz: there is no such key; allowed: client, listen, metrics, peer"),
         Case(
             threeHosts("tls: {clientPassword: x}"),
             "c.yaml:7:9: error: spec.tls.clientPassword: there is no such key, and an inventory holds no secrets; allowed: clientCA, leaf, minVersion, peerCA, renewal"
@@ -189,8 +189,8 @@ import Testing
             "c.yaml:7:20: warning: spec.storage.quota: 16GiB is more than 8GiB: adding or restoring a member will be slow; split the data across clusters, or ignore this warning"
         ),
         Case(
-            threeHosts("maintenance: {defrag: auto}"),
-            "c.yaml:7:25: warning: spec.maintenance.defrag: has no effect in this version"),
+            threeHosts("policy: {finalize: manual}"),
+            "c.yaml:7:12: warning: spec.policy.finalize: was removed, and is ignored; delete it"),
         Case(
             threeHosts("backup: {schedule: hourly}"),
             "c.yaml:7:22: warning: spec.backup.schedule: has no effect: there is no target; add one: spec.backup.targets"),
