@@ -50,6 +50,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || true; fi
 /usr/lib/covey
 /usr/lib/systemd/system/*
 /usr/lib/systemd/catalog/*
+/usr/lib/systemd/logind.conf.d/*
 /usr/lib/sysusers.d/*
 /usr/lib/tmpfiles.d/*
 /usr/share/covey

@@ -31,10 +31,23 @@ package struct UnitStatus: Equatable, Sendable {
     package var isEnabled: Bool { unitFileState == "enabled" || unitFileState == "enabled-runtime" }
 }
 
+/// Delays the host's shutdown until it is released, or the process exits.
+package final class InhibitorLock {
+    private let descriptor: Int32
+
+    fileprivate init(_ descriptor: Int32) { self.descriptor = descriptor }
+    deinit { close(descriptor) }
+}
+
 @safe package final class SystemdDBusClient {
-    private static let destination = "org.freedesktop.systemd1"
-    private static let manager = "org.freedesktop.systemd1.Manager"
-    private static let managerPath = "/org/freedesktop/systemd1"
+    private enum Service: String {
+        case systemd1, login1
+
+        var name: String { "org.freedesktop.\(rawValue)" }
+        var path: String { "/org/freedesktop/\(rawValue)" }
+        var manager: String { name + ".Manager" }
+    }
+
     private static let timeout: UInt64 = 25_000_000
 
     private let bus: OpaquePointer
@@ -136,7 +149,7 @@ package struct UnitStatus: Equatable, Sendable {
         var error = unsafe sd_bus_error()
         defer { unsafe sd_bus_error_free(&error) }
         var value: UnsafeMutablePointer<CChar>?
-        let result = unsafe sd_bus_get_property_string(bus, Self.destination, path, interface, name, &error, &value)
+        let result = unsafe sd_bus_get_property_string(bus, Service.systemd1.name, path, interface, name, &error, &value)
         guard result >= 0, let value = unsafe value else { throw unsafe failure(result, error, name) }
         defer { unsafe free(value) }
         return unsafe String(cString: value)
@@ -149,12 +162,55 @@ package struct UnitStatus: Equatable, Sendable {
         defer { unsafe sd_bus_error_free(&error) }
         var value: UInt32 = 0
         let result = unsafe sd_bus_get_property_trivial(
-            bus, Self.destination, path, interface, name, &error, CChar(truncatingIfNeeded: kind.value), &value)
+            bus, Service.systemd1.name, path, interface, name, &error, CChar(truncatingIfNeeded: kind.value), &value)
+        guard result >= 0 else { throw unsafe failure(result, error, name) }
+        return value
+    }
+
+    // MARK: logind
+
+    package func reboot() throws(DBusError) { unsafe try call("Reboot", of: .login1) { unsafe Self.append($0, false) } }
+    package func isPreparingForShutdown() throws(DBusError) -> Bool { try logindProperty("PreparingForShutdown", "b") != 0 }
+    package func shutdownDelayLimit() throws(DBusError) -> Duration { .microseconds(try logindProperty("InhibitDelayMaxUSec", "t")) }
+
+    /// Makes logind read its configuration again. Before systemd 253, its unit cannot be reloaded.
+    package func reloadLogind() throws(DBusError) {
+        unsafe try call("KillUnit") { message in
+            var number = SIGHUP
+            let result = unsafe Self.append(message, each: ["systemd-logind.service", "main"])
+            return result < 0 ? result : unsafe sd_bus_message_append_basic(message, CChar(UInt8(ascii: "i")), &number)
+        }
+    }
+
+    package func delayShutdown(who: String, why: String) throws(DBusError) -> InhibitorLock {
+        var error = unsafe sd_bus_error()
+        defer { unsafe sd_bus_error_free(&error) }
+        let reply = unsafe try send("Inhibit", of: .login1, { unsafe Self.append($0, each: ["shutdown", who, why, "delay"]) }, &error)
+        defer { unsafe sd_bus_message_unref(reply) }
+        var borrowed: Int32 = -1
+        let result = unsafe sd_bus_message_read_basic(reply, CChar(UInt8(ascii: "h")), &borrowed)
+        guard result > 0 else { throw unsafe failure(result, error, "Inhibit") }
+        let descriptor = fcntl(borrowed, F_DUPFD_CLOEXEC, 3)
+        guard descriptor >= 0 else { throw unsafe failure(-errno, error, "Inhibit") }
+        return InhibitorLock(descriptor)
+    }
+
+    private func logindProperty(_ name: String, _ kind: Unicode.Scalar) throws(DBusError) -> UInt64 {
+        var error = unsafe sd_bus_error()
+        defer { unsafe sd_bus_error_free(&error) }
+        let service = Service.login1
+        var value: UInt64 = 0
+        let result = unsafe sd_bus_get_property_trivial(
+            bus, service.name, service.path, service.manager, name, &error, CChar(truncatingIfNeeded: kind.value), &value)
         guard result >= 0 else { throw unsafe failure(result, error, name) }
         return value
     }
 
     // MARK: Calls
+
+    private static func append(_ message: OpaquePointer, each texts: [String]) -> Int32 {
+        texts.reduce(0) { result, text in result < 0 ? result : unsafe append(message, text) }
+    }
 
     private static func append(_ message: OpaquePointer, _ text: String) -> Int32 {
         unsafe text.withCString { unsafe sd_bus_message_append_basic(message, CChar(UInt8(ascii: "s")), $0) }
@@ -165,19 +221,19 @@ package struct UnitStatus: Equatable, Sendable {
         return unsafe sd_bus_message_append_basic(message, CChar(UInt8(ascii: "b")), &value)
     }
 
-    private func call(_ method: String, _ fill: (OpaquePointer) -> Int32) throws(DBusError) {
+    private func call(_ method: String, of service: Service = .systemd1, _ fill: (OpaquePointer) -> Int32) throws(DBusError) {
         var error = unsafe sd_bus_error()
         defer { unsafe sd_bus_error_free(&error) }
-        let reply = unsafe try send(method, fill, &error)
+        let reply = unsafe try send(method, of: service, fill, &error)
         unsafe sd_bus_message_unref(reply)
     }
 
     private func send(
-        _ method: String, _ fill: (OpaquePointer) -> Int32, _ error: inout sd_bus_error
+        _ method: String, of service: Service = .systemd1, _ fill: (OpaquePointer) -> Int32, _ error: inout sd_bus_error
     ) throws(DBusError) -> OpaquePointer {
         var made: OpaquePointer?
         var result = unsafe sd_bus_message_new_method_call(
-            bus, &made, Self.destination, Self.managerPath, Self.manager, method)
+            bus, &made, service.name, service.path, service.manager, method)
         guard result >= 0, let message = unsafe made else { throw unsafe failure(result, error, method) }
         defer { unsafe sd_bus_message_unref(message) }
         result = unsafe fill(message)

@@ -17,7 +17,11 @@ enum HostInstallation {
     private static let packageMarker = "/usr/lib/covey/bin/etcd"
 
     private static var supportFiles: [RenderedFile] {
-        UnitFiles.all.map { RenderedFile(path: "/usr/lib/" + $0.path.replacing("systemd/", with: "systemd/system/"), text: $0.text) }
+        UnitFiles.all.map {
+            RenderedFile(
+                path: "/usr/lib/" + $0.path.replacing("systemd/", with: "systemd/system/").replacing("logind.", with: "systemd/logind."),
+                text: $0.text)
+        }
             + [RenderedFile(path: "/usr/lib/systemd/catalog/covey.catalog", text: JournalMessage.catalog)]
     }
 

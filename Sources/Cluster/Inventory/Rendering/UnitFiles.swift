@@ -15,7 +15,16 @@ package enum UnitFiles {
         RenderedFile(path: "systemd/covey.slice", text: slice),
         RenderedFile(path: "sysusers.d/covey.conf", text: users),
         RenderedFile(path: "tmpfiles.d/covey.conf", text: directories),
+        RenderedFile(path: "logind.conf.d/zz-covey.conf", text: shutdownDelay),
     ]
+
+    static let shutdownDelay = """
+        # Lets Covey's agent delay a reboot until the cluster can do without this host. The file's name sorts after that of
+        # unattended-upgrades, which sets 30 seconds.
+        [Login]
+        InhibitDelayMaxSec=30min
+
+        """
 
     static let server = """
         # One member of a key-value cluster; the instance is the cluster's name.
