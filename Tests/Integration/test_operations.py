@@ -33,7 +33,7 @@ def curl(operator, host, path, body, *options):
 
 
 def test_bootstrap_survives_an_agent_crash_and_daily_commands_work(env, directory):
-    cluster = Deployment(env, directory, server="{accessLog: writes}").enroll()
+    cluster = Deployment(env, directory, server="{accessLog: writes}", maintenance="{defrag: off}").enroll()
     operator = cluster.operator
     cluster.n2.kill()
     assert "n2" in operator.covey("apply", code=3)

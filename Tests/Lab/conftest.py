@@ -21,9 +21,9 @@ from systemdlab.lab import Lab
 # Within a suite, the files run in this order. The bootstrap drills need hosts without a cluster, the recovery drills replace the cluster,
 # `hostile_hosts` evicts a host for good, and after `stale_inventory` every change to the inventory needs a new generation.
 FILE_ORDER = """
-    manual_cluster bootstrap members operators crashes slow_hosts host_environment certificate_expiry drift member_data backups recovery
-    rotation_and_upgrades hostile_hosts stale_inventory migration installation documents adoption directories total_loss previous_release
-    transcripts transcript_of_mistakes
+    manual_cluster bootstrap members self_healing_hosts operators crashes slow_hosts host_environment certificate_expiry drift member_data
+    backups recovery rotation_and_upgrades hostile_hosts stale_inventory migration installation documents adoption directories total_loss
+    previous_release transcripts transcript_of_mistakes
 """.split()
 TESTBED = pytest.StashKey[Testbed]()
 

@@ -139,8 +139,10 @@ def test_a_dead_member_is_replaced(testbed):
 
 @runs_on(FLEET, *UPSTREAM, brief=FLEET)
 def test_all_member_hosts_reboot_at_once(testbed):
-    """Drill 4."""
+    """Drill 4. Without their agents, the hosts do not wait for each other."""
     fleet = testbed.cluster
+    for host in fleet.hosts:
+        host.run(["systemctl", "stop", "covey-agent"])
     reboots = [(host, host.reboot()) for host in fleet.hosts]
     started_at = time.monotonic()
     for host, init_pid in reboots:

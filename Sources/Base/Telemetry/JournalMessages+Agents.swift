@@ -128,6 +128,13 @@ extension JournalMessage {
                 The message gives the next step. Usually, run covey apply with the same inventory on the operator's machine.
                 """),
         JournalMessage(
+            id: "5e1d70c94b3a4d1f8c26a0f7e9b31c04", text: "agent: self-healing",
+            subject: "The agent on @COVEY_MEMBER@ is maintaining cluster @COVEY_CLUSTER@",
+            explanation: """
+                Agents replace dead members, reclaim space, move the leadership and coordinate reboots, as far as the inventory allows.
+                The message says what was done, or what the agent is waiting for. Failures are retried. See: covey status, covey audit.
+                """),
+        JournalMessage(
             id: "b1f4d6a07c3e4f52a9c81e0d35f7a201", text: "agent: certificates are expiring",
             subject: "Certificates of cluster @COVEY_CLUSTER@ on @COVEY_MEMBER@ are about to expire, or are valid again",
             explanation: """

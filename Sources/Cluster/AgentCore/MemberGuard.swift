@@ -15,7 +15,8 @@ package struct MemberGuard {
 
     /// Returns whether anything was done, and the resulting state.
     package func control(_ actions: [AgentPB.ControlRequest.Action], _ step: AuthorizedStep) throws(AgentError) -> AgentPB.StepResponse {
-        if !step.caller.isOperator {
+        let isCleared = step.record.allows(.quarantine(host: host)) && step.record.membership?.member(named: host) == nil
+        if !step.caller.isOperator, !isCleared {
             let allowed: [AgentPB.ControlRequest.Action] = [.start, .restart, .enable, .unmask]
             guard actions.allSatisfy(allowed.contains), step.record.membership?.member(named: host) != nil else {
                 throw AgentError(.denied, "\(host): an agent may only start the server of a member")
@@ -84,6 +85,9 @@ package struct MemberGuard {
         if step.record.owner(of: data, on: host) == .currentMember {
             return AgentPB.StepResponse(evidence: "the data belongs to the current member, and stays in place")
         }
+        guard step.caller.isOperator || step.record.owner(of: data, on: host) == .formerMember else {
+            throw AgentError(.denied, "only an operator may quarantine the data on \(host), which belongs to no known member")
+        }
         guard step.record.allows(.quarantine(host: host)) else {
             throw AgentError(.refused, "\(host) has data, and the operation's plan does not include its quarantine")
         }
@@ -119,8 +123,11 @@ package struct MemberGuard {
         case .testWrite: isAllowed = membership.state == .pending || membership.isClosed
         case .enableAuthentication: isAllowed = step.inventory.enablesAuthentication
         case .raiseStorageFormat: isAllowed = step.caller.isOperator
+        case .compact, .defragment, .clearNoSpace: isAllowed = step.operation.maintenance != nil
         default: throw AgentError(.invalidRequest, "unknown cluster change: \(request.action.rawValue)")
         }
-        guard isAllowed else { throw AgentError(.refused, "\(host): the cluster record does not allow the step \(step.header.step)") }
+        guard isAllowed, step.operation.maintenance?.calls.contains(request.action) != false else {
+            throw AgentError(.refused, "\(host): the cluster record does not allow the step \(step.header.step)")
+        }
     }
 }

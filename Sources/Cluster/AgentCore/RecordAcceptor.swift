@@ -18,7 +18,20 @@ package struct AuthorizedStep: Sendable {
     package var inventory: Inventory { record.target.inventory }
 }
 
+/// What a step affects. It decides which maintenance operations may use the step.
+package enum StepScope: Sendable {
+    /// The host's server, data, release or certificates.
+    case host
+    /// Only the files that follow from the record.
+    case files
+    /// The cluster, through a call that `MemberGuard` checks.
+    case cluster
+}
+
 package final class RecordAcceptor {
+    /// Why this host would not declare a member dead; nil if it would.
+    package var objectionToReplacing: (_ member: String, ClusterRecord) -> String? = { name, _ in "it has not observed \(name)" }
+
     private let host: HostRecord
     private let system: any HostSystem
     private let signatures: any SignatureScheme
@@ -76,7 +89,8 @@ package final class RecordAcceptor {
     }
 
     /// Fences a step. A refusal is written to the audit log.
-    package func authorizeStep(_ header: AgentPB.StepHeader?, by caller: Principal, allowsAgents: Bool) throws(AgentError) -> AuthorizedStep
+    package func authorizeStep(_ header: AgentPB.StepHeader?, by caller: Principal, allowsAgents: Bool, scope: StepScope = .host)
+        throws(AgentError) -> AuthorizedStep
     {
         guard let header, header.cluster == host.cluster else {
             throw AgentError(.invalidRequest, "\(host.name): the step does not name cluster \(host.cluster)")
@@ -94,13 +108,25 @@ package final class RecordAcceptor {
             guard ballot.coordinator == caller.description, caller.isOperator || allowsAgents else {
                 throw AgentError(.denied, "\(host.name): \(caller) may not request the step \(header.step)")
             }
-            if !caller.isOperator { try requireOwnFile(equals: record.target) }
+            if let action = operation.maintenance, !caller.isOperator {
+                guard allows(scope, during: action, record) else {
+                    throw AgentError(.denied, "\(host.name): \(action.text) does not need the step \(header.step)")
+                }
+            } else if !caller.isOperator {
+                try requireOwnFile(equals: record.target)
+            }
             return AuthorizedStep(header: header, caller: caller, record: record, operation: operation)
         } catch {
             // The refusal stands even if it cannot be recorded.
             try? system.audit(AuditEntry(step: header.step, phase: .refused, result: "\(header.operation): \(error.message)"))
             throw error
         }
+    }
+
+    private func allows(_ scope: StepScope, during action: MaintenanceAction, _ record: ClusterRecord) -> Bool {
+        guard case .replace(let hosts) = action else { return scope == .cluster }
+        return scope != .host || record.joining.contains(host.name)
+            || hosts?.new == host.name && record.membership?.member(named: host.name) == nil
     }
 
     private func requireOwnFile(equals document: InventoryDocument) throws(AgentError) {
@@ -140,7 +166,7 @@ package final class RecordAcceptor {
             return "cluster is locked by operation \(open.id) (\(open.kind)) of \(open.owner)"
         }
         // An agent can only continue an epoch that an operator has finished with, so it cannot outbid one.
-        guard caller.isOperator || stored?.ballot.isSameEpoch(as: wanted) == true && system.inventoryFile() != nil else {
+        guard caller.isOperator || stored?.ballot.isSameEpoch(as: wanted) == true else {
             return "\(host.name) does not accept an unattended change in epoch \(wanted.epoch)"
         }
         return nil
@@ -226,12 +252,13 @@ package final class RecordAcceptor {
         guard record.ballot != previous?.ballot else {
             return AuditEntry(step: "record", phase: .done, result: number, operation: operation)
         }
-        let words = [operation.kind] + SafetyCheckOverrides(recorded: operation.arguments).arguments
+        let words =
+            [operation.kind] + (operation.maintenance?.arguments ?? []) + SafetyCheckOverrides(recorded: operation.arguments).arguments
         let losses = operation.losses.isEmpty ? "" : ", confirmed: \(operation.losses.joined(separator: ", "))"
         return AuditEntry(step: "lock", phase: .done, result: "\(words.joined(separator: " "))\(losses), \(number)", operation: operation)
     }
 
-    /// Signs an agent's proposal if it is a step towards the inventory file on this very host.
+    /// Signs an agent's proposal if it is a step towards the inventory file on this very host, or maintenance that it agrees with.
     package func endorse(_ request: AgentPB.EndorseRequest, by caller: Principal) throws(AgentError) -> AgentPB.Signature {
         try requireReadableState()
         let parent = try learn(request.parent ?? AgentPB.SignedRecord())
@@ -255,8 +282,16 @@ package final class RecordAcceptor {
     }
 
     private func checkProposal(_ record: ClusterRecord, after parent: ClusterRecord) throws {
+        if let action = record.operation?.maintenance {
+            if let dead = try action.check(record, after: parent), let objection = objectionToReplacing(dead, parent) {
+                throw RecordError(objection)
+            }
+            return
+        }
+        guard system.inventoryFile() != nil else { throw RecordError("this host has no inventory file") }
+        if let open = parent.openOperation, !open.isReconciliation { throw RecordError("operation \(open.id) is still open") }
         if record.openOperation != nil { try requireOwnFile(equals: record.target) }
-        if let last = parent.operation, last.isAborted, last.plan == ReconcileRules.fileVersion(record.target.inventory) {
+        if parent.abortedFileVersion == ReconcileRules.fileVersion(record.target.inventory) {
             throw RecordError("an operator has aborted this change")
         }
         if record.inventory != parent.inventory { try requireOwnFile(equals: record.inventory) }

@@ -22,7 +22,7 @@ package enum OperatorCommands {
             ]),
         .group("ca", "list and distribute CAs", [.listCAs, .distributeCAs]),
         .group("kit", "export and import the recovery kit", [.exportKit, .importKit]),
-        .group("host", "evict a compromised host", [.evictHost]),
+        .group("host", "drain, reboot and evict hosts", [.drainHost, .rebootHost, .evictHost]),
         .group(
             "operator", "grant other people access to manage the cluster from their own machines",
             description: """

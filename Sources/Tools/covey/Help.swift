@@ -164,6 +164,8 @@ enum Help {
         operator accept alice.grant
         operator ls
         operator revoke alice
+        host drain kv2
+        host reboot kv2
         host evict kv3
         artifact key releases
         artifact sign ./covey --key releases.key

@@ -174,6 +174,8 @@ final class AgentDaemon {
         Task { await reporter.run() }
         Task { await RecordGossip(agent: agent, transport: transport).run() }
         Task { await MemberCertificateRenewal(agent: agent, transport: transport).run() }
+        let healing = SelfHealing(agent, host, transport, signatures, usesSystemd: supervisor == "systemd")
+        Task { await healing.run() }
         if let path = settings.inventoryPath {
             let reconciler = Reconciler(agent, host, transport, signatures, path: path, soak: settings.soak)
             Task { await reconciler.run() }

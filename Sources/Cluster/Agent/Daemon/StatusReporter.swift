@@ -33,6 +33,7 @@ struct StatusReporter: Sendable {
         if !host.reconcileStatus.message.isEmpty, !host.reconcileStatus.isSettled {
             parts.append("inventory file: \(host.reconcileStatus.message.split(separator: "\n").joined(separator: " ").prefix(300))")
         }
+        parts += host.maintenanceFindings.map { String($0.evidence.prefix(300)) }
         if case let expiry = host.identity.expiryStatus(), expiry.level > .good { parts.append(expiry.text) }
         return parts.joined(separator: " · ")
     }

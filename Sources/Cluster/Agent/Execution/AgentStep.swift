@@ -47,6 +47,7 @@ protocol AgentStep: SendableMetatype {
     static var isRecorded: Bool { get }
     /// Whether another agent may request the step. `check` can restrict that further.
     static var allowsAgents: Bool { get }
+    static var scope: StepScope { get }
     static func check(_ request: Request, ofAgentApplying inventory: Inventory, _ host: ManagedHost) throws(AgentError)
 
     init(_ authorized: AuthorizedRequest<Request>, _ host: ManagedHost)
@@ -62,6 +63,7 @@ protocol AgentStep: SendableMetatype {
 
 extension AgentStep {
     static var allowsAgents: Bool { false }
+    static var scope: StepScope { .host }
     static var isRecorded: Bool { true }
     static func check(_ request: Request, ofAgentApplying inventory: Inventory, _ host: ManagedHost) throws(AgentError) {}
     var machine: Machine { host.machine }
@@ -96,7 +98,7 @@ extension ManagedHost {
         -> AuthorizedRequest<Step.Request>
     {
         if let complaint = request.validationError { throw AgentError(.invalidRequest, "\(machine.name): \(complaint)") }
-        let step = try acceptor.authorizeStep(request.header, by: caller, allowsAgents: Step.allowsAgents)
+        let step = try acceptor.authorizeStep(request.header, by: caller, allowsAgents: Step.allowsAgents, scope: Step.scope)
         if !caller.isOperator {
             do throws(AgentError) { try Step.check(request, ofAgentApplying: step.inventory, self) } catch {
                 machine.fileErrors.reporting { try log.add(step: Step.name(request), phase: "refused", error.message, step.operation) }

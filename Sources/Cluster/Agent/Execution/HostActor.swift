@@ -63,7 +63,7 @@ actor HostActor {
     }
 }
 
-private final class ThreadExecutor: SerialExecutor {
+final class ThreadExecutor: SerialExecutor {
     private let jobs = BlockingQueue<@Sendable () -> Void>()
 
     init(name: String) {

@@ -65,11 +65,7 @@ struct Reconciler: Sendable {
 
     private func makeCoordinator(_ document: InventoryDocument) async throws -> Coordinator {
         let record = try await agent.run { host throws(AgentError) in try host.acceptor.record() }
-        var environment = Environment(
-            transport: transport, runtime: SystemRuntime(InterruptHandler()),
-            console: TerminalConsole(document.inventory, hooks: nil, confirmation: .refuse),
-            signatures: signatures, files: AgentFiles(inventoryPath: path, record: record), certificates: nil,
-            owner: ReconcileOperationNames.name(host.name))
+        var environment = Environment(agentOf: host, record, document, path: path, transport, signatures)
         environment.soak = soak
         return try Coordinator(document, uid: host.uid, environment)
     }
@@ -138,6 +134,19 @@ struct Reconciler: Sendable {
                 ? .fileRefused(line) : next.needsOperator ? .fileNeedsOperator(line) : .reconcileStatus(line, isFailure: failure != nil)
             event.emit(on: host.name, of: host.cluster)
         }
+    }
+}
+
+extension Environment {
+    init(
+        agentOf host: HostRecord, _ record: VerifiedRecord?, _ document: InventoryDocument, path: String,
+        _ transport: any AgentTransport, _ signatures: any SignatureScheme
+    ) {
+        self.init(
+            transport: transport, runtime: SystemRuntime(InterruptHandler()),
+            console: TerminalConsole(document.inventory, hooks: nil, confirmation: .refuse),
+            signatures: signatures, files: AgentFiles(inventoryPath: path, record: record), certificates: nil,
+            owner: ReconcileOperationNames.name(host.name))
     }
 }
 

@@ -12,7 +12,7 @@ enum AgentStepRegistry {
         // The member.
         RenderFilesStep.self, ControlServerStep.self, QuarantineDataStep.self,
         // Backups.
-        RequestBackupStep.self, StoreEncryptedCAsStep.self,
+        RequestBackupStep.self, StoreEncryptedCAsStep.self, RebootStep.self,
         // Data of the next timeline.
         ReceiveBackupStep.self, ActivateStagedDataStep.self, DiscardStagedDataStep.self, StopAPIServerStep.self, StartAPIServerStep.self,
     ]

@@ -13,12 +13,13 @@ extension AgentPB.ChangeClusterRequest: StepRequest {}
 struct ChangeClusterStep: LongRunningStep {
     static let method = RPC.Agent.changeCluster
     static let allowsAgents = true
+    static let scope = StepScope.cluster
 
     static func name(_ request: AgentPB.ChangeClusterRequest) -> String {
         let names: [AgentPB.ChangeClusterRequest.Action: String] = [
             .addLearner: "member-add", .promote: "member-promote", .remove: "member-remove", .updatePeerUrl: "member-update",
             .moveLeader: "move-leader", .testWrite: "test-write", .enableAuthentication: "auth-enable",
-            .raiseStorageFormat: "storage-format",
+            .raiseStorageFormat: "storage-format", .compact: "compact", .defragment: "defragment", .clearNoSpace: "alarm-disarm",
         ]
         return names[request.action] ?? "change-\(request.action.rawValue)"
     }

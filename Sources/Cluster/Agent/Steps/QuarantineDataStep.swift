@@ -9,6 +9,7 @@ extension AgentPB.QuarantineRequest: StepRequest {}
 
 struct QuarantineDataStep: SynchronousStep {
     static let method = RPC.Agent.quarantine
+    static let allowsAgents = true
     static func name(_ request: AgentPB.QuarantineRequest) -> String { "quarantine" }
 
     private let request: AuthorizedRequest<AgentPB.QuarantineRequest>

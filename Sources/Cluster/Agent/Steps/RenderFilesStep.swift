@@ -13,6 +13,7 @@ extension AgentPB.RenderRequest: StepRequest {}
 struct RenderFilesStep: SynchronousStep {
     static let method = RPC.Agent.render
     static let allowsAgents = true
+    static let scope = StepScope.files
     static func name(_ request: AgentPB.RenderRequest) -> String { "render" }
 
     private let request: AuthorizedRequest<AgentPB.RenderRequest>

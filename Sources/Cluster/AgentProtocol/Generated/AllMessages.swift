@@ -12,6 +12,7 @@ package enum AllAgentMessages {
         AgentPB.Timeline.self,
         AgentPB.Record.self,
         AgentPB.SignedRecord.self,
+        AgentPB.Handover.self,
         AgentPB.Operation.self,
         AgentPB.PromiseRequest.self,
         AgentPB.PromiseResponse.self,

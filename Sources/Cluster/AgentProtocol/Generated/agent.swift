@@ -223,6 +223,9 @@ package enum AgentPB {
         package var revisionFloor: Int64 = 0
         package var caHistory: [AgentPB.CertificateFile] = []
         package var distrusted: [String] = []
+        package var joining: [String] = []
+        package var lastReplacement: Int64 = 0
+        package var drained: [String] = []
 
         package init() {}
         package init(
@@ -230,7 +233,8 @@ package enum AgentPB {
             isGenerationAutomatic: Bool = false, membership: String = "", endedTimelines: [AgentPB.Timeline] = [],
             removedMembers: [UInt64] = [], issued: [AgentPB.IssuedCertificate] = [], revoked: [AgentPB.IssuedCertificate] = [],
             evicted: [String] = [], pauseReason: String = "", hasRecoveryKit: Bool = false, operation: AgentPB.Operation? = nil,
-            origin: UInt64 = 0, revisionFloor: Int64 = 0, caHistory: [AgentPB.CertificateFile] = [], distrusted: [String] = []
+            origin: UInt64 = 0, revisionFloor: Int64 = 0, caHistory: [AgentPB.CertificateFile] = [], distrusted: [String] = [],
+            joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -251,6 +255,9 @@ package enum AgentPB {
             self.revisionFloor = revisionFloor
             self.caHistory = caHistory
             self.distrusted = distrusted
+            self.joining = joining
+            self.lastReplacement = lastReplacement
+            self.drained = drained
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -275,12 +282,18 @@ package enum AgentPB {
                 case 17: try reader.read(&revisionFloor)
                 case 18: try reader.read(&caHistory)
                 case 19: try reader.read(&distrusted)
+                case 20: try reader.read(&joining)
+                case 21: try reader.read(&lastReplacement)
+                case 22: try reader.read(&drained)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(22, drained)
+            writer.field(21, lastReplacement)
+            writer.field(20, joining)
             writer.field(19, distrusted)
             writer.field(18, caHistory)
             writer.field(17, revisionFloor)
@@ -324,6 +337,9 @@ package enum AgentPB {
                 FieldDescriptor(17, "revision_floor", .int64),
                 FieldDescriptor(18, "ca_history", .message({ AgentPB.CertificateFile.descriptor }), .repeated),
                 FieldDescriptor(19, "distrusted", .string, .repeated),
+                FieldDescriptor(20, "joining", .string, .repeated),
+                FieldDescriptor(21, "last_replacement", .int64),
+                FieldDescriptor(22, "drained", .string, .repeated),
             ])
     }
 
@@ -332,15 +348,18 @@ package enum AgentPB {
         package var signatures: [AgentPB.Signature] = []
         package var basis: Bytes = []
         package var basisSignature: AgentPB.Signature? = nil
+        package var handovers: [AgentPB.Handover] = []
 
         package init() {}
         package init(
-            payload: Bytes = [], signatures: [AgentPB.Signature] = [], basis: Bytes = [], basisSignature: AgentPB.Signature? = nil
+            payload: Bytes = [], signatures: [AgentPB.Signature] = [], basis: Bytes = [], basisSignature: AgentPB.Signature? = nil,
+            handovers: [AgentPB.Handover] = []
         ) {
             self.payload = payload
             self.signatures = signatures
             self.basis = basis
             self.basisSignature = basisSignature
+            self.handovers = handovers
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -350,12 +369,14 @@ package enum AgentPB {
                 case 2: try reader.read(&signatures)
                 case 3: try reader.read(&basis)
                 case 4: try reader.read(&basisSignature)
+                case 5: try reader.read(&handovers)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(5, handovers)
             writer.field(4, basisSignature)
             writer.field(3, basis)
             writer.field(2, signatures)
@@ -369,6 +390,43 @@ package enum AgentPB {
                 FieldDescriptor(2, "signatures", .message({ AgentPB.Signature.descriptor }), .repeated),
                 FieldDescriptor(3, "basis", .bytes),
                 FieldDescriptor(4, "basis_signature", .message({ AgentPB.Signature.descriptor }), .explicit),
+                FieldDescriptor(5, "handovers", .message({ AgentPB.Handover.descriptor }), .repeated),
+            ])
+    }
+
+    /// A record with other voters than the one before it, signed by a majority of that one's voters.
+    package struct Handover: WireMessage {
+        package var payload: Bytes = []
+        package var signatures: [AgentPB.Signature] = []
+
+        package init() {}
+        package init(
+            payload: Bytes = [], signatures: [AgentPB.Signature] = []
+        ) {
+            self.payload = payload
+            self.signatures = signatures
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&payload)
+                case 2: try reader.read(&signatures)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, signatures)
+            writer.field(1, payload)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.Handover",
+            [
+                FieldDescriptor(1, "payload", .bytes),
+                FieldDescriptor(2, "signatures", .message({ AgentPB.Signature.descriptor }), .repeated),
             ])
     }
 
@@ -1042,6 +1100,9 @@ package enum AgentPB {
             package static var testWrite: Self { Self(rawValue: 6) }
             package static var enableAuthentication: Self { Self(rawValue: 7) }
             package static var raiseStorageFormat: Self { Self(rawValue: 8) }
+            package static var compact: Self { Self(rawValue: 9) }
+            package static var defragment: Self { Self(rawValue: 10) }
+            package static var clearNoSpace: Self { Self(rawValue: 11) }
             package static let descriptor = EnumDescriptor(
                 "coveyagentpb.ChangeClusterRequest.Action",
                 [
@@ -1054,6 +1115,9 @@ package enum AgentPB {
                     (6, "TEST_WRITE"),
                     (7, "ENABLE_AUTHENTICATION"),
                     (8, "RAISE_STORAGE_FORMAT"),
+                    (9, "COMPACT"),
+                    (10, "DEFRAGMENT"),
+                    (11, "CLEAR_NO_SPACE"),
                 ])
         }
 
@@ -1218,6 +1282,7 @@ package enum AgentPB {
         package var progress: String = ""
         package var lastStep: Int64 = 0
         package var wallClock: Int64 = 0
+        package var bootId: String = ""
         package var data: AgentPB.MemberData? = nil
         package var engine: String = ""
         package var unit: AgentPB.UnitState? = nil
@@ -1252,16 +1317,16 @@ package enum AgentPB {
         package init() {}
         package init(
             host: String = "", address: String = "", record: AgentPB.SignedRecord? = nil, promise: AgentPB.SignedBallot? = nil,
-            recordProblem: String = "", progress: String = "", lastStep: Int64 = 0, wallClock: Int64 = 0, data: AgentPB.MemberData? = nil,
-            engine: String = "", unit: AgentPB.UnitState? = nil, health: String = "", diskFree: UInt64 = 0, diskSize: UInt64 = 0,
-            syncTime: UInt64 = 0, elections: AgentPB.ElectionHistory? = nil, laggingVoters: [AgentPB.LaggingVoter] = [],
-            problems: [AgentPB.Check] = [], inventoryDigest: String = "", configurationDigest: String = "", needsRestart: Bool = false,
-            differences: [AgentPB.HostDifference] = [], localSettings: [String] = [], file: AgentPB.InventoryFileState? = nil,
-            certificates: [AgentPB.CertificateState] = [], agentCertificate: AgentPB.CertificateState? = nil,
-            intermediates: [AgentPB.CertificateState] = [], renewal: String = "", isRenewalFailing: Bool = false,
-            clientTrustDigests: [String] = [], peerTrustDigests: [String] = [], releases: [AgentPB.ReleaseState] = [],
-            activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false, auditCount: UInt64 = 0,
-            auditHead: String = "", auditDamage: String = ""
+            recordProblem: String = "", progress: String = "", lastStep: Int64 = 0, wallClock: Int64 = 0, bootId: String = "",
+            data: AgentPB.MemberData? = nil, engine: String = "", unit: AgentPB.UnitState? = nil, health: String = "", diskFree: UInt64 = 0,
+            diskSize: UInt64 = 0, syncTime: UInt64 = 0, elections: AgentPB.ElectionHistory? = nil,
+            laggingVoters: [AgentPB.LaggingVoter] = [], problems: [AgentPB.Check] = [], inventoryDigest: String = "",
+            configurationDigest: String = "", needsRestart: Bool = false, differences: [AgentPB.HostDifference] = [],
+            localSettings: [String] = [], file: AgentPB.InventoryFileState? = nil, certificates: [AgentPB.CertificateState] = [],
+            agentCertificate: AgentPB.CertificateState? = nil, intermediates: [AgentPB.CertificateState] = [], renewal: String = "",
+            isRenewalFailing: Bool = false, clientTrustDigests: [String] = [], peerTrustDigests: [String] = [],
+            releases: [AgentPB.ReleaseState] = [], activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false,
+            auditCount: UInt64 = 0, auditHead: String = "", auditDamage: String = ""
         ) {
             self.host = host
             self.address = address
@@ -1271,6 +1336,7 @@ package enum AgentPB {
             self.progress = progress
             self.lastStep = lastStep
             self.wallClock = wallClock
+            self.bootId = bootId
             self.data = data
             self.engine = engine
             self.unit = unit
@@ -1314,6 +1380,7 @@ package enum AgentPB {
                 case 6: try reader.read(&progress)
                 case 7: try reader.read(&lastStep)
                 case 8: try reader.read(&wallClock)
+                case 9: try reader.read(&bootId)
                 case 10: try reader.read(&data)
                 case 11: try reader.read(&engine)
                 case 12: try reader.read(&unit)
@@ -1380,6 +1447,7 @@ package enum AgentPB {
             writer.field(12, unit)
             writer.field(11, engine)
             writer.field(10, data)
+            writer.field(9, bootId)
             writer.field(8, wallClock)
             writer.field(7, lastStep)
             writer.field(6, progress)
@@ -1401,6 +1469,7 @@ package enum AgentPB {
                 FieldDescriptor(6, "progress", .string),
                 FieldDescriptor(7, "last_step", .int64),
                 FieldDescriptor(8, "wall_clock", .int64),
+                FieldDescriptor(9, "boot_id", .string),
                 FieldDescriptor(10, "data", .message({ AgentPB.MemberData.descriptor }), .explicit),
                 FieldDescriptor(11, "engine", .string),
                 FieldDescriptor(12, "unit", .message({ AgentPB.UnitState.descriptor }), .explicit),

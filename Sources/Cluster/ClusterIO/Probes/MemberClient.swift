@@ -216,6 +216,18 @@ package final class MemberClient: Sendable {
         case .enableAuthentication: try await enableAuthentication()
         case .raiseStorageFormat:
             _ = try await fetch("/covey/storage-format", posting: .object([.init("format", .number(request.storageFormat))]), seconds: 15)
+        case .compact:
+            let status: StatusResponse = try await call(RPC.Maintenance.status, StatusRequest())
+            guard status.errors.contains(where: { $0.contains("alarm:NOSPACE") }), let revision = status.header?.revision else { return }
+            let _: CompactionResponse = try await call(
+                RPC.KV.compact, CompactionRequest(revision: revision, physical: true), seconds: 1_800, accepting: EtcdError.compacted)
+        case .defragment: let _: DefragmentResponse = try await call(RPC.Maintenance.defragment, DefragmentRequest(), seconds: 1_800)
+        case .clearNoSpace:
+            let list: AlarmResponse = try await call(RPC.Maintenance.alarm, AlarmRequest(action: .get))
+            for alarm in list.alarms where alarm.alarm == .nospace {
+                let _: AlarmResponse = try await call(
+                    RPC.Maintenance.alarm, AlarmRequest(action: .deactivate, memberID: alarm.memberID, alarm: .nospace))
+            }
         default: throw OperationError(code: 2, text: "unknown cluster change: \(request.action.rawValue)")
         }
     }

@@ -32,6 +32,7 @@ package enum HostEvent {
     case fileRefused(_ line: String)
     case reconcileStatus(_ text: String, isFailure: Bool)
     case fileNeedsOperator(_ text: String)
+    case maintenance(_ text: String, isFailure: Bool)
 
     case certificatesAge(CertificateExpiryWarning)
     case certificatesRenewed(_ evidence: String)
@@ -93,6 +94,7 @@ package enum HostEvent {
             return whole(
                 JournalMessageID.succeeded, .warning,
                 "\(host) is no longer a member of \(cluster): its server was stopped and masked. To rejoin: covey apply")
+        case .maintenance(let text, let isFailure): return here(JournalMessageID.maintenance, isFailure ? .warning : .notice, text)
         case .problemFound(let text): return here(JournalMessageID.hostProblem, .error, text)
         case .problemResolved(let text): return here(JournalMessageID.hostProblem, .notice, "resolved: " + text)
         case .driftFound(let text): return here(JournalMessageID.hostDiffers, .warning, text)
@@ -158,6 +160,7 @@ enum JournalMessageID {
     static let inventoryFileRefused = "5e1d70c94b3a4d1f8c26a0f7e9b31c01"
     static let reconcileStatus = "5e1d70c94b3a4d1f8c26a0f7e9b31c02"
     static let convergenceNeedsOperator = "5e1d70c94b3a4d1f8c26a0f7e9b31c03"
+    static let maintenance = "5e1d70c94b3a4d1f8c26a0f7e9b31c04"
     static let certificatesAge = "b1f4d6a07c3e4f52a9c81e0d35f7a201"
     static let certificatesRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a202"
     static let certificatesNotRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a203"

@@ -21,6 +21,10 @@ package final class ManagedHost {
 
     package var measurements = MemberMeasurements()
     package var reconcileStatus = ReconcileStatus()
+    /// What self-healing is waiting for, or cannot do.
+    package var maintenanceFindings: [AgentPB.Check] = []
+    /// An operator's operation has checked that the host may go down.
+    package var isRebootApproved = false
     private var progress: OperationStatus?
 
     package init(_ machine: Machine, signatures: any SignatureScheme) {
@@ -38,6 +42,11 @@ package final class ManagedHost {
     package var memberRelease: MemberReleaseSelector { MemberReleaseSelector(machine) }
     package var adoptedUnit: AdoptedUnit { AdoptedUnit(machine) }
     package var checks: PreflightChecks { PreflightChecks(machine) }
+
+    /// Empty unless systemd supervises the member. An agent with child processes shares its machine, and must not reboot it.
+    package var bootID: String {
+        machine.backend.name == "systemd" ? CurrentProcess.text("/proc/sys/kernel/random/boot_id").filter { !$0.isWhitespace } : ""
+    }
 
     // MARK: The record
 
@@ -108,7 +117,8 @@ package final class ManagedHost {
         seen.engine = errors.reporting(else: "") { try DataDirectoryFormat.engine(data) }
         if let usage = DiskSpace.usage(data) { (seen.diskFree, seen.diskSize) = (usage.free, usage.size) }
         let unit = health.withLastError(try machine.unit())
-        (seen.unit, seen.problems) = (unit, health.findings(machine.inventory, unit))
+        (seen.unit, seen.problems) = (unit, health.findings(machine.inventory, unit) + maintenanceFindings)
+        seen.bootId = bootID
         seen.inventoryDigest = rendered?.digest.hex ?? ""
         seen.configurationDigest = errors.reporting(else: "") { try OptionalFile.digest(machine.paths.configuration + "/server.yaml") }
         seen.file = inventoryFileState()

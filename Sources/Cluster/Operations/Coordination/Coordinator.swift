@@ -60,6 +60,13 @@ package struct Coordinator: Sendable {
 
     /// Why no operation may start; nil if one may.
     func obstacle(_ view: ClusterView) -> OperationError? {
+        if let open = view.record?.openOperation, let action = open.maintenance {
+            let abort = Remedy.abort(operation: open.id)
+            return OperationError(
+                code: 5,
+                text: "cluster is locked by operation \(open.id): \(open.owner) is \(action.text)\n"
+                    + "Try again when it has finished, or end it: \(abort.command(file: file))", remedies: [abort])
+        }
         if let open = view.operation, open.state == "open" {
             let remedies = [Remedy.resume(operation: open.id), .abort(operation: open.id)]
             let idle = max(0, environment.runtime.now - open.changed)
@@ -96,6 +103,7 @@ package struct Coordinator: Sendable {
     {
         var view = await reader.observe(.hosts)
         let open = try openOperation(id, view)
+        if open.maintenance != nil, let obstacle = obstacle(view) { throw obstacle }
         let target = view.record?.target ?? document
         if target.inventory.digest != inventory.digest {
             // Hosts chose that inventory, so resuming would lend it the operator's signature.
@@ -146,6 +154,7 @@ package struct Coordinator: Sendable {
         do throws(OperationError) { try await procedure?.abort(operation) } catch { failure = error }
         try await operation.close("aborted", "by \(environment.owner)", isAborted: true)
         console.log("operation \(open.id) was aborted")
+        if open.maintenance != nil { console.log("the agents will try again; to prevent that: covey pause") }
         guard let failure else { return }
         throw OperationError(
             text: "the rollback is incomplete: \(failure.text)\nTo complete it: \(Remedy.apply.command(file: file))", remedies: [.apply])
@@ -163,6 +172,14 @@ package struct Coordinator: Sendable {
         } catch {
             throw await handle(error, of: operation)
         }
+    }
+
+    /// Takes the lock for an agent's maintenance, or takes it over from the open operation.
+    func begin(_ action: MaintenanceAction, _ view: ClusterView) async throws(OperationError) -> OpenOperation {
+        agents.exclude(view.unreachable.keys)
+        var proposal = Proposal()
+        proposal.plan = view.record?.abortedFileVersion ?? ""
+        return try await begin(action.kind, action.arguments, proposal, view, resuming: view.record?.openOperation)
     }
 
     /// Has the losses confirmed, and takes the lock.

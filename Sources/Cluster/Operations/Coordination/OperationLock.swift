@@ -174,10 +174,22 @@ actor OperationLock {
             guard let parent = head else { throw RecordError("only an operator may sign the first record") }
             let (agents, request) = (agents, AgentPB.EndorseRequest(parent: parent.signed, payload: content.payload))
             let signers = parent.acceptors + content.acceptors.filter { !parent.acceptors.contains($0) }
-            let signatures = try await signers.concurrently { host -> AgentPB.Signature in
+            let results = await signers.concurrentResults { host -> AgentPB.Signature in
                 try await agents.call(host, RPC.Agent.endorse, request)
             }
-            return try reader.verifier.verify(parent.child(request.payload, endorsedBy: signatures))
+            var (signatures, refusals) = ([String: AgentPB.Signature](), [String]())
+            for (host, result) in zip(signers, results) {
+                switch result {
+                case .success(let signature): signatures[host] = signature
+                case .failure(let error): refusals.append(error.text)
+                }
+            }
+            // An inventory file is applied only if every host has it. Maintenance must do without dead hosts.
+            let hasMajority = [parent.acceptors, content.acceptors].allSatisfy { $0.isMajority { signatures[$0] != nil } }
+            guard refusals.isEmpty || hasMajority && content.operation?.maintenance != nil else {
+                throw OperationError(text: refusals.joined(separator: "; "))
+            }
+            return try reader.verifier.verify(parent.child(request.payload, endorsedBy: signers.compactMap { signatures[$0] }))
         } catch {
             throw OperationError(error)
         }

@@ -58,7 +58,7 @@ package final class ApplyProcedure: Procedure {
             let procedure = ApplyProcedure(recorded: rebuilds + flags + options.overrides.arguments)
             let isAgent = !coordinator.environment.signatures.principal.isOperator
             // An agent continues the unattended operation that is open.
-            let open = isAgent && view.record?.openOperation?.isOwnedByAgent == true ? view.record?.openOperation : nil
+            let open = isAgent && view.record?.openOperation?.isReconciliation == true ? view.record?.openOperation : nil
             let obstacle = open == nil ? coordinator.obstacle(view) : nil
             if let obstacle, view.record?.openOperation != nil, !options.isDryRun { throw obstacle }
 
@@ -193,12 +193,31 @@ package final class ApplyProcedure: Procedure {
         for (index, step) in plan.steps.enumerated() {
             phases += Self.phases(step, plan, operation, mayRollBack: plan.steps[..<index].allSatisfy(\.losses.isEmpty))
         }
+        if operation.environment.signatures.principal.isOperator {
+            phases.append(.unlisted { try await Self.resumeSelfHealing(operation) })
+        }
         guard plan.kind == .repair, operation.isResumed else { return phases }
         return phases + [
             .unlisted {
                 throw OperationError(code: 4, text: "the stopped members were started, and the remaining steps can now be planned")
             }
         ]
+    }
+
+    /// Ends the drain of members that are back, and gives the spares what they need to join without an operator.
+    private static func resumeSelfHealing(_ operation: OpenOperation) async throws(OperationError) {
+        if !operation.record.drained.isEmpty {
+            let members = await operation.probeMembers().members
+            try await operation.commit { $0.drained.removeAll { members[$0]?.isHealthy != false } }
+        }
+        guard operation.inventory.maintenance.replacesMembers else { return }
+        // A host that an operator has removed is trusted again only by `covey ca distribute`.
+        for host in operation.inventory.hosts
+        where host.role == .spare && !operation.record.revoked.contains(where: { $0.owner == host.name }) {
+            do throws(OperationError) { try await CertificateProvisioner(operation).installIntermediates([host.name]) } catch {
+                operation.console.log(host.name, "! it cannot replace a member yet: \(error.text). Later, run: covey ca distribute")
+            }
+        }
     }
 
     private static func phases(_ step: ChangePlan.Step, _ plan: ChangePlan, _ operation: OpenOperation, mayRollBack: Bool) -> [Phase] {

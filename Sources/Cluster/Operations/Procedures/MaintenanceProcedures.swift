@@ -9,7 +9,7 @@ package enum ProcedureRegistry {
         ApplyProcedure.self, RollingRestart.self, MoveLeaderProcedure.self, CertificateRenewal.self, CADistribution.self,
         UpgradeProcedure.self,
         RollbackProcedure.self, UpgradeFinalization.self, EngineMigration.self, AdoptionProcedure.self, DisasterRecovery.self,
-        HostEviction.self, ClusterDecommission.self,
+        HostEviction.self, ClusterDecommission.self, HostDrain.self, HostReboot.self,
     ]
 }
 
@@ -157,8 +157,12 @@ package struct CADistribution: Procedure {
         return proposal
     }
 
-    package func phases(_ operation: OpenOperation) -> [Phase] {
-        operation.inventory.hosts.map { host in
+    package func phases(_ operation: OpenOperation) async -> [Phase] {
+        // A host that has died and was replaced stays in the inventory as a spare.
+        let view = await operation.observe(.hosts)
+        let skipped = operation.inventory.hosts.filter { $0.role == .spare && view.agents[$0.name] == nil }
+        for host in skipped { operation.console.log(host.name, "! this spare is unreachable, and gets no intermediate CAs") }
+        return operation.inventory.hosts.filter { !skipped.contains($0) }.map { host in
             Phase("intermediate CAs of \(host.name)", "constrained to its own names") {
                 try await CertificateProvisioner(operation).installIntermediates([host.name])
             }

@@ -76,6 +76,7 @@ package struct HostSteps: Sendable {
             record.inventory = record.target
             record.membership?.adopt(record.target.inventory)
             record.membership?.isClosed = false
+            record.joining = []
         }
         operation.coordinator.updateFile(to: operation.inventory)
         try await endMigrationIfComplete()

@@ -15,9 +15,12 @@ package struct MembershipChanger: Sendable {
 
     /// Makes a call through the member on `host`.
     func call(
-        _ action: AgentPB.ChangeClusterRequest.Action, _ step: String, on host: String, id: UInt64 = 0, url: String = "", format: Int64 = 0
+        _ action: AgentPB.ChangeClusterRequest.Action, _ step: String, on host: String, id: UInt64 = 0, url: String = "", format: Int64 = 0,
+        seconds: Int = 20
     ) async throws(OperationError) {
-        try await operation.step(step, on: host, RPC.Agent.changeCluster, seconds: 20, policy: .once, changesHost: action != .testWrite) {
+        try await operation.step(
+            step, on: host, RPC.Agent.changeCluster, seconds: seconds, policy: .once, changesHost: action != .testWrite
+        ) {
             AgentPB.ChangeClusterRequest(header: $0, action: action, memberId: id, peerUrl: url, storageFormat: format)
         }
     }
@@ -108,11 +111,17 @@ package struct MembershipChanger: Sendable {
 
     private func promote(_ name: String, _ id: UInt64, tolerance: Int) async throws(OperationError) {
         var (timesLevel, startup, nextPoll) = (0, StartupMonitor(), UInt64(0))
+        var lastSeen = operation.runtime.monotonic
         try await converge("member-promote", "\(name) is not a voter", timeout: operation.environment.catchUpTimeout) { view, list in
             guard let member = list.first(where: { $0.id == id }) else {
                 throw OperationError(code: 4, text: "\(name) is no longer a member; it was removed outside this operation")
             }
             if !member.isLearner { return .done }
+            // Nobody would interrupt an agent that waits for a dead host.
+            if view.members[name]?.isUnknown != true { lastSeen = operation.runtime.monotonic }
+            if operation.record.operation?.maintenance != nil, operation.runtime.monotonic - lastSeen > Duration.seconds(60).nanoseconds {
+                throw OperationError(code: 4, text: "\(name) is unreachable")
+            }
             var reason = view.members[name]?.health.text ?? "unreachable"
             // A server that responds may still crash each time at the same point.
             if operation.runtime.monotonic >= nextPoll, let unit = await operation.unit(of: name) {
@@ -183,7 +192,7 @@ package struct MembershipChanger: Sendable {
             record.membership?.members.removeAll { $0.memberID == id }
             record.membership?.generation += 1
             record.removedMembers.append(id)
-            guard isRecorded else { return }
+            guard isRecorded, record.operation?.maintenance == nil else { return }
             let theirs = (record.issued + local).filter {
                 $0.owner == name && $0.ca != CAKind.agent.rawValue && !keeping.contains($0.serial)
             }
@@ -194,7 +203,9 @@ package struct MembershipChanger: Sendable {
 
     /// Records the voters that an interrupted operation has promoted, because the cluster may depend on them after a removal.
     private func recordPromotions(except leaving: String) async throws(OperationError) {
-        let joining = operation.record.membership?.members.filter { !$0.wasStarted && $0.name != leaving } ?? []
+        let isAgent = !operation.environment.signatures.principal.isOperator
+        let joining =
+            operation.record.membership?.members.filter { !$0.wasStarted && $0.name != leaving && !($0.isLeaving && isAgent) } ?? []
         guard !joining.isEmpty else { return }
         let view = await operation.probeMembers(isDetailed: true)
         for member in joining where view.raftVoters.contains(member.memberID) && view.members[member.name]?.isHealthy == true {

@@ -49,7 +49,10 @@ extension ClusterReport {
         if inventory.digest != record.inventory.inventory.digest, inventory.generation < record.inventory.inventory.generation {
             remedies.append(.pull)
         }
-        if let operation = record.openOperation {
+        notes += record.drained.map { "\($0) is drained, and is not replaced; to bring it back: \(Remedy.apply.command(file: file))" }
+        if let operation = record.openOperation, let action = operation.maintenance {
+            worsen(.degraded, "\(operation.owner) is \(action.text) (operation \(operation.id))")
+        } else if let operation = record.openOperation {
             let state = operation.outcome.isEmpty ? "is open. If it is no longer running" : "has stopped (\(operation.outcome.reported))"
             worsen(
                 .degraded, "operation \(operation.id) of \(operation.owner) \(state)", .resume(operation: operation.id),

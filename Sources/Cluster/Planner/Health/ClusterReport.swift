@@ -233,6 +233,7 @@ package struct ClusterReport: Sendable, Equatable {
         level = .healthy
         file = evidence.file
         assess(inventory, evicted: evidence.evicted)
+        if let text = Self.zoneSummary(healthy.map(\.host), quorum: quorum) { notes.append(text) }
         if voters < evidence.votersInEffect {
             worsen(
                 voters < 3 ? .atRisk : .degraded,
@@ -288,6 +289,15 @@ package struct ClusterReport: Sendable, Equatable {
     /// For a cluster whose certificates and ledger are available.
     package init(_ inventory: Inventory, _ ledger: Ledger?, _ views: [String: MemberView], certificates: [String: Int64]?) {
         self.init(inventory, Observations(ledger: ledger, certificates: certificates), views)
+    }
+
+    /// Nil without a quorum, or unless all healthy voters have a zone.
+    private static func zoneSummary(_ healthy: [Inventory.Host], quorum: Int) -> String? {
+        let zones = healthy.compactMap(\.zone)
+        guard zones.count == healthy.count, zones.count >= quorum else { return nil }
+        let critical = Set(zones).filter { zone in zones.count { $0 != zone } < quorum }.sorted()
+        return critical.isEmpty
+            ? "the quorum survives the loss of any one zone" : "losing zone \(critical.joined(separator: " or ")) would cost the quorum"
     }
 
     /// Members that the inventory no longer has.

@@ -16,6 +16,11 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case backup = "backup.missed"
     case backupTarget = "backup.target"
     case backupDamage = "backup.damaged"
+    case growth = "space.growth"
+    case healingBlocked = "healing.blocked"
+    case caExpiry = "ca.expiry"
+    /// Not a problem: what the agent is waiting for.
+    case waiting = "healing.waiting"
     /// Not a problem: the state of backups is reported even when they are fine.
     case backupsAreGood = "backup.verified"
 
@@ -23,8 +28,8 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     package var verdict: AgentPB.Check.Verdict {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .backups: .fail
-        case .backup, .backupTarget, .backupDamage: .warn
-        case .backupsAreGood: .pass
+        case .backup, .backupTarget, .backupDamage, .growth, .healingBlocked, .caExpiry: .warn
+        case .backupsAreGood, .waiting: .pass
         }
     }
 
@@ -33,7 +38,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile: true
         case .restarts: !isHealthy
-        case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood: false
+        case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
         }
     }
 
@@ -47,7 +52,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .unreadableFile: .checkDisk(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
-        case .restarts, .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood: nil
+        case .restarts, .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: nil
         }
     }
 
@@ -65,6 +70,10 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .backup: "a backup was missed"
         case .backupTarget: "backups cannot be uploaded to their target"
         case .backupDamage: "a backup target has damaged or lost a file"
+        case .growth: "its store will soon reach the quota"
+        case .healingBlocked: "self-healing needs an operator"
+        case .caExpiry: "a CA expires soon"
+        case .waiting: "maintenance is waiting"
         case .backupsAreGood: "backups are verified"
         }
     }

@@ -88,6 +88,8 @@ package struct MemberView: Sendable, Equatable {
         isAuthenticationEnabled = report.isAuthenticationEnabled
     }
 
+    package var hasNoSpaceAlarm: Bool { facts?.errors.contains { $0.contains("alarm:NOSPACE") } == true }
+
     package var isHealthy: Bool { health == .healthy }
 
     package var isReachable: Bool {

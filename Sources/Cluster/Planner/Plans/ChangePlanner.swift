@@ -416,6 +416,7 @@ package struct ChangePlanner {
         }
         let isStale =
             view.record?.inventory.inventory.digest != inventory.digest || view.ledger?.isClosed == true
+            || view.record?.joining.isEmpty == false || view.record?.drained.contains { view.members[$0]?.isHealthy != false } == true
             || view.record?.inventory.inventory.generation ?? 0 < inventory.generation
             || view.agents.contains { name, agent in
                 names.contains(name)

@@ -11,7 +11,10 @@ package enum ReconcileOperationNames {
 
 extension AgentPB.Operation {
     /// Whether an agent owns the operation, rather than an operator who took it over.
-    package var isOwnedByAgent: Bool { kind == ReconcileOperationNames.kind && owner.hasPrefix("agent:") }
+    package var isOwnedByAgent: Bool { isReconciliation || maintenance != nil }
+
+    /// Whether an agent is applying the hosts' inventory file.
+    package var isReconciliation: Bool { kind == ReconcileOperationNames.kind && owner.hasPrefix("agent:") }
 }
 
 /// The reconciler's status, as the agent reports it.

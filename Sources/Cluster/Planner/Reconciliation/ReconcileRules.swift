@@ -43,9 +43,12 @@ package struct ReconcileRules: Sendable {
         if let open = record.openOperation, !open.isOwnedByAgent {
             return .waiting("operation \(open.id) of \(open.owner) is still open; run covey op resume or covey op abort")
         }
-        if let last = record.operation, last.isAborted, last.kind == ReconcileOperationNames.kind, last.plan == Self.fileVersion(inventory)
-        {
-            return .needsOperator("\(last.id) was aborted \(last.outcome); raise the file's generation, or run covey apply")
+        if let open = record.openOperation, !open.isReconciliation { return .waiting("operation \(open.id) is in progress") }
+        if let host = record.drained.first { return .waiting("\(host) is drained; to bring it back: \(apply)") }
+        if let host = record.joining.first { return .waiting("\(host) is taking the place of a dead member") }
+        if let last = record.operation, record.abortedFileVersion == Self.fileVersion(inventory) {
+            let what = last.isAborted ? "\(last.id) was aborted \(last.outcome)" : "this change was aborted"
+            return .needsOperator("\(what); raise the file's generation, or run covey apply")
         }
         guard let membership = record.activeMembership else {
             guard record.endedTimelines.isEmpty else {

@@ -41,6 +41,12 @@ package struct ClusterRecord: Sendable, Equatable {
     /// Why operations are refused; empty if they are allowed.
     package var pauseReason = ""
     package var hasRecoveryKit = false
+    /// The hosts that an automatic replacement has chosen, until they are voters.
+    package var joining: [String] = []
+    /// When the last automatic replacement was decided, in seconds since 1970; 0 if there was none.
+    package var lastReplacement: Int64 = 0
+    /// The hosts whose members an operator has stopped, and which are therefore not replaced.
+    package var drained: [String] = []
     /// The current or the last operation. Its `inventory` is in `target`.
     package var operation: AgentPB.Operation?
     /// The inventory that the open operation puts into effect; otherwise the one in effect.
@@ -82,14 +88,24 @@ package struct ClusterRecord: Sendable, Equatable {
         (operation?.arguments.values(of: "distrust") ?? []).filter { !evicted.contains($0) && membership?.member(named: $0) == nil }
     }
 
-    package func allows(_ loss: Loss) -> Bool { openOperation?.losses.contains(loss.key) == true }
+    package func allows(_ loss: Loss) -> Bool {
+        guard case .replace? = openOperation?.maintenance else { return openOperation?.losses.contains(loss.key) == true }
+        switch loss {
+        case .removeMember(_, let id): return membership?.members.first { $0.memberID == id }?.isLeaving ?? true
+        case .quarantine(let host): return joining.contains(host)
+        default: return false
+        }
+    }
+
+    /// The version of the hosts' inventory file whose application an operator has aborted. Maintenance operations pass it on.
+    package var abortedFileVersion: String { operation.map { $0.isAborted || $0.maintenance != nil ? $0.plan : "" } ?? "" }
 
     package func hasEnded(_ token: String) -> Bool { endedTimelines.contains { $0.token == token } }
 
     /// Ends a timeline. If it is the current one, the cluster has no members afterwards.
     package mutating func end(_ timeline: AgentPB.Timeline) {
         if !hasEnded(timeline.token) { endedTimelines.append(timeline) }
-        if membership?.token == timeline.token { (membership, removedMembers) = (nil, []) }
+        if membership?.token == timeline.token { (membership, removedMembers, joining, drained) = (nil, [], [], []) }
     }
 
     /// Moves certificates to the revocation list, and forgets those that expired long ago, allowing for a wrong clock.
@@ -182,7 +198,7 @@ package struct ClusterRecord: Sendable, Equatable {
             isGenerationAutomatic: isGenerationAutomatic, membership: membership?.json.text() ?? "", endedTimelines: endedTimelines,
             removedMembers: removedMembers, issued: issued, revoked: revoked, evicted: evicted, pauseReason: pauseReason,
             hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin, revisionFloor: revisionFloor,
-            caHistory: caHistory, distrusted: distrustedCAs
+            caHistory: caHistory, distrusted: distrustedCAs, joining: joining, lastReplacement: lastReplacement, drained: drained
         ).encoded()
     }
 
@@ -195,6 +211,7 @@ package struct ClusterRecord: Sendable, Equatable {
             (issued, revoked, evicted, revisionFloor) = (wire.issued, wire.revoked, wire.evicted, wire.revisionFloor)
             (pauseReason, hasRecoveryKit, operation) = (wire.pauseReason, wire.hasRecoveryKit, wire.operation)
             (caHistory, distrustedCAs) = (wire.caHistory, wire.distrusted)
+            (joining, lastReplacement, drained) = (wire.joining, wire.lastReplacement, wire.drained)
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)

@@ -29,12 +29,13 @@ package final class VerifiedRecord: Sendable, Equatable {
 
     package static func == (a: VerifiedRecord, b: VerifiedRecord) -> Bool { a === b || a.digest == b.digest }
 
-    /// Assembles a child that hosts have signed.
+    /// Assembles a child that hosts have signed. `RecordVerifier` drops the handovers that it does not need.
     package func child(_ payload: [UInt8], endorsedBy signatures: [AgentPB.Signature]) -> AgentPB.SignedRecord {
         let isBasis = signed.basis.isEmpty
         return AgentPB.SignedRecord(
             payload: payload, signatures: signatures, basis: isBasis ? signed.payload : signed.basis,
-            basisSignature: isBasis ? signed.signatures.first : signed.basisSignature)
+            basisSignature: isBasis ? signed.signatures.first : signed.basisSignature,
+            handovers: isBasis ? [] : signed.handovers + [.init(payload: signed.payload, signatures: signed.signatures)])
     }
 }
 
@@ -50,9 +51,7 @@ package struct RecordVerifier: Sendable {
 
     package func verify(_ signed: AgentPB.SignedRecord) throws(RecordError) -> VerifiedRecord {
         if let known, known.signed.payload == signed.payload { return known }
-        guard signed.signatures.count <= Self.signaturesMax else { throw RecordError("the record has too many signatures") }
-        let message = ClusterRecord.message(signed.payload)
-        let signers = Set(signed.signatures.compactMap { signer($0, message) })
+        let signers = try signers(of: signed.payload, signed.signatures)
         // Nothing is decoded before a signature has been checked.
         if signed.basis.isEmpty {
             guard signed.signatures.count == 1, signers.first?.isOperator == true else {
@@ -64,15 +63,36 @@ package struct RecordVerifier: Sendable {
             throw RecordError("the record is not based on one that an operator of this cluster signed")
         }
         let basis = try decode(signed.basis)
-        guard basis.acceptors.isMajority({ signers.contains(.agent(host: $0)) }) else {
-            throw RecordError("the record is not signed by a majority of the hosts")
-        }
+        var shortened = signed
+        shortened.handovers = try chain(from: basis, to: signers, signed.handovers)
         let record = try decode(signed.payload)
         try UnattendedPolicy.check(record, follows: basis)
         guard record.acceptors.isMajority({ signers.contains(.agent(host: $0)) }) else {
             throw RecordError("the record is not signed by a majority of its own voters' hosts")
         }
-        return VerifiedRecord(record, signed)
+        return VerifiedRecord(record, shortened)
+    }
+
+    /// The first handovers, up to the one whose voters' majority is among the signers.
+    private func chain(from basis: ClusterRecord, to signers: Set<Principal>, _ handovers: [AgentPB.Handover]) throws(RecordError)
+        -> [AgentPB.Handover]
+    {
+        var (previous, count) = (basis, 0)
+        while !previous.acceptors.isMajority({ signers.contains(.agent(host: $0)) }) {
+            guard count < min(handovers.count, Self.handoversMax), case let next = handovers[count],
+                case let endorsers = try self.signers(of: next.payload, next.signatures),
+                previous.acceptors.isMajority({ endorsers.contains(.agent(host: $0)) })
+            else { throw RecordError("the record is not signed by a majority of the hosts") }
+            (previous, count) = (try decode(next.payload), count + 1)
+            try UnattendedPolicy.check(previous, follows: basis)
+        }
+        return Array(handovers.prefix(count))
+    }
+
+    private func signers(of payload: [UInt8], _ signatures: [AgentPB.Signature]) throws(RecordError) -> Set<Principal> {
+        guard signatures.count <= Self.signaturesMax else { throw RecordError("the record has too many signatures") }
+        let message = ClusterRecord.message(payload)
+        return Set(signatures.compactMap { signer($0, message) })
     }
 
     /// The ballot, if the coordinator that it names has signed it.
@@ -84,6 +104,7 @@ package struct RecordVerifier: Sendable {
     }
 
     private static let signaturesMax = 16
+    private static let handoversMax = 64
 
     private func decode(_ payload: [UInt8]) throws(RecordError) -> ClusterRecord {
         let record = try ClusterRecord(payload: payload)

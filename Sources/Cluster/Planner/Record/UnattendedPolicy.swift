@@ -1,5 +1,5 @@
 // What hosts may decide without an operator: to bootstrap the first timeline, to add members, and to put a newer inventory into effect.
-// They can never remove a member, end a timeline, confirm a loss, or change who is trusted.
+// They may maintain the cluster as its inventory allows. They can never end a timeline, confirm a loss, or change who is trusted.
 
 import AgentProtocol
 import Primitives
@@ -11,17 +11,27 @@ package enum UnattendedPolicy {
             if !condition { throw RecordError("only an operator may \(change)") }
         }
         try require(record.ballot.isSameEpoch(as: basis.ballot) && record.ballot.round > 0, "start a new epoch")
-        try require(basis.pauseReason.isEmpty, "change a paused cluster")
+        try require(basis.pauseReason.isEmpty || record.operation?.maintenance?.isReboot == true, "change a paused cluster")
         try require(basis.openOperation?.isOwnedByAgent ?? true, "take over an operator's operation")
         var expected = basis
         (expected.sequence, expected.parent, expected.ballot) = (record.sequence, record.parent, record.ballot)
         (expected.inventory, expected.target, expected.isGenerationAutomatic) =
             (record.inventory, record.target, record.isGenerationAutomatic)
         (expected.membership, expected.operation) = (record.membership, record.operation)
+        // The records in between are unknown, and may have been replacements.
+        let isReplacement = record.operation?.kind == MaintenanceAction.replace(nil).kind
+        let mayReplace = basis.inventory.inventory.maintenance.replacesMembers && (isReplacement || record.sequence != basis.sequence + 1)
+        try require(mayReplace || !isReplacement, "enable automatic replacement; to sign the policy, run: covey ca distribute")
+        if mayReplace, record.removedMembers.starts(with: basis.removedMembers) {
+            (expected.removedMembers, expected.joining) = (record.removedMembers, record.joining)
+            expected.lastReplacement = record.lastReplacement.bounded
+        }
         try require(record == expected, "end a timeline, or change which certificates and hosts are trusted")
         try require(record.sequence > basis.sequence && record.sequence - basis.sequence < 1 << 32, "skip records")
         guard let operation = record.operation else { throw RecordError("the record has no operation") }
-        try require(operation.isOwnedByAgent && operation.arguments.isEmpty, "run this operation, or override a safety check")
+        try require(
+            operation.isReconciliation && operation.arguments.isEmpty || operation.maintenance != nil,
+            "run this operation, or override a safety check")
         try require(operation.losses.isEmpty && operation.acceptors.isEmpty, "confirm a loss")
         try require(isWellFormed(operation, record), "write such a record")
 
@@ -37,13 +47,13 @@ package enum UnattendedPolicy {
         try require(after.generation >= before.generation, "lower the generation")
         try require(after.isClosed == before.isClosed, "open or close the cluster")
         try require(after.isMigrating == before.isMigrating, "migrate the cluster")
-        for old in before.members {
+        for old in before.members where !mayReplace || !record.removedMembers.contains(old.memberID) {
             let new = after.member(named: old.name)
             let isKept =
                 new?.peerURL == old.peerURL && (old.id.isEmpty || new?.id == old.id) && (!old.wasStarted || new?.wasStarted == true)
             try require(isKept, "remove or move \(old.name)")
         }
-        try require(after.members.filter(\.isLeaving) == before.members.filter(\.isLeaving), "remove a member")
+        try require(mayReplace || after.members.filter(\.isLeaving) == before.members.filter(\.isLeaving), "remove a member")
     }
 
     /// Commands print these fields and calculate with them, so a lying coordinator must not be able to choose them freely.

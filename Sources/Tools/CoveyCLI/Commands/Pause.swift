@@ -15,7 +15,10 @@ extension Subcommand {
     ) { command, session throws(OperationError) in
         let given = command.values.text("reason")
         let reason = given.isEmpty ? "by \(session.identity.owner)" : given
-        try await session.coordinator.run(RecordUpdate(["pause"]) { $0.pauseReason = reason })
+        let view = await session.reader.observe(.full)
+        // A pause interrupts the agents' maintenance, except for a reboot, which can no longer be stopped.
+        let interrupts = view.record?.openOperation?.maintenance?.isReboot == false
+        try await session.coordinator.run(RecordUpdate(["pause"], isEmergency: interrupts) { $0.pauseReason = reason }, view: view)
         session.console.log("operations are paused; to allow them again: \(Remedy.unpause.command(file: command.file.path))")
         return 0
     }

@@ -1,0 +1,31 @@
+// `covey host drain` and `covey host reboot`.
+
+import CLI
+import ClusterIO
+import Operations
+import Planner
+
+extension Subcommand {
+    static let drainHost = Subcommand.onCluster(
+        Command(
+            "drain", "NAME", "move the leadership away and stop a member, for work on its host",
+            description: "The member is not replaced automatically, and stays stopped after a reboot. `covey apply` starts it again.",
+            options: CommonOptions.standard + CommonOptions.overrides + [CommonOptions.yes])
+    ) { command, session throws(OperationError) in
+        guard let name = command.words.first else { throw OperationError(code: 2, text: "specify the host to drain") }
+        try await session.coordinator.run(HostDrain(recorded: [name] + command.overrides().arguments))
+        session.console.log("\(name) is drained; to bring it back: \(Remedy.apply.command(file: command.file.path))")
+        return 0
+    }
+
+    static let rebootHost = Subcommand.onCluster(
+        Command(
+            "reboot", "NAME", "reboot a member's host if the quorum allows it, and wait until it is back",
+            options: CommonOptions.standard + CommonOptions.overrides + [CommonOptions.yes])
+    ) { command, session throws(OperationError) in
+        guard let name = command.words.first else { throw OperationError(code: 2, text: "specify the host to reboot") }
+        let view = await session.reader.observe(.full)
+        try await session.coordinator.run(HostReboot(name, view, command.overrides()), view: view)
+        return 0
+    }
+}

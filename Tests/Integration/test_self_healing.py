@@ -1,0 +1,95 @@
+"""Agents replace members, reclaim space and move the leadership without an operator. Reboots need systemd: see Tests/Lab."""
+
+import json
+
+import pytest
+
+from harness.agents import Deployment, server_setting, until
+
+ENGINES = ["covey", pytest.param("etcd35", marks=pytest.mark.manual)]
+
+
+def deploy(env, directory, engine="covey", **settings):
+    cluster = Deployment(env, directory, auth="{enabled: true}", server=server_setting(env, engine))
+    cluster.operator.configure(**settings)
+    return cluster
+
+
+def wait_for_text(operator, text):
+    until(lambda: text in json.dumps(operator.status()), "the status lacks %r" % text, lambda: json.dumps(operator.status(), indent=1))
+
+
+def wait_for_replacements(witness, count):
+    """Returns the members."""
+    def is_done():
+        record = witness.record()
+        return len(record.removed_members) == count and not record.joining and record.operation.state != "open"
+    until(is_done, "replacement %d has not happened" % count, lambda: witness.agent.output)
+    return [member["name"] for member in json.loads(witness.record().membership)["members"]]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("engine", ENGINES)
+def test_dead_members_are_replaced_until_most_of_the_first_hosts_are_gone(env, directory, engine):
+    cluster = deploy(env, directory, engine, policy="{quietTime: 1s, autoReplace: on, replaceAfter: 8s, replaceInterval: 0s}").bootstrap()
+    operator = cluster.operator
+    cluster.n1.kill()
+    assert wait_for_replacements(cluster.n3, 1) == ["n2", "n3", "n4"]
+    wait_for_text(operator, "no spare is ready")
+
+    # Only one of the hosts that the operator has signed for is left to vote.
+    cluster.n2.lose_data()
+    assert wait_for_replacements(cluster.n3, 2) == ["n2", "n3", "n4"]
+
+    cluster.n1.start()
+    cluster.n1.agent.wait_for("is no longer a member")
+    cluster.n2.kill()
+    assert wait_for_replacements(cluster.n3, 3) == ["n1", "n3", "n4"]
+    assert cluster.n1.quarantine()
+
+    assert "covey pull" in operator.covey("apply", code=3)
+    operator.covey("pull")
+    cluster.n2.start()
+    operator.wait_until_healthy(["n1", "n3", "n4"])
+    operator.expect_keys()
+    assert any("replace n1 n4" in json.dumps(entry) for entry in operator.audit())
+
+
+def fill(operator, key):
+    """Writes to the keys that `key` names until the quota is reached."""
+    (operator.directory / "value").write_bytes(b"x" * 1_000_000)
+    variables = operator.client_variables()
+    for number in range(100):
+        if "space exceeded" in operator.run("sh", "-c", "covey ctl put %s < value" % key(number), code=(0, 1), variables=variables):
+            return
+    pytest.fail("the quota is never reached")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("engine", ENGINES)
+def test_nospace_is_cleared_once_the_live_data_fits(env, directory, engine):
+    operator = deploy(env, directory, engine, storage="{maxFsyncP99: 1s, quota: 16MiB}").bootstrap().operator
+    fill(operator, "live/{}".format)
+    wait_for_text(operator, "over 90 % of the quota")
+    assert int(operator.ctl("del", "--prefix", "live/").stdout) > 10
+    until(lambda: operator.ctl("put", "after", "", code=(0, 1)).code == 0, "the alarm is not cleared", seconds=180)
+    operator.expect_keys()
+
+
+@pytest.mark.thorough
+def test_leadership_returns_to_its_zone_after_a_drain(env, directory):
+    cluster = deploy(env, directory)
+    operator = cluster.operator
+    for host in cluster.hosts:
+        operator.edit("%s: {" % host.name, "%s: {zone: z%s, " % (host.name, host.name))
+    cluster.bootstrap()
+    wait_for_text(operator, "survives the loss of any one zone")
+
+    operator.covey("host", "drain", "n2")
+    assert not cluster.n2.server_pid() and cluster.n1.record().drained == ["n2"]
+    wait_for_text(operator, "losing zone zn1 or zn3 would cost the quorum")
+
+    operator.configure(policy="{quietTime: 1s, leaderZone: zn2}")
+    operator.covey("apply")
+    assert not cluster.n1.record().drained
+    until(lambda: operator.status()["leader"] == "n2", "the leadership does not move")
