@@ -37,4 +37,11 @@ enum PlantedDefect: String, CaseIterable {
     case renewalTrustsClock = "renewal-trusts-clock"
     /// Adoption copies what a host reports into the inventory, without quoting it.
     case unquotedAdoption = "unquoted-adoption"
+    /// Hosts sign a replacement that another one proposes, without having seen the member dead.
+    case replaceOnOneVote = "replace-on-one-vote"
+    /// A reboot waits for nothing.
+    case uncoordinatedReboots = "uncoordinated-reboots"
+
+    /// Whether only an `UnattendedYear` can find it.
+    var needsSelfHealing: Bool { self == .replaceOnOneVote || self == .uncoordinatedReboots }
 }

@@ -9,6 +9,8 @@ struct MemberDisk {
     var revision: Int64
     /// The member list as of that revision.
     var members: [AgentPB.ListedMember] = []
+    /// What a defragmentation would return.
+    var freeBytes: Int64 = 0
 }
 
 final class RaftModel {
@@ -25,6 +27,9 @@ final class RaftModel {
     /// The number of writes that clients have had acknowledged in this timeline.
     var clientWrites = 0
     var isAuthenticationEnabled = false
+    /// What a compaction would free.
+    var historyBytes: Int64 = 0
+    var hasNoSpaceAlarm = false
 
     init(id: UInt64, token: String, members: [AgentPB.ListedMember], origin: RaftModel? = nil, revision: Int64 = 1) {
         (self.id, self.token, self.members, self.origin, self.revision) = (id, token, members, origin, revision)
@@ -80,6 +85,8 @@ final class RaftModel {
             leaderId: serves ? leader : 0,
             term: term, raftIndex: index % 1_000_000, appliedIndex: index % 1_000_000, revision: Int64(index), version: "3.6.0",
             isLearner: !voters.contains(id))
+        (report.storeBytesInUse, report.storeBytes) = (historyBytes, historyBytes + (host.disk?.freeBytes ?? 0))
+        if hasNoSpaceAlarm { report.errors = ["alarm:NOSPACE"] }
         guard isDetailed else { return report }
         let group = connected(hosts)
         report.knowsPeers = true

@@ -11,9 +11,9 @@ final class Scenario: @unchecked Sendable {
     let world: World
     private(set) var operators: [Workstation] = []
     private var running = 0
-    private var isFinished = false
+    var isFinished = false
     /// How often each kind of command ended with each result, to show that the seeds reach something.
-    private(set) var statistics: [String: Int] = [:]
+    var statistics: [String: Int] = [:]
 
     init(_ world: World) { self.world = world }
 
@@ -48,7 +48,7 @@ final class Scenario: @unchecked Sendable {
     }
 
     /// Clients write, backups are taken, and agents exchange records.
-    private func background() async {
+    func background() async {
         while !isFinished {
             await world.scheduler.sleep(.seconds(10))
             for cluster in world.timelines {

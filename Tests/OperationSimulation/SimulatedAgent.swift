@@ -50,7 +50,7 @@ extension SimulatedHost {
             return CommandResponse(isChanged: false, evidence: "", facts: try offlineState(request.command?.quarantined ?? "").json)
         case is CommandRequest<RollbackTargetQuery>: return CommandResponse()
         case let request as AgentPB.ChangeClusterRequest:
-            let step = try authorize(request.header, caller, allowsAgents: true)
+            let step = try authorize(request.header, caller, allowsAgents: true, scope: .cluster)
             try memberGuard.check(request, step)
             await delay()
             try change(request, step)
@@ -61,8 +61,10 @@ extension SimulatedHost {
         }
     }
 
-    private func authorize(_ header: AgentPB.StepHeader?, _ caller: Principal, allowsAgents: Bool = false) throws -> AuthorizedStep {
-        let step = try acceptor(for: header?.ballot).authorizeStep(header, by: caller, allowsAgents: allowsAgents)
+    private func authorize(_ header: AgentPB.StepHeader?, _ caller: Principal, allowsAgents: Bool, scope: StepScope) throws
+        -> AuthorizedStep
+    {
+        let step = try acceptor(for: header?.ballot).authorizeStep(header, by: caller, allowsAgents: allowsAgents, scope: scope)
         try audit(AuditEntry?.none)
         if step.record.target.text.isPoisoned, liar == nil {
             world.violation("\(name) acts on an inventory that a host has forged")
@@ -73,14 +75,15 @@ extension SimulatedHost {
     private func execute(_ request: any WireMessage, by caller: Principal) throws -> any WireMessage {
         let changed = AgentPB.StepResponse(isChanged: true)
         func begin(_ header: AgentPB.StepHeader?, allowsAgents: Bool = false) throws -> AuthorizedStep {
-            let step = try authorize(header, caller, allowsAgents: allowsAgents)
+            let step = try authorize(header, caller, allowsAgents: allowsAgents, scope: request is AgentPB.RenderRequest ? .files : .host)
             self.step = step
             return step
         }
         switch request {
         case let request as AgentPB.ControlRequest:
             return try memberGuard.control(request.actions, begin(request.header, allowsAgents: true))
-        case let request as AgentPB.QuarantineRequest: return try memberGuard.quarantine(reason: request.label, begin(request.header))
+        case let request as AgentPB.QuarantineRequest:
+            return try memberGuard.quarantine(reason: request.label, begin(request.header, allowsAgents: true))
         case let request as AgentPB.RenderRequest:
             let step = try begin(request.header, allowsAgents: true)
             guard let membership = step.record.membership else { throw AgentError(.refused, "the cluster has no members") }
@@ -237,6 +240,13 @@ extension SimulatedHost {
             try require(cluster.leader == disk?.member && connected.contains(request.memberId), "not leader")
             (cluster.leader, cluster.term) = (request.memberId, cluster.term + 1)
         case .enableAuthentication: cluster.isAuthenticationEnabled = true
+        case .compact:
+            for host in group { host.disk?.freeBytes += cluster.historyBytes }
+            cluster.historyBytes = 0
+        case .defragment: disk?.freeBytes = 0
+        case .clearNoSpace:
+            if cluster.historyBytes > 0 { world.violation("NOSPACE was cleared although the store is full") }
+            cluster.hasNoSpaceAlarm = false
         default: cluster.revision += 1
         }
     }

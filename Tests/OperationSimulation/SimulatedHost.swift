@@ -3,9 +3,10 @@
 import AgentCore
 import AgentProtocol
 import Inventory
+import Operations
 import Planner
 
-final class SimulatedHost: HostSystem {
+final class SimulatedHost: HostSystem, @unchecked Sendable {
     unowned let world: World
     let name: String
     let uid: String
@@ -47,6 +48,9 @@ final class SimulatedHost: HostSystem {
     private var acceptors: [String: RecordAcceptor] = [:]
     /// The step that is being executed.
     var step: AuthorizedStep?
+    /// Counts the agent's starts. Whatever an earlier one was running is dead.
+    private(set) var incarnation = 0
+    private(set) var controller: MaintenanceController?
 
     init(_ world: World, name: String, address: String, uid: String) {
         (self.world, self.name, self.address, enrolledAddress, self.uid) = (world, name, address, address, uid)
@@ -64,6 +68,10 @@ final class SimulatedHost: HostSystem {
         let record = HostRecord(name: name, address: enrolledAddress, port: HostRecord.defaultPort, cluster: World.name, uid: uid)
         let acceptor = RecordAcceptor(record, self, signatures)
         _ = try? acceptor.record()  // reads the files now; a failure is reported by every later call
+        acceptor.objectionToReplacing = { [unowned self] name, record in
+            guard let controller else { return "it observes nothing" }
+            return liar != nil || world.defect == .replaceOnOneVote ? nil : controller.objection(toReplacing: name, record)
+        }
         acceptors[key] = acceptor
         return acceptor
     }
@@ -71,8 +79,39 @@ final class SimulatedHost: HostSystem {
     /// The agent loses what it has in memory.
     func restartAgent() {
         (acceptors, isAgentRunning) = ([:], true)
+        incarnation += 1
         maintain()
+        if world.runsSelfHealing { startSelfHealing() }
     }
+
+    /// A process of this agent, which ends with it. Nil without a record.
+    func agentProcess() throws -> SimulatedProcess? {
+        guard let record = try acceptor().record() else { return nil }
+        let machine = Workstation(.agent(host: name), record.inventory)
+        (machine.record, machine.clockOffset) = (record, clockOffset)
+        let process = SimulatedProcess(world, machine)
+        process.isKilled = { [self, incarnation] in !isResponsive || self.incarnation != incarnation }
+        if world.dice.oneIn(6) {
+            (process.callsUntilFault, process.pauseLength) = (5 + world.dice.below(80), .seconds(world.dice.below(90)))
+        }
+        return process
+    }
+
+    private func startSelfHealing() {
+        let controller = MaintenanceController(host: name, self) { [unowned self] in try agentProcess()?.coordinator() }
+        self.controller = controller
+        let isRunning = { @Sendable [self] in world.runsSelfHealing && isResponsive && self.controller === controller }
+        world.scheduler.spawn { [self] in while isRunning() { await sleep(max(.seconds(1), await controller.observe())) } }
+        world.scheduler.spawn { [self] in
+            while isRunning() {
+                if let (text, _) = await controller.act(), isRunning() { world.trace("\(name) HEALING: \(text)") }
+                await sleep(.seconds(1))
+            }
+        }
+    }
+
+    /// Breaks the reference cycle.
+    func end() { controller = nil }
 
     /// The agent's periodic work.
     func maintain() {
@@ -197,12 +236,27 @@ final class SimulatedHost: HostSystem {
     func quarantine(reason: String, operation: String) throws(AgentError) -> String {
         guard let data = disk else { return "" }
         // A learner's data is only a partial copy, and a liar can hide its data from the plan.
-        if liar == nil, data.cluster.formerVoters.contains(data.member) { world.requireConfirmation(of: .quarantine(host: name), step) }
+        if step?.operation.maintenance != nil {
+            if data.cluster.voters.contains(data.member), !world.isConfirmed(.endTimeline(token: data.cluster.token)) {
+                world.violation("agents quarantined the data of a voter on \(name)")
+            }
+        } else if liar == nil, data.cluster.formerVoters.contains(data.member) {
+            world.requireConfirmation(of: .quarantine(host: name), step)
+        }
         quarantined.append(data)
         (disk, label) = (nil, "")
         world.version += 1
         return "quarantine/\(quarantined.count - 1)"
     }
+}
+
+extension SimulatedHost: Runtime {
+    var monotonic: UInt64 { world.scheduler.now }
+    var wall: UInt64 { UInt64(world.wall + clockOffset) }
+    var isInterrupted: Bool { false }
+    func sleep(_ duration: Duration) async { await world.scheduler.sleep(duration) }
+    func random() -> UInt64 { world.dice.next() }
+    func deferSignals(_ isOn: Bool) {}
 }
 
 /// A keyed checksum in place of ECDSA. A process can sign only as itself.

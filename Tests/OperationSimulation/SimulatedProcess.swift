@@ -35,7 +35,9 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, LocalFil
     /// The value of `World.faultCount` at its last two detailed observations.
     private(set) var faultsAtObservation = (previous: 0, last: 0)
     private var observedAt: UInt64 = 0
-    private var isDead = false
+    var isKilled = { false }
+    private var hasCrashed = false
+    private var isDead: Bool { hasCrashed || isKilled() }
     private var pausedUntil: UInt64 = 0
     /// A dead process has no effects, and its clock races ahead so that it ends soon.
     private var deadTime: UInt64 = 0
@@ -69,7 +71,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, LocalFil
             if let pauseLength {
                 pausedUntil = world.scheduler.now + UInt64(pauseLength.components.seconds) * 1_000_000_000
             } else {
-                isDead = true
+                hasCrashed = true
             }
         }
         if (request as? AgentPB.ProbeMemberRequest)?.isDetailed == true, world.scheduler.now > observedAt {

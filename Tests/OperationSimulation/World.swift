@@ -25,6 +25,9 @@ final class World: @unchecked Sendable {
     var skippedDays: Int64 = 0
 
     var injectsFaults = false
+    var runsSelfHealing = false
+    /// The members that have been away for the grace period.
+    var replaceable: Set<UInt64> = []
     /// One in this many messages is lost; 0 for none.
     var messageLossRate = 0
     /// Counts the faults that affect members, so that an operation is not blamed for one that it could not have seen.
@@ -57,7 +60,10 @@ final class World: @unchecked Sendable {
     }
 
     /// Breaks the reference cycles.
-    func end() { (coordinators, hosts, foreignHosts) = ([:], [], []) }
+    func end() {
+        for host in hosts { host.end() }
+        (coordinators, hosts, foreignHosts) = ([:], [], [])
+    }
 
     func losesMessage() -> Bool { injectsFaults && messageLossRate > 0 && dice.oneIn(messageLossRate) }
 
@@ -109,7 +115,11 @@ final class World: @unchecked Sendable {
     func checkRemoval(of id: UInt64, _ step: AuthorizedStep) {
         // A learner may be promoted by a late call just before its removal.
         let member = step.record.membership?.members.first { $0.memberID == id }
-        if member?.wasStarted != false { requireConfirmation(of: .removeMember(name: member?.name ?? "", id: id), step) }
+        if step.operation.maintenance != nil {
+            if !replaceable.contains(id) { violation("agents removed \(member?.name ?? "a voter"), which was never away for long") }
+        } else if member?.wasStarted != false {
+            requireConfirmation(of: .removeMember(name: member?.name ?? "", id: id), step)
+        }
         guard let lock, lock.ballot > step.record.ballot, !mayHaveForked else { return }
         if lock.membership?.members.contains(where: { $0.memberID == id && !$0.isLeaving }) == true {
             violation("a coordinator that had lost the lock removed a member")
