@@ -33,7 +33,8 @@ extension Subcommand {
                 """, options: CommonOptions.standard)
     ) { command, session throws(OperationError) in
         guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
-        guard command.inventory.renewsOnHosts, !CARole.issuedByCovey(command.inventory).isEmpty else {
+        // With external CAs there is nothing to issue, but an unattended bootstrap still needs the first record.
+        guard command.inventory.renewsOnHosts, !CARole.inUse(command.inventory).isEmpty else {
             throw OperationError(
                 code: 3,
                 text: "hosts hold intermediate CAs only with spec.tls.renewal: hosts, and a CA that Covey manages. Nothing was changed.")
