@@ -4,14 +4,14 @@
 //     peer-ca.crt    peer.crt peer.key                                 of peerCA
 //
 // The agent polls the directory, validates new files, and copies them into the member's directory. A replacement is treated like a
-// renewal: it is rolled back unless the ports present the new certificate.
+// renewal: it is rolled back unless the ports present the new certificate. On a host with an issuer, only the bundles are read.
 
 import Crypto
 import Inventory
 import Linux
 import Planner
 
-package struct ExternalCertificate {
+package struct ExternalCertificate: Sendable {
     package struct Refusal: Error, Equatable, CustomStringConvertible {
         package var description: String
         package init(description: String) { self.description = description }
@@ -20,6 +20,14 @@ package struct ExternalCertificate {
     package let certificate: [UInt8]
     package let key: [UInt8]
     package let bundle: [UInt8]
+
+    package init(certificate: [UInt8], key: [UInt8], bundle: [UInt8]) {
+        (self.certificate, self.key, self.bundle) = (certificate, key, bundle)
+    }
+
+    package static func bundleFile(_ kind: CertificateKind, _ inventory: Inventory, root: String) -> String {
+        "\(root)\(directory(kind, inventory) ?? "")/\(kind.ca.bundle)"
+    }
 
     /// Nil if Covey issues this kind of certificate.
     package static func directory(_ kind: CertificateKind, _ inventory: Inventory) -> String? {

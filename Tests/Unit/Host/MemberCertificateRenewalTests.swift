@@ -47,7 +47,11 @@ import Testing
     }
 
     private func obtain(isForced: Bool = false) throws -> AgentPB.StepResponse {
-        try host.step(ObtainCertificatesStep.self, .init(header: host.header, isForced: isForced))
+        let caller = try #require(Principal(commonName: "operator"))
+        let request = try host.authorize(ObtainCertificatesStep.self, .init(header: host.header, isForced: isForced), by: caller)
+        let step = ObtainCertificatesStep(request, host)
+        if let evidence = try step.alreadyDone() { return step.makeResponse(isChanged: false, evidence: evidence) }
+        return step.makeResponse(isChanged: true, evidence: try step.finish([:]))
     }
 
     private func server() throws -> Certificate { try Certificate.load(host.paths.tls + "/server.crt")[0] }

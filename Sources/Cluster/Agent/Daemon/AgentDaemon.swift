@@ -176,6 +176,7 @@ final class AgentDaemon {
         Task { await MemberCertificateRenewal(agent: agent, transport: transport).run() }
         let healing = SelfHealing(agent, host, transport, signatures, usesSystemd: supervisor == "systemd")
         Task { await healing.run() }
+        Task { await SpareIssuerCheck(agent: agent).run() }
         if let path = settings.inventoryPath {
             let reconciler = Reconciler(agent, host, transport, signatures, path: path, soak: settings.soak)
             Task { await reconciler.run() }

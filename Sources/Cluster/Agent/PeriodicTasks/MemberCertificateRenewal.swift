@@ -32,9 +32,20 @@ struct MemberCertificateRenewal: Sendable {
         guard await !agent.run({ $0.certificates.dueKinds().isEmpty }) else { return }
         let hasPeers = await agent.run { $0.machine.knownRecord?.activeMembership?.voters.count ?? 0 > 1 }
         if let problem = RenewalRules.clockProblem(await clockOffsets(), hasPeers: hasPeers) { throw AgentError(.refused, problem) }
-        if let pending = try await agent.run({ host throws(AgentError) in try host.certificates.renewIfDue() }) {
-            try await verify(pending)
+        let order = try await agent.run { host throws(AgentError) -> CertificateOrder? in
+            guard let inventory = host.certificates.memberInventory() else { return nil }
+            return try CertificateOrder(host.certificates.dueKinds(), inventory, host)
         }
+        guard let order else { return }
+        // A failing issuer must not prevent the renewal of the other CA's certificates.
+        var obtained: [CertificateKind: ExternalCertificate] = [:]
+        var failure: AgentError?
+        for role in CARole.allCases {
+            do throws(AgentError) { obtained.merge(try await order.obtain([role])) { $1 } } catch { failure = error }
+        }
+        let pending = try await agent.run { [obtained] host throws(AgentError) in try host.certificates.renewIfDue(obtained: obtained) }
+        if let pending { try await verify(pending) }
+        if let failure { throw failure }
     }
 
     /// By how many seconds this host's clock is ahead of each other host's; nil for a host that does not respond.

@@ -4,7 +4,7 @@ enum AgentStepRegistry {
     static let all: [any SynchronousStep.Type] = [
 
         // Certificates.
-        GenerateKeysStep.self, InstallCertificatesStep.self, ObtainCertificatesStep.self, GenerateCAKeyStep.self,
+        GenerateKeysStep.self, InstallCertificatesStep.self, GenerateCAKeyStep.self,
         InstallIntermediateCAStep.self,
         UpdateTrustBundleStep.self,
         // The release.
@@ -16,5 +16,7 @@ enum AgentStepRegistry {
         // Data of the next timeline.
         ReceiveBackupStep.self, ActivateStagedDataStep.self, DiscardStagedDataStep.self, StopAPIServerStep.self, StartAPIServerStep.self,
     ]
-    static let long: [any LongRunningStep.Type] = [ChangeClusterStep.self, StageRecoveryDataStep.self, ConvertDataStep.self]
+    static let long: [any LongRunningStep.Type] = [
+        ChangeClusterStep.self, StageRecoveryDataStep.self, ConvertDataStep.self, ObtainCertificatesStep.self,
+    ]
 }

@@ -1,13 +1,14 @@
-// Gives the member new certificates, from this host's intermediate CAs or from the files of an external CA.
+// Gives the member new certificates, from this host's intermediate CAs, from its issuers, or from the files of an external CA.
 
 import AgentCore
 import AgentProtocol
+import Certificates
 import Host
 import Protobuf
 
 extension AgentPB.ObtainCertificatesRequest: StepRequest {}
 
-struct ObtainCertificatesStep: SynchronousStep {
+struct ObtainCertificatesStep: LongRunningStep {
     static let method = RPC.Agent.obtainCertificates
     static let allowsAgents = true
     static func name(_ request: AgentPB.ObtainCertificatesRequest) -> String { "certificates" }
@@ -27,5 +28,13 @@ struct ObtainCertificatesStep: SynchronousStep {
         return "already present"
     }
 
-    func act() throws(AgentError) -> String { "serial \(try host.certificates.replaceAll(request.inventory))" }
+    func begin() throws(AgentError) -> CertificateOrder { try CertificateOrder(CertificateKind.allCases, request.inventory, host) }
+
+    static func work(_ order: CertificateOrder) async throws(AgentError) -> [CertificateKind: ExternalCertificate] {
+        try await order.obtain()
+    }
+
+    func finish(_ obtained: [CertificateKind: ExternalCertificate]) throws(AgentError) -> String {
+        "serial \(try host.certificates.replaceAll(request.inventory, obtained: obtained))"
+    }
 }

@@ -3,19 +3,19 @@
 import CCurl
 import HTTP1
 
-@safe final class CurlClient {
-    struct Response {
-        var status: Int
+@safe package final class CurlClient {
+    package struct Response {
+        package var status: Int
         var fields = HTTPFields()
-        var body: [UInt8]
+        package var body: [UInt8]
     }
 
-    struct Failure: Error {
-        var reason: String
+    package struct Failure: Error {
+        package var reason: String
         var isPermanent: Bool
     }
 
-    enum Route {
+    package enum Route {
         case direct
         /// Nil for the proxy in the environment, if any.
         case proxy(String?)
@@ -23,7 +23,7 @@ import HTTP1
 
     private let handle: OpaquePointer
 
-    init(trustedCA: String?, _ route: Route, timeoutSeconds: Int, title: String) throws(TargetError) {
+    package init(trustedCA: String?, _ route: Route, timeoutSeconds: Int, title: String) throws(TargetError) {
         let opened =
             switch route {
             case .direct: unsafe covey_curl_open(trustedCA ?? "", nil, timeoutSeconds)
@@ -37,7 +37,7 @@ import HTTP1
 
     deinit { unsafe covey_curl_close(handle) }
 
-    func send(_ method: String, _ url: String, _ fields: HTTPFields, _ body: [UInt8] = []) throws(Failure) -> Response {
+    package func send(_ method: String, _ url: String, _ fields: HTTPFields, _ body: [UInt8] = []) throws(Failure) -> Response {
         guard !fields.contains(where: { $0.value.utf8.contains { $0 < 0x20 } }) else {
             throw Failure(reason: "a token or a key contains a control character", isPermanent: true)
         }

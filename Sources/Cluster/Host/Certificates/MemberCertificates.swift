@@ -23,14 +23,18 @@ package struct MemberCertificateState: Sendable {
     var begins: Int64
     /// The host issues this certificate from its own intermediate CA.
     package var isIssuedHere: Bool
+    /// The host requests this certificate from an external issuer.
+    var isRequested = false
     /// The certificate that follows it in its file.
     var issuer: Certificate?
-    /// The directory with the externally issued certificate; nil if Covey issues it.
+    /// The directory with the externally issued certificate; nil if Covey issues or requests it.
     var directory: String?
-    /// There is a new, valid certificate besides the one in use.
+    /// There is a new, valid certificate besides the one in use, or a new bundle for a requested certificate.
     var hasExternalUpdate = false
     /// Why the new certificate cannot be used.
     var refusal: String?
+
+    var renewsItself: Bool { isIssuedHere || isRequested }
 }
 
 /// A switch to new certificates. It is recorded beforehand, so that it is verified even after a crash.
@@ -74,9 +78,25 @@ package final class MemberCertificates {
     /// Why the last automatic renewal failed, and when.
     private var failure: (reason: String, time: Int64)?
     private var loggedLevel = CertificateExpiryWarning.Level.good
+    /// Why this spare's last trial of its issuers failed.
+    package var spareIssuerFailure: String?
 
     package init(_ machine: Machine, _ log: StepLog) {
         (self.machine, self.log, generations, intermediates) = (machine, log, CertificateGenerations(machine), IntermediateCAs(machine))
+    }
+
+    /// A file that cannot be examined counts as present, so that the attempt to use it reports the error.
+    package func hasIssuer(_ kind: CertificateKind, _ inventory: Inventory) -> Bool {
+        ExternalCertificate.directory(kind, inventory) != nil && FileSystem.mayExist(machine.paths.agent.issuerFile(kind.ca))
+    }
+
+    /// Nil unless this host is a spare of a running cluster, and has an issuer.
+    package func inventoryOfSpareWithIssuer() -> Inventory? {
+        guard let record = machine.knownRecord, let membership = record.activeMembership, membership.member(named: machine.name) == nil
+        else { return nil }
+        let inventory = record.inventory.inventory
+        let isSpare = inventory.hosts.contains { $0.name == machine.name && $0.role == .spare }
+        return isSpare && CertificateKind.allCases.contains { hasIssuer($0, inventory) } ? inventory : nil
     }
 
     package func leaves(_ inventory: Inventory) -> [MemberCertificateState] {
@@ -104,6 +124,13 @@ package final class MemberCertificates {
         for index in all.indices {
             let kind = all[index].kind
             guard let outside = ExternalCertificate.directory(kind, inventory) else { continue }
+            if hasIssuer(kind, inventory) {
+                // A bundle that cannot be read counts as new, so that the renewal reports the error.
+                let given = bestEffort { try FileSystem.read(ExternalCertificate.bundleFile(kind, inventory, root: machine.paths.root)) }
+                all[index].isRequested = true
+                all[index].hasExternalUpdate = given != bestEffort { try FileSystem.read("\(directory)/\(kind.ca.bundle)") }
+                continue
+            }
             all[index].directory = outside
             do throws(ExternalCertificate.Refusal) {
                 let given = try ExternalCertificate(kind, me, inventory, root: machine.paths.root, now: machine.now)
@@ -125,6 +152,9 @@ package final class MemberCertificates {
             throw AgentError(.refused, "\(machine.name) is not in the inventory")
         }
         for kind in kinds where ExternalCertificate.directory(kind, inventory) != nil {
+            guard !hasIssuer(kind, inventory) else {
+                throw AgentError(.refused, "the issuer for the \(kind.ca.rawValue) CA on \(machine.name) needs spec.tls.renewal: hosts")
+            }
             try machine.perform { () throws(ExternalCertificate.Refusal) in
                 let given = try ExternalCertificate(kind, me, inventory, root: machine.paths.root, now: machine.now)
                 do throws(PKIError) { try given.write(kind, to: next) } catch { throw ExternalCertificate.Refusal(description: "\(error)") }
@@ -133,7 +163,7 @@ package final class MemberCertificates {
     }
 
     /// Nil unless the host has a member. Other hosts may have old certificates, which are not renewed.
-    private func memberInventory() -> Inventory? {
+    package func memberInventory() -> Inventory? {
         machine.knownRecord?.activeMembership?.member(named: machine.name) == nil ? nil : machine.renderedInventory
     }
 
@@ -146,7 +176,7 @@ package final class MemberCertificates {
         }
 
         var warning = CertificateExpiryWarning(
-            ages, renewsItself: leaves.allSatisfy { $0.isIssuedHere }, failure: failure?.reason, machine.name,
+            ages, renewsItself: leaves.allSatisfy(\.renewsItself), failure: failure?.reason, machine.name,
             given: Dictionary(uniqueKeysWithValues: leaves.compactMap { leaf in leaf.directory.map { (leaf.kind.rawValue, $0) } }))
         if warning.level == .good, let refusal = leaves.compactMap(\.refusal).first {
             (warning.level, warning.text) = (.warn, "externally issued certificates were rejected: \(refusal)")
@@ -161,6 +191,9 @@ package final class MemberCertificates {
     func describe(_ seen: inout AgentPB.ObserveResponse) {
         seen.clientTrustDigests = trustDigests(.client)
         seen.peerTrustDigests = trustDigests(.peer)
+        if let spareIssuerFailure, inventoryOfSpareWithIssuer() != nil {
+            (seen.renewal, seen.isRenewalFailing) = ("failed: \(spareIssuerFailure)", true)
+        }
         guard let inventory = memberInventory() else { return }
         let leaves = leaves(inventory)
         if leaves.isEmpty { return }
@@ -172,7 +205,7 @@ package final class MemberCertificates {
     /// Describes when the certificates will be renewed.
     private func renewalSchedule(_ leaves: [MemberCertificateState]) -> String {
         if leaves.allSatisfy({ $0.directory != nil }) { return "external" }
-        guard leaves.allSatisfy({ $0.isIssuedHere || $0.directory != nil }) else { return "manual: covey certs renew \(machine.name)" }
+        guard leaves.allSatisfy({ $0.renewsItself || $0.directory != nil }) else { return "manual: covey certs renew \(machine.name)" }
         let next = leaves.filter { $0.directory == nil }.map(\.begins).min() ?? machine.now
         return next > machine.now ? "automatically in \(CertificateExpiryWarning.span(next - machine.now))" : "automatically, now"
     }
@@ -187,7 +220,7 @@ package final class MemberCertificates {
     package func dueKinds() -> [CertificateKind] {
         guard let inventory = memberInventory(), let record = machine.knownRecord else { return [] }
         let (leaves, rules) = (leaves(inventory), RenewalRules(inventory, machine.name))
-        let own = leaves.filter(\.isIssuedHere)
+        let own = leaves.filter(\.renewsItself)
         let due = own.filter { $0.problem != nil || machine.now >= $0.begins }
         let arrived = leaves.filter(\.hasExternalUpdate)
         if due.isEmpty && arrived.isEmpty { failure = nil }
@@ -195,15 +228,20 @@ package final class MemberCertificates {
         if let failure, abs(machine.now - failure.time) < max(20, min(300, rules.lifetime / 50)) { return [] }
         let isBusy = record.openOperation != nil || !record.pauseReason.isEmpty
         func mayBegin(_ leaf: MemberCertificateState) -> Bool { rules.mayBegin(leaf.age, isBusy: isBusy) }
-        return ((due.contains(where: mayBegin) ? own : []) + arrived.filter(mayBegin)).map(\.kind)
+        // Certificates from the same source are renewed together.
+        func source(_ leaf: MemberCertificateState) -> CARole? { leaf.isRequested ? leaf.kind.ca : nil }
+        let sources = (due + arrived.filter(\.isRequested)).filter(mayBegin).map(source)
+        return (own.filter { sources.contains(source($0)) } + arrived.filter { !$0.isRequested && mayBegin($0) }).map(\.kind)
     }
 
     /// Replaces the certificates that are due, and returns nil if there are none. The caller must verify the ports and call `endRenewal`.
-    package func renewIfDue() throws(AgentError) -> PendingRenewal? {
-        let kinds = dueKinds()
-        guard !kinds.isEmpty, let inventory = memberInventory() else { return nil }
+    /// A certificate that has an issuer is replaced only if it is in `obtained`.
+    package func renewIfDue(obtained: [CertificateKind: ExternalCertificate] = [:]) throws(AgentError) -> PendingRenewal? {
+        guard let inventory = memberInventory() else { return nil }
+        let kinds = dueKinds().filter { obtained[$0] != nil || !hasIssuer($0, inventory) }
+        guard !kinds.isEmpty else { return nil }
         try recordRenewal(.intent, kinds.map(\.rawValue).joined(separator: ", "))
-        let serials = try prepare(kinds, inventory, mustBeFresh: true)
+        let serials = try prepare(kinds, inventory, obtained: obtained, mustBeFresh: true)
         let old = try machine.perform { try FileSystem.linkTarget(machine.paths.tls) }
         let pending = PendingRenewal(old: old, new: generations.newGenerationName(serials.values.min() ?? ""), serials: serials)
         try machine.writeDurably(Array(pending.json.text().utf8), to: machine.paths.pendingRenewalFile, mode: 0o600)
@@ -217,14 +255,15 @@ package final class MemberCertificates {
         leaves(inventory).allSatisfy { leaf in
             guard leaf.problem == nil else { return false }
             guard leaf.directory == nil else { return !leaf.hasExternalUpdate }
+            if leaf.isRequested { return leaf.age == .fresh && !leaf.hasExternalUpdate }
             return leaf.age == .fresh && intermediates.isInstalled(leaf.issuer, leaf.kind.ca)
         }
     }
 
     /// Replaces all certificates for an operation, whose coordinator verifies the ports. Returns the first serial number.
-    package func replaceAll(_ inventory: Inventory) throws(AgentError) -> String {
+    package func replaceAll(_ inventory: Inventory, obtained: [CertificateKind: ExternalCertificate]) throws(AgentError) -> String {
         let kinds = CertificateKind.inUse(inventory)
-        let serials = try prepare(kinds, inventory, mustBeFresh: false)
+        let serials = try prepare(kinds, inventory, obtained: obtained, mustBeFresh: false)
         let serial = kinds.first.flatMap { serials[$0.rawValue] } ?? ""
         try activate(machine.paths.renewedTLS, serial: serial)
         return serial
@@ -241,12 +280,15 @@ package final class MemberCertificates {
 
     /// Fills `renewedTLS` with new certificates of these kinds and copies of the others, and returns the new serial numbers by kind.
     /// `mustBeFresh` rejects a certificate that is already due, which would otherwise be renewed in a loop.
-    private func prepare(_ kinds: [CertificateKind], _ inventory: Inventory, mustBeFresh: Bool) throws(AgentError) -> [String: String] {
+    private func prepare(
+        _ kinds: [CertificateKind], _ inventory: Inventory, obtained: [CertificateKind: ExternalCertificate], mustBeFresh: Bool
+    ) throws(AgentError) -> [String: String] {
         let (me, current, next) = (try machine.entry(in: inventory), machine.paths.tls, machine.paths.renewedTLS)
         try machine.makeConfigurationDirectory()
         try generations.remove(next)
         try machine.perform { try FileSystem.makeDirectories(next, mode: 0o750) }
-        try importExternal(kinds, inventory, into: next)
+        try importExternal(kinds.filter { obtained[$0] == nil }, inventory, into: next)
+        try machine.perform { for kind in kinds { try obtained[kind]?.write(kind, to: next) } }
         var serials: [String: String] = [:]
         for kind in CertificateKind.inUse(inventory) {
             let (name, bundle) = (kind.rawValue, kind.ca.bundle)
@@ -262,6 +304,7 @@ package final class MemberCertificates {
                 var problem = kind.problem(chain, key, trusted: try Certificate.load("\(next)/\(bundle)"), me, inventory, now: machine.now)
                 let age = RenewalRules(inventory, me.name).age(chain[0].notBefore, chain[0].notAfter, now: machine.now)
                 if isIssued && mustBeFresh && age != .fresh { problem = problem ?? "would be due at once, because its CA expires" }
+                if obtained[kind] != nil && mustBeFresh && age != .fresh { problem = problem ?? "would be due at once" }
                 if let problem { throw PKIError.library(what: "the new certificate \(name)", reason: problem) }
                 serials[name] = Hexadecimal.encode(chain[0].serial)
             }
@@ -327,6 +370,11 @@ package final class MemberCertificates {
             return state
         }
     }
+}
+
+extension AgentPaths {
+    /// The path is fixed, so that no inventory can select what the agent runs.
+    package func issuerFile(_ role: CARole) -> String { "\(root)/etc/covey/\(role.rawValue)-issuer.json" }
 }
 
 extension CertificateKind {

@@ -49,12 +49,13 @@ package struct CertificateProvisioner: Sendable {
         guard inventory.renewsOnHosts || CARole.issuedByCovey(inventory).isEmpty else { return try await issueLeaves(hosts) }
         let renewed = try await installIntermediates(hosts)
         let view = await operation.observe(.hosts)
+        let mayCallIssuer = CARole.issuedByCovey(inventory) != CARole.inUse(inventory)
         try await hosts.concurrently { host in
             if let refusal = Self.clockRefusal(of: host, view, operation.environment) {
                 guard !isForced, !renewed.contains(host), Self.hasValidCertificates(host, view) else { throw refusal }
                 return
             }
-            try await operation.step("certificates", on: host, RPC.Agent.obtainCertificates, seconds: 30) {
+            try await operation.step("certificates", on: host, RPC.Agent.obtainCertificates, seconds: mayCallIssuer ? 120 : 30) {
                 AgentPB.ObtainCertificatesRequest(header: $0, isForced: isForced || renewed.contains(host))
             }
         }

@@ -181,6 +181,8 @@ extension ClusterReport {
                 let isClockWrong = abs(agent.wallClock / 1_000_000_000 - time) > RenewalRules.clockOffsetMax
                 let remedy = isClockWrong ? Remedy.synchronizeClock(host: name) : .renewCertificates(host: name)
                 worsen(.degraded, "\(name): certificate renewal \(agent.renewal)", remedy)
+            } else if agent.isRenewalFailing, inventory.hosts.contains(where: { $0.name == name && $0.role == .spare }) {
+                worsen(.degraded, "the spare \(name) cannot replace a member: its certificate request \(agent.renewal)")
             }
             if let serial = agent.agentCertificate?.serial, !isBusy, view.record?.revoked.contains(where: { $0.serial == serial }) == true {
                 worsen(.degraded, "the agent on \(name) has a revoked certificate, so other agents reject it", .enroll(host: name))

@@ -78,7 +78,9 @@ struct EvictionChecklist {
             if settings.isNone {
                 items.append("The \(role.rawValue) ports have no TLS, so only a firewall can keep \(name) out.")
             } else if settings.externalDirectory != nil {
-                items.append("The \(role.rawValue) certificates of \(name) are from an external CA, and still work. Revoke them there.")
+                items.append(
+                    "The \(role.rawValue) certificates of \(name) are from an external CA, and still work. Revoke them there, "
+                        + "and any credentials that \(name) has for an issuer.")
             } else if rotated.contains(role) {
                 if role == .client { items.append("Clients: the old CA is no longer trusted. Give each the new CA and a new certificate.") }
             } else if skipped.contains(role) {
