@@ -44,6 +44,7 @@ final class AgentDaemon {
     private let notifier = SystemdNotifier()
     private let metrics: AgentMetrics
     private let metricsServer: HTTPServer
+    private let webhookReceipts = WebhookReceiptPage()
     /// Nil if the status page is off.
     private let page: AgentStatusPage?
     private let supervisor: String
@@ -148,13 +149,8 @@ final class AgentDaemon {
         guard let address = try SocketAddress.listening(at: wanted) else {
             throw AgentError(.failed, "--metrics \(wanted): expected HOST:PORT or off")
         }
-        metricsServer.router.http = { [metrics, metricsServer] request, call, _ in
-            let isKnown = request.path == "/metrics" && request.method == "GET"
-            metricsServer.respond(
-                call, status: isKnown ? 200 : 404,
-                headers: [("Content-Type", isKnown ? AgentMetrics.contentType : "text/plain; charset=utf-8")],
-                body: Array((isKnown ? metrics.text : "see /metrics\n").utf8))
-        }
+        let endpoint = MetricsEndpoint(loop, metricsServer, metrics, webhookReceipts)
+        metricsServer.router.http = { request, call, _ in endpoint.handle(call, method: request.method, target: request.target) }
         metricsListener = try Listener(
             address, loop: loop, freeDescriptor: { [metricsServer] in HTTPServer.evictConnections(in: [metricsServer], for: $0) }
         ) {
@@ -172,6 +168,8 @@ final class AgentDaemon {
         let reporter = StatusReporter(agent: agent, metrics: metrics, http: MemberHTTPClient(lazilyOn: loop, .none), notifier: notifier)
         Task { await monitor.run() }
         Task { await reporter.run() }
+        let webhook = WebhookNotifier(loop, agent, metrics, webhookReceipts, host: host.name, root: paths.root)
+        Task { await webhook.run() }
         Task { await RecordGossip(agent: agent, transport: transport).run() }
         Task { await MemberCertificateRenewal(agent: agent, transport: transport).run() }
         let healing = SelfHealing(agent, host, transport, signatures, usesSystemd: supervisor == "systemd")

@@ -27,6 +27,18 @@ struct ClusterObservation: Sendable {
     var backup: BackupAge?
     /// The file system with the data of this host's member.
     var disk: DiskCapacity?
+    /// The loopback port with the member's metrics.
+    var metricsPort: Int?
+    /// The problems that the other members' hosts publish.
+    var peerFindings: [HealthProblem] = []
+
+    static let alarmNames = ["NOSPACE", "CORRUPT"]
+
+    /// The alarms that any member reports.
+    var alarms: [String] {
+        let errors = (report?.rows ?? []).flatMap { $0.view?.facts?.errors ?? [] }
+        return Self.alarmNames.filter { name in errors.contains { $0.contains("alarm:" + name) } }
+    }
 
     /// For STATUS=.
     var text: String {
@@ -46,6 +58,8 @@ final class AgentMetrics: Sendable {
     private final class Values: Sendable {
         let observation = Mutex<ClusterObservation?>(nil)
         let agentCertificateLeft = Mutex<Int64>(0)
+        let hasMemberMetrics = Mutex(false)
+        let isWebhookFailing = Mutex(false)
         var observations: [ClusterObservation] { observation.withLock { $0.map { [$0] } ?? [] } }
     }
 
@@ -71,11 +85,14 @@ final class AgentMetrics: Sendable {
         declareMember()
         declareBackups()
         declareOperation()
+        declareMonitoring()
     }
 
     /// Nil if the host has no member.
     func record(_ observed: ClusterObservation?) { values.observation.withLock { $0 = observed } }
     func recordAgentCertificate(secondsLeft: Int64) { values.agentCertificateLeft.withLock { $0 = secondsLeft } }
+    func recordMemberScrape(succeeded: Bool) { values.hasMemberMetrics.withLock { $0 = succeeded } }
+    func recordWebhook(isFailing: Bool) { values.isWebhookFailing.withLock { $0 = isFailing } }
     var observation: ClusterObservation? { values.observations.first }
 
     var text: String { String(decoding: registry.exposition(), as: UTF8.self) }
@@ -105,6 +122,13 @@ final class AgentMetrics: Sendable {
             $0.report.map { Double($0.tolerance) }
         }
         each("covey_cluster_has_leader", "1 if the cluster has a healthy leader.") { $0.report.map { $0.leader == nil ? 0 : 1 } }
+        registry.read("covey_cluster_alarm", "1 while a member reports the labeled alarm.") { [values] in
+            values.observations.flatMap { observed in
+                ClusterObservation.alarmNames.map {
+                    .init(observed.alarms.contains($0) ? 1 : 0, [("cluster", observed.cluster), ("alarm", $0)])
+                }
+            }
+        }
         each("covey_cluster_differences", "Number of differences between the cluster and its inventory.") {
             $0.report.map { Double($0.drift.count) }
         }
@@ -159,6 +183,15 @@ final class AgentMetrics: Sendable {
                         : nil
                 }
             }
+        }
+    }
+
+    private func declareMonitoring() {
+        each("covey_member_metrics_up", "1 if the agent's last request for its member's metrics succeeded.") { [values] _ in
+            values.hasMemberMetrics.withLock { $0 ? 1 : 0 }
+        }
+        each("covey_webhook_failing", "1 if this host's webhook file is invalid, or its last delivery failed.") { [values] _ in
+            values.isWebhookFailing.withLock { $0 ? 1 : 0 }
         }
     }
 

@@ -115,6 +115,8 @@ struct ClusterMonitor: Sendable {
         await http.resetConnections()
         var observation = local.observation
         observation.report = report
+        observation.metricsPort = local.inventory.hosts.first { $0.name == name }?.metricsPort
+        observation.peerFindings = await pages.values.flatMap(\.findings)
         metrics.record(observation)
         _ = await withPage { [observation] in
             $0.update(observation, counters, HostFindingMessages(name, local.seen), audit: local.audit, at: Clock.monotonic())

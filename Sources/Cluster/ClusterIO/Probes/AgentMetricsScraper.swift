@@ -4,6 +4,8 @@ import Inventory
 import Planner
 
 package enum AgentMetricsScraper {
+    /// Without the member's metrics, so that a member that hangs does not hide its host's findings.
+    package static let target = "/metrics?member=false"
     private static let timeoutSeconds: UInt64 = 2
 
     /// The findings of the agent on this machine; nil if it serves no status page.
@@ -24,7 +26,7 @@ package enum AgentMetricsScraper {
             for host in hosts {
                 group.addTask {
                     let response = await memberHTTP.send(
-                        host.address, HostMetrics.port, "/metrics", isTLS: false, timeoutSeconds: timeoutSeconds)
+                        host.address, HostMetrics.port, target, isTLS: false, timeoutSeconds: timeoutSeconds)
                     guard case .success(let page) = response, page.status == 200 else { return (host.name, nil) }
                     return (host.name, HostMetrics(String(decoding: page.body, as: UTF8.self), of: cluster))
                 }
