@@ -100,9 +100,9 @@ def test_help_lists_every_command_with_examples_that_exist(binary):
     pages = subprocess.run([binary, "man"], stdout=subprocess.PIPE, text=True, check=True).stdout.split()
     commands = {page[len("covey-"):-2] for page in pages if page.startswith("covey-")}
     overview = help_text(binary)
-    assert commands <= set(re.findall(r"^  ([a-z]+)  ", overview, re.M))
+    assert commands <= set(re.findall(r"^  ([a-z][-a-z]*)  ", overview, re.M))
     assert max(map(len, overview.splitlines())) <= 80
-    for command in sorted(set(re.findall(r"^  ([a-z]+)  ", overview, re.M)) - {"help"}):
+    for command in sorted(set(re.findall(r"^  ([a-z][-a-z]*)  ", overview, re.M)) - {"help"}):
         listed = help_text(binary, command).partition("\nCommands:\n")[2].partition("\n\n")[0]
         for path in [[command]] + [[command, name] for name in re.findall(r"^  (\S+)", listed, re.M)]:
             text = help_text(binary, *path)

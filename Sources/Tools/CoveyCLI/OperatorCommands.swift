@@ -37,7 +37,7 @@ package enum OperatorCommands {
         .group(
             "artifact", "sign and verify release binaries, and list the installed releases",
             [.makeSigningKey, .signBinary, .verifyBinary, .listReleases]),
-        .preflight, .doctor,
+        .preflight, .doctor, .supportBundle, .scrapeConfig,
         .group("op", "list, show, resume and abort operations", [.listOperations, .showOperation, .resumeOperation, .abortOperation]),
         .group(
             "recover", "recover from quorum loss (disaster recovery)",

@@ -19,6 +19,10 @@ enum Help {
           ui            show the status page in a browser
           audit         show who changed the cluster, and when
 
+        Monitor and report:
+          scrape-config   print the scrape configuration for Prometheus
+          support-bundle  gather what a bug report needs
+
         Use the data:
           ctl           read and write keys, with the commands of etcdctl
           du            show the space used by each key prefix
@@ -106,6 +110,8 @@ enum Help {
         status --watch
         status --context staging -o json
         doctor
+        scrape-config > prometheus.yml
+        support-bundle --output-file report.json
         top --keys
         ui
         audit --last 20

@@ -14,8 +14,21 @@ extension Subcommand {
         Command("doctor", CommonOptions.inventory, "diagnose problems and show how to repair them", options: CommonOptions.standard)
     ) { command in
         let observer = ClusterObserver(command.file, command.directory)
-        guard observer.isOnHost else { return command.run { command, session in await command.diagnose(session) } }
+        guard observer.isOnHost else {
+            return command.run { command, session in
+                command.printOutcome(await Doctor.checks(command, session, session.reader.observe(.full)))
+            }
+        }
         return command.reportingFailureSync { () throws(OperationError) in try command.diagnoseFromHost(observer) }
+    }
+}
+
+enum Doctor {
+    /// The network comes first, because it explains why other checks fail.
+    static func checks(_ command: ClusterCommand, _ session: OperatorSession, _ view: ClusterView) async -> [(
+        host: String, check: AgentPB.Check
+    )] {
+        await NetworkChecks.run(session, view) + command.diagnose(session, view)
     }
 }
 
@@ -65,8 +78,7 @@ extension ClusterCommand {
             remedy: remedy, otherwise: report.level == .degraded ? .warn : .fail)
     }
 
-    fileprivate func diagnose(_ session: OperatorSession) async -> Int32 {
-        let view = await session.reader.observe(.full)
+    fileprivate func diagnose(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
         let now = session.runtime.now
         var found = await checks(session, view)
         if view.ledger != nil {
@@ -91,7 +103,7 @@ extension ClusterCommand {
             if let check = identityCheck(host, agent, now) { found.append((host, check)) }
             found += hostChecks(host, agent).map { (host, $0) }
         }
-        return printOutcome(found)
+        return found
     }
 
     private func memberChecks(_ member: Ledger.Member, _ view: ClusterView) -> [AgentPB.Check] {
