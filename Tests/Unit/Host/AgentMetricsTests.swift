@@ -97,6 +97,7 @@ import Testing
         // A metric with labels is exposed only once it has a child.
         _ = server.covey.refusedWritesTotal.child(["log"])
         _ = server.network.peerReceivedBytesTotal.child(["a"])
+        _ = server.network.activePeers.child(["a", "b"])
         _ = server.network.peerSentBytesTotal.child(["a"])
         _ = server.network.peerRoundTripTimeSeconds.child(["a"])
         for family in [server.covey.prefixGrowthBytes, server.covey.prefixWrittenBytes] { _ = family.child(["/a/"]) }
@@ -105,13 +106,13 @@ import Testing
         var expressions: [Substring] = []
         for name in ["covey-alerts.yaml", "grafana/covey-members.json", "grafana/covey-cluster.json"] {
             let text = String(decoding: try FileSystem.read("\(ExternalTools.root)/Templates/\(name)"), as: UTF8.self)
-            let found = text.split(separator: "\n").filter { $0.contains("expr:") || $0.contains("\"expr\":") }
+            let found = text.split(separator: "\n").filter { name.hasSuffix(".yaml") || $0.contains("\"expr\":") }
             #expect(found.count >= 12, "\(name)")
             expressions += found
         }
         var named: Set<Substring> = []
         for expression in expressions {
-            for word in expression.split(whereSeparator: { !($0.isLetter || $0.isNumber || $0 == "_") })
+            for word in expression.split(whereSeparator: { !($0.isLetter || $0.isNumber || $0 == "_" || $0 == ":") })
             where word.hasPrefix("covey_") || word.hasPrefix("etcd_") {
                 named.insert(word.hasSuffix("_bucket") ? word.dropLast(7) : word)
             }

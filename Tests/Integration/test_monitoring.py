@@ -1,0 +1,151 @@
+"""Scraping, alerts, the webhook, doctor and the support bundle, with real agents. The manual tests take minutes."""
+
+import http.server
+import json
+import os
+import re
+import shutil
+import signal
+import threading
+
+import pytest
+
+from harness import cleanup
+from harness.agents import AGENT_METRICS_PORT, Deployment, until
+from harness.prometheus import PROMTOOL, Prometheus, get
+
+
+def metrics(host, query=""):
+    return get("http://%s:%d/metrics%s" % (host.address, AGENT_METRICS_PORT, query))
+
+
+class Receiver:
+    """The webhook of all hosts. It refuses the messages of those in `refused`."""
+
+    def __init__(self, hosts):
+        self.messages, self.refused = messages, refused = [], set()
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_POST(self):
+                message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+                print(message)
+                is_refused = message["host"] in refused
+                if not is_refused:
+                    messages.append(message)
+                self.send_response(503 if is_refused else 204)
+                self.end_headers()
+
+        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        cleanup.defer(server.shutdown)
+        for host in hosts:
+            file = host.root / "etc/covey/webhook.url"
+            file.touch(0o600)
+            file.write_text("http://127.0.0.1:%d/confidential\n" % server.server_port)
+
+    def matching(self, **fields):
+        return [message for message in self.messages if fields.items() <= message.items()]
+
+    def wait_for(self, **fields):
+        return until(lambda: self.matching(**fields), "no message with %s" % fields, lambda: self.messages, seconds=180)[0]
+
+
+@pytest.fixture(autouse=True)
+def without_proxy(monkeypatch):
+    monkeypatch.setenv("no_proxy", "*")
+
+
+def test_monitoring_reveals_no_data_and_works_without_a_quorum(env, directory):
+    cluster = Deployment(env, directory, server="{accessLog: writes, accessLogPrefixes: /confidential/}").bootstrap()
+    operator, n1, n2, n3 = cluster.operator, *cluster.voters
+    operator.run("covey", "quota", "set", "/confidential/", "1MiB")
+    operator.ctl("put", "/confidential/key", "confidential")
+    until(lambda: "confidential" in get("http://127.0.0.1:%d/metrics" % n3.ports["metrics"]), "the member names no prefix")
+    page = until(lambda: "\netcd_server_has_leader " in (text := metrics(n3)) and text, "the member's metrics are missing")
+    families = re.findall(r"(?m)^# TYPE (\S+)", page)
+    assert "covey_cluster_health" in families and len(families) == len(set(families))
+    assert "confidential" not in page and "prefix=" not in page
+    assert "etcd_server" not in metrics(n3, "?member=false")
+    (cluster.directory / "prometheus.yml").write_text(operator.covey("scrape-config").stdout)
+    operator.run(PROMTOOL, "check", "config", cluster.directory / "prometheus.yml")
+
+    operator.covey("pause", "--reason", "confidential")
+    n1.kill()
+    n2.kill()
+    receiver = Receiver(cluster.hosts)
+    assert "n1, n2" in operator.covey("support-bundle")
+    text = (operator.directory / "covey-support.json").read_text()
+    assert "confidential" not in text and "BEGIN" not in text
+    bundle = json.loads(text)
+    assert bundle["hosts"]["n1"]["error"] and bundle["hosts"]["n3"]["steps"][0]["step"]
+    assert any(line.startswith("etcd_server_has_leader") for line in bundle["hosts"]["n3"]["metrics"])
+    assert {"n1", "n2"} <= {check["host"] for check in bundle["checks"] if check["name"] == "network.agent"}
+    assert receiver.wait_for(level="NO-QUORUM")["host"] == "n3"
+
+
+@pytest.mark.manual
+def test_webhook_sends_each_event_once(env, directory):
+    cluster = Deployment(env, directory, auth="{enabled: true}")
+    operator, n1 = cluster.operator, cluster.n1
+    operator.edit("name: main", "name: main, generation: 1")
+    cluster.bootstrap()
+    receiver = Receiver(cluster.hosts)
+
+    def expect_once(key, **fields):
+        message = receiver.wait_for(**fields)
+        urls = ["http://%s:%d/webhook-receipts" % (host.address, AGENT_METRICS_PORT) for host in cluster.voters if host.agent]
+        until(lambda: all(key in get(url) for url in urls), "a host still has the event queued")
+        assert receiver.matching(**fields) == [message]
+        return message
+
+    expect_once("HEALTHY", level="HEALTHY")
+    receiver.refused.add("n1")
+    cluster.n3.kill()
+    assert expect_once("AT-RISK", level="AT-RISK")["host"] == "n2"
+    assert 'covey_webhook_failing{cluster="main"} 1' in metrics(n1)
+    assert "status 503" in n1.agent.output and "confidential" not in n1.agent.output
+
+    receiver.refused.clear()
+    cluster.n3.start()
+    operator.wait_until_healthy()
+    operator.edit("generation: 1", "generation: 2")
+    operator.edit("64MiB", "96MiB")
+    for host in cluster.hosts:
+        shutil.copy(operator.file, host.root / "etc/covey/inventory.yaml")
+    expect_once(" done", kind="converge", state="done")
+
+
+def fill_quota(cluster):
+    script = "for i in $(seq 200); do head -c 1000000 /dev/zero | covey ctl --command-timeout=20s put big/$i || break; done"
+    assert "space exceeded" in cluster.operator.run("sh", "-c", script)
+
+
+# Each step is a failure and the alert that names it.
+DRILLS = {
+    "agent": [(lambda cluster: cluster.n1.agent.send(signal.SIGSTOP), "CoveyAgentDown")],
+    "hung_member": [(lambda cluster: os.kill(cluster.n1.server_pid(), signal.SIGSTOP), "CoveyToleranceZero")],
+    "data": [(lambda cluster: cluster.n1.lose_data(), "CoveyMemberAtRisk")],
+    "quota": [(fill_quota, "CoveyAlarm")],
+    "all_hosts": [(lambda cluster: [host.kill() for host in cluster.voters], "CoveyClusterUnreachable")],
+    "host_by_host": [
+        (lambda cluster: cluster.n1.kill(), "CoveyToleranceZero"), (lambda cluster: cluster.n2.kill(), "CoveyNoQuorum"),
+        (lambda cluster: cluster.n3.kill(), "CoveyNoQuorum")],
+}
+
+
+@pytest.mark.manual
+@pytest.mark.parametrize("drill", DRILLS)
+def test_failure_fires_its_alert_and_no_other_page(env, directory, drill):
+    cluster = Deployment(env, directory, auth="{enabled: true}").bootstrap()
+    prometheus = Prometheus(cluster.directory, cluster.operator.covey("scrape-config").stdout)
+    until(lambda: len(prometheus.query("etcd_server_has_leader == 1 and covey_cluster_health == 0")) == 3, "the cluster is not healthy")
+    for fail, alert in DRILLS[drill]:
+        fail(cluster)
+        dead = sum(not host.agent for host in cluster.hosts)
+        until(lambda: len(prometheus.query("max_over_time(up[15s]) == 0")) >= dead, "dead hosts are still up")
+        until(
+            lambda: alert in prometheus.alerts('ALERTS{alertstate="firing"}')
+            and prometheus.alerts('ALERTS{severity="critical"}') in ([], [alert]),
+            "%s is not the only page" % alert, lambda: prometheus.query("ALERTS"), seconds=120)
+    pages = prometheus.alerts('count_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])')
+    assert pages == sorted({alert for _, alert in DRILLS[drill]} - {"CoveyAgentDown"})
