@@ -110,7 +110,7 @@ def unroff(line):
 
 def manual_page(binary, name):
     """Converts the roff subset that `covey man` writes."""
-    title = name.rsplit(".", 1)[0].replace("-", " ")
+    title = name.rsplit(".", 1)[0].replace("-", " ", 1)
     yield f"## {title}"
     section, options = "", []
     for request, argument, body in re.findall(r"^\.(\w+) ?(.*)\n((?:[^.\n].*\n|\n)*)", run(binary, "man", name) + ".TH\n", re.M):
