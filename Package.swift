@@ -196,7 +196,7 @@ let package = Package(
                 "AgentProtocol", "ClusterIO", "Crypto", "Digest", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner",
                 "Primitives", "Protobuf", "TLS", "Transport",
             ],
-            resources: [.embedInCode("Page/page.html"), .embedInCode("Page/page.css"), .embedInCode("Page/page.js")]),
+            resources: ["page.html", "page.css", "elements.js", "charts.js", "queries.js", "page.js"].map { .embedInCode("Page/" + $0) }),
 
         // Tools
         module(

@@ -7,13 +7,12 @@ import Operations
 import Planner
 
 package struct MetricsSampler: Sendable {
-    private let file: PlotHistoryFile?
+    private let directory: ConsoleHistoryDirectory
     private var live = RateTracker()
     private var slow = RateTracker()
     private var lastPoint: UInt64 = 0
 
-    /// `file`: nil to save nothing.
-    package init(_ file: PlotHistoryFile?) { self.file = file }
+    package init(_ directory: ConsoleHistoryDirectory) { self.directory = directory }
 
     /// Unreachable members are missing from the result.
     package static func scrape(_ hosts: [Inventory.Host], _ memberHTTP: MemberHTTPClient) async -> [String: MemberCounters] {
@@ -29,16 +28,17 @@ package struct MetricsSampler: Sendable {
     /// Whether the plots need another point.
     package func isDue(at now: UInt64) -> Bool { lastPoint == 0 || now &- lastPoint >= UInt64(PlotHistoryFile.interval) * 1_000_000_000 }
 
-    /// Records a scrape and returns the new rates. `now`: monotonic nanoseconds; `time`: seconds since 1970. The returned `point` is nil
+    /// Records a scrape and returns the new rates. `now`: monotonic nanoseconds; `time`: seconds since 1970. `points` is empty
     /// unless a plot point is due.
     package mutating func record(
         _ counts: [String: MemberCounters], at now: UInt64, time: Int64
-    ) -> (rates: [String: MemberRates], point: ClusterRates?) {
+    ) -> (rates: [String: MemberRates], points: [String: ClusterRates]) {
         let rates = live.record(counts, at: now)
-        guard isDue(at: now), !counts.isEmpty else { return (rates, nil) }
+        guard isDue(at: now), !counts.isEmpty else { return (rates, [:]) }
         lastPoint = now
-        let point = ClusterRates(slow.record(counts, at: now), time: time)
-        if let point { file?.add(point) }
-        return (rates, point)
+        var points: [String: ClusterRates] = [:]
+        for (member, rates) in slow.record(counts, at: now) { points[member] = ClusterRates([member: rates], time: time) }
+        directory.add(points)
+        return (rates, points)
     }
 }

@@ -1,4 +1,4 @@
-// Stores the last day of a cluster's plots in a fixed-size ring file. There is a record every twenty seconds, at an offset derived from its
+// Stores the last day of a member's plots in a fixed-size ring file. There is a record every twenty seconds, at an offset derived from its
 // time. Reading skips records that are stale, torn or invalid. The file is never synced; after a power failure the plots have a gap.
 
 import Crypto
@@ -11,7 +11,7 @@ package struct PlotHistoryFile: Sendable {
     package static let interval: Int64 = 20
     private static let places: Int64 = 86_400 / interval
     /// The number of points that the page shows.
-    package static let pointsShown = 6 * 180
+    package static let pointsShown = Int(places)
 
     let path: String
 
@@ -24,7 +24,7 @@ package struct PlotHistoryFile: Sendable {
         bestEffort { try DiskFile(opening: path, O_WRONLY | O_CREAT | O_NOFOLLOW).write(record, record.indices, at: Int(place)) }
     }
 
-    /// The points of the last hours, the oldest first. `now`: seconds since 1970.
+    /// The points of the last day, the oldest first. `now`: seconds since 1970.
     package func read(now: Int64) -> [ClusterRates] {
         // There is no file before the first point. An unreadable one only leaves the plots empty.
         guard let bytes = bestEffort({ try FileSystem.read(path) }) else { return [] }

@@ -1,7 +1,7 @@
 // Authorizes every request for the status page. There are three modes:
 //
 //     local          any client, but only with a loopback Host header, which prevents DNS rebinding
-//     link           the first browser to open a one-time link, which then gets a session cookie
+//     link           the first browser to open a one-time link, which then gets a session cookie and a token
 //     certificate    clients with a certificate that the host accepts
 
 import Crypto
@@ -21,8 +21,8 @@ package final class StatusPageAccess {
     enum Verdict: Equatable {
         case allowed
         case refused(Int, String)
-        /// The browser opened the one-time link. It authenticates with this cookie from now on.
-        case newSession(cookie: String)
+        /// The browser opened the one-time link. It authenticates with this cookie and token from now on.
+        case newSession(cookie: String, token: String)
     }
 
     static let linkPath = "/open"
@@ -33,6 +33,9 @@ package final class StatusPageAccess {
     /// The secret in the link; nil after the link was opened.
     private var ticket: [UInt8]?
     private var session: [UInt8]?
+    /// Browsers send the cookie to every port of this machine, including those of other users. The page keeps this second secret in storage
+    /// that only its own origin can read.
+    private let token = Hexadecimal.encode(SecureRandom.bytes(24))
     private let madeAt: UInt64
 
     /// `port`: the port of the page. The cookie's name contains it, because browsers do not separate cookies by port.
@@ -49,13 +52,20 @@ package final class StatusPageAccess {
         return ticket.map { "\(base)\(Self.linkPath)?ticket=\(String(decoding: $0, as: UTF8.self))" } ?? base + "/"
     }
 
+    /// Whether only the person who started this process is admitted.
+    var isPersonal: Bool { if case .link = rule { true } else { false } }
+
     func authorize(_ request: HTTPRequest, _ peer: PeerIdentity, now: UInt64) -> Verdict {
         if case .certificate(let objection) = rule { return objection(peer).map { .refused(403, $0) } ?? .allowed }
         guard let host = request.header("host"), Self.isThisMachine(host) else {
             return .refused(421, "this page is only served locally; open it as http://127.0.0.1:\(port)/")
         }
         guard case .link = rule else { return .allowed }
-        if let session, ConstantTimeComparison.equal(session, cookie(request)) { return .allowed }
+        if let session, ConstantTimeComparison.equal(session, cookie(request)) {
+            let hasToken = ConstantTimeComparison.equal(Array(token.utf8), Array((request.queryValues("token").first ?? "").utf8))
+            // These two paths return no data.
+            if hasToken || request.path == "/" || request.path == Self.linkPath { return .allowed }
+        }
         guard request.path == Self.linkPath else {
             return .refused(403, "open this page with the link that `covey ui` prints; it works once")
         }
@@ -65,7 +75,7 @@ package final class StatusPageAccess {
         ticket = nil
         let made = Hexadecimal.encode(SecureRandom.bytes(24))
         session = Array(made.utf8)
-        return .newSession(cookie: "\(cookieName)=\(made); HttpOnly; SameSite=Lax; Path=/")
+        return .newSession(cookie: "\(cookieName)=\(made); HttpOnly; SameSite=Lax; Path=/", token: token)
     }
 
     private var cookieName: String { "covey-\(port)" }

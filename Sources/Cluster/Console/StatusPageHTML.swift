@@ -12,7 +12,9 @@ enum StatusPageHTML {
     }()
 
     private static let style = String(decoding: PackageResources.page_css, as: UTF8.self)
-    private static let script = String(decoding: PackageResources.page_js, as: UTF8.self)
+    private static let script = [
+        PackageResources.elements_js, PackageResources.charts_js, PackageResources.queries_js, PackageResources.page_js,
+    ].map { String(decoding: $0, as: UTF8.self) }.joined()
 
     static let headers: [(name: String, value: String)] = [
         ("Content-Type", "text/html; charset=utf-8"), ("Content-Security-Policy", policy),
@@ -21,12 +23,12 @@ enum StatusPageHTML {
     /// The headers of all responses.
     static let common: [(name: String, value: String)] = [
         ("Cache-Control", "no-store"), ("X-Content-Type-Options", "nosniff"), ("Referrer-Policy", "no-referrer"),
-        ("X-Frame-Options", "DENY"), ("Cross-Origin-Resource-Policy", "same-origin"),
+        ("X-Frame-Options", "DENY"), ("Cross-Origin-Resource-Policy", "same-origin"), ("Cross-Origin-Opener-Policy", "same-origin"),
     ]
 
     private static let policy =
         "default-src 'none'; connect-src 'self'; img-src data:; style-src \(source(style)); script-src \(source(script)); "
-        + "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+        + "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 
     private static func source(_ text: String) -> String { "'sha256-\(Base64.encode(SHA256Digest.hash(Array(text.utf8))))'" }
 }

@@ -9,6 +9,9 @@ import Protobuf
 package struct StatusPageModel: Sendable, Equatable {
     package var report: ClusterReport
     package var rates: [String: MemberRates] = [:]
+    /// The latest metrics of each member, which include its storage quota.
+    package var counters: [String: MemberCounters] = [:]
+    package var timeline = EventTimeline()
     /// The key prefixes with the most writes and growth in the last hour.
     package var prefixes: [TopPrefix] = []
     /// Why `prefixes` is empty.
@@ -59,6 +62,8 @@ package struct StatusPageModel: Sendable, Equatable {
         var members: [JSONValue.Member] = [
             .init("source", .string(source)), .init("status", report.json),
             .init("rates", .object(rates.sorted { $0.key < $1.key }.map { .init($0.key, Self.json($0.value)) })),
+            .init("quotas", .object(counters.sorted { $0.key < $1.key }.map { .init($0.key, Self.quota($0.value)) })),
+            .init("timeline", timeline.json),
             .init("prefixes", .array(prefixes.prefix(Self.prefixesShown).map(\.json))),
             .init("audit", .array(audit.filter { $0["phase"]?.string != "intent" }.suffix(Self.auditShown).map(Self.record))),
         ]
@@ -69,11 +74,17 @@ package struct StatusPageModel: Sendable, Equatable {
         return .object(members)
     }
 
+    /// etcd compares the size of its file with the quota, and Covey the part that is in use.
+    private static func quota(_ member: MemberCounters) -> JSONValue {
+        .object([.init("bytes", .number(short(member.quotaBytes))), .init("countsFreePages", .bool(!member.isCovey))])
+    }
+
     private static func json(_ rates: MemberRates) -> JSONValue {
         func number(_ value: Double?) -> JSONValue { value.map { .number(short($0)) } ?? .null }
         return .object([
             .init("writes", number(rates.writes)), .init("reads", number(rates.reads)), .init("writeTime", number(rates.writeTime)),
             .init("syncTime", number(rates.syncTime)), .init("memory", number(rates.memoryBytes)),
+            .init("watchers", number(rates.watchers)),
         ])
     }
 

@@ -4,6 +4,7 @@
 //     GET /              the page
 //     GET /events        the current state and the plot history, followed by each change
 //     GET /status.json   the current state, for scripts
+//     GET /query/NAME    a `ConsoleQuery`; only in `covey ui`
 
 import HTTP1
 import JSON
@@ -22,13 +23,19 @@ package final class StatusPageServer {
     /// The keep-alive interval. Proxies and browsers close idle connections.
     private static let keepAliveInterval: UInt64 = 10_000_000_000
 
+    private static let queriesMax = 6
+
+    /// Used only for a viewer who was admitted by a link.
+    package var queryHandler: ConsoleQuery.Handler?
+    private var runningQueries = 0
     private let loop: EventLoop
     private let server: HTTPServer
     private var access: StatusPageAccess?
     private var listener: Listener?
     private var viewers: [Viewer] = []
     private var state: [UInt8]
-    private var plots: [String: [ClusterRates]] = [:]
+    /// The records of each member's points, which the page decodes.
+    private var plots: [String: [UInt8]] = [:]
 
     package init(_ loop: EventLoop) {
         self.loop = loop
@@ -75,32 +82,21 @@ package final class StatusPageServer {
         for viewer in viewers { send("state", state, viewer) }
     }
 
-    /// Shows the plots of the last hours. `points`: oldest first.
-    package func show(plots points: [ClusterRates], of cluster: String) {
-        plots[cluster] = points
-        for viewer in viewers { send("plots", plotsText(cluster, points), viewer) }
+    /// Replaces the plots. `points`: by member, oldest first.
+    package func show(plots points: [String: [ClusterRates]]) {
+        plots = points.mapValues { $0.flatMap(\.record) }
+        for viewer in viewers { send("plots", Self.text(plots), viewer) }
     }
 
-    package func add(_ point: ClusterRates, to cluster: String) {
-        plots[cluster, default: []].append(point)
-        if let count = plots[cluster]?.count, count > PlotHistoryFile.pointsShown {
-            plots[cluster]?.removeFirst(count - PlotHistoryFile.pointsShown)
-        }
-        for viewer in viewers { send("point", plotsText(cluster, [point]), viewer) }
+    package func add(_ points: [String: ClusterRates]) {
+        guard !points.isEmpty else { return }
+        let (records, bytesMax) = (points.mapValues(\.record), PlotHistoryFile.pointsShown * ClusterRates.recordBytes)
+        plots.merge(records) { Array(($0 + $1).suffix(bytesMax)) }
+        for viewer in viewers { send("point", Self.text(records), viewer) }
     }
 
-    /// Sends the points column by column, which takes a few kilobytes instead of a hundred.
-    private func plotsText(_ cluster: String, _ points: [ClusterRates]) -> [UInt8] {
-        func column(_ name: String, _ value: (ClusterRates) -> Float) -> JSONValue.Member {
-            // Three significant digits are enough for the resolution of a plot.
-            .init(name, .array(points.map { .number(StatusPageModel.short(Double(value($0)))) }))
-        }
-        let json = JSONValue.object([
-            .init("cluster", .string(cluster)), .init("time", .array(points.map { .number($0.time) })),
-            column("writes", \.writes), column("reads", \.reads), column("writeTime", \.writeTime), column("syncTime", \.syncTime),
-            column("storeBytes", \.storeBytes), column("leaderChanges", \.leaderChanges),
-        ])
-        return Array(json.text().utf8)
+    private static func text(_ records: [String: [UInt8]]) -> [UInt8] {
+        Array(JSONValue.object(records.map { .init($0.key, .string(Base64.encode($0.value))) }).text().utf8)
     }
 
     // MARK: Responses
@@ -121,8 +117,8 @@ package final class StatusPageServer {
         guard let access else { return }
         switch access.authorize(request, peer, now: loop.now) {
         case .refused(let status, let reason): return refuse(call, status, reason)
-        case .newSession(let cookie):
-            let headers = StatusPageHTML.common + [(name: "Location", value: "/"), (name: "Set-Cookie", value: cookie)]
+        case .newSession(let cookie, let token):
+            let headers = StatusPageHTML.common + [(name: "Location", value: "/#token=" + token), (name: "Set-Cookie", value: cookie)]
             return server.respond(call, status: 303, headers: headers, body: [])
         case .allowed: break
         }
@@ -133,10 +129,31 @@ package final class StatusPageServer {
             server.respond(
                 call, status: 200, headers: StatusPageHTML.common + [(name: "Content-Type", value: "application/json")], body: state)
         case "/events" where request.method == "GET": follow(call)
+        case let path where path.hasPrefix(ConsoleQuery.pathPrefix):
+            guard access.isPersonal, let queryHandler else { return refuse(call, 403, "this needs your own identity; run: covey ui") }
+            run(request, call, queryHandler)
         // A browser that already has a session opened the one-time link again, so redirect it to the page.
         case StatusPageAccess.linkPath:
             server.respond(call, status: 303, headers: StatusPageHTML.common + [(name: "Location", value: "/")], body: [])
         default: refuse(call, 404, "not found; the available paths are /, /events and /status.json")
+        }
+    }
+
+    private func run(_ request: HTTPRequest, _ call: ServerCall, _ handler: @escaping ConsoleQuery.Handler) {
+        guard let query = ConsoleQuery(request) else { return refuse(call, 400, "invalid query") }
+        guard runningQueries < Self.queriesMax else { return refuse(call, 429, "too many queries are running; try again") }
+        runningQueries += 1
+        let (mailbox, bound) = (loop.mailbox, EventLoopBound((page: self, call: call)))
+        Task {
+            let json: JSONValue
+            do { json = try await handler(query) } catch { json = .object([.init("error", .string("\(error)"))]) }
+            let body = Array(json.text().utf8)
+            mailbox.post {
+                let (page, call) = bound.value
+                page.runningQueries -= 1
+                let headers = StatusPageHTML.common + [(name: "Content-Type", value: "application/json")]
+                page.server.respond(call, status: 200, headers: headers, body: body)
+            }
         }
     }
 
@@ -152,7 +169,7 @@ package final class StatusPageServer {
         server.observe(call, viewer)
         viewers.append(viewer)
         send("state", state, viewer)
-        for (cluster, points) in plots.sorted(by: { $0.key < $1.key }) { send("plots", plotsText(cluster, points), viewer) }
+        if !plots.isEmpty { send("plots", Self.text(plots), viewer) }
     }
 
     /// The compact JSON contains no line breaks, so it fits into one line.

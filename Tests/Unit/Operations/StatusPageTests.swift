@@ -51,13 +51,17 @@ import Transport
         #expect(isRefused(access.authorize(request("/"), peer, now: 1)))
         #expect(isRefused(access.authorize(request("/open?ticket="), peer, now: 1)))
         #expect(isRefused(access.authorize(request("/open"), peer, now: 1)))
-        guard case .newSession(let cookie) = access.authorize(request(link), peer, now: 1) else {
+        guard case .newSession(let cookie, let token) = access.authorize(request(link), peer, now: 1) else {
             Issue.record("the link does not open")
             return
         }
         let shown = String(cookie.prefix { $0 != ";" })
         #expect(cookie.contains("HttpOnly") && shown.hasPrefix("covey-7="))
-        #expect(access.authorize(request("/events", cookie: shown), peer, now: 2) == .allowed)
+        for path in ["/events", "/status.json", "/query/keys"] {
+            #expect(isRefused(access.authorize(request(path, cookie: shown), peer, now: 2)), "other ports receive the cookie")
+            #expect(isRefused(access.authorize(request("\(path)?token=\(token)"), peer, now: 2)))
+        }
+        #expect(access.authorize(request("/events?token=\(token)", cookie: shown), peer, now: 2) == .allowed)
         #expect(isRefused(access.authorize(request(link), peer, now: 2)), "a second browser")
         #expect(isRefused(access.authorize(request("/", cookie: shown + "0"), peer, now: 2)))
         #expect(isRefused(access.authorize(request("/", cookie: "covey-7="), peer, now: 2)))
@@ -163,14 +167,37 @@ import Transport
                 guard !wasWatched, text.contains("first") else { return }
                 wasWatched = place.page.isWatched
                 place.page.show([document("second")])
-                if let point = ClusterRates(["kv1": Self.rates], time: 1_800_000_000) { place.page.add(point, to: "main") }
+                if let point = ClusterRates(["kv1": Self.rates], time: 1_800_000_000) { place.page.add(["kv1": point]) }
             })
         #expect(response.head?.fields["content-type"] == "text/event-stream; charset=utf-8" && wasWatched)
         let events = response.text.split(separator: "\n\n").map { $0.split(separator: "\n", maxSplits: 1) }
         #expect(events.map(\.[0]) == ["event: state", "event: state", "event: point"], "\(response.text)")
         for event in events { _ = try JSONValue(parsing: String(event[1].dropFirst("data: ".count))) }
-        #expect(response.text.contains("\"writes\":[12.5]"))
+        let point = try JSONValue(parsing: String(try #require(events.last)[1].dropFirst("data: ".count)))
+        #expect(PlotHistoryQuery.points(point["kv1"] ?? .null).map(\.writes) == [12.5])
         place.page.stop()
+    }
+
+    @Test func `a page without a link runs no query, even with a handler`() throws {
+        let place = try Place()
+        place.page.queryHandler = { _ in .null }
+        #expect(place.get("/query/keys").head?.status == 403)
+    }
+
+    @Test func `the timeline has each change once, also after a restart, and is bounded`() throws {
+        var report = ClusterReport(try inventory("metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n"), nil, [:], certificates: nil)
+        let lock = try JSONValue(parsing: #"{"time":1,"op":"a","kind":"restart","who":"ann","step":"lock","phase":"done"}"#)
+        var timeline = EventTimeline()
+        timeline.record(report, audit: [lock, lock], time: 2)
+        #expect(timeline.events.filter { $0.time == 1 }.map(\.text) == [#"Operation "restart" started by ann"#])
+        var restarted = EventTimeline(timeline.json)
+        restarted.record(report, audit: [lock], time: 3)
+        #expect(restarted == timeline)
+        for term in 3...400 {
+            (report.leader, report.term) = ("kv1", UInt64(term))
+            timeline.record(report, audit: [lock], time: Int64(term))
+        }
+        #expect(timeline.events.count == EventTimeline.eventsMax && timeline.events.allSatisfy { $0.time > 1 })
     }
 
     // MARK: Numbers

@@ -17,6 +17,8 @@ final class AgentStatusPage {
     private let directories: AgentPaths
     private let host: HostRecord
     private var sampler: MetricsSampler?
+    private var timeline = EventTimeline()
+    private var counters: [String: MemberCounters] = [:]
 
     init(_ loop: EventLoop, _ directories: AgentPaths, _ host: HostRecord) {
         server = StatusPageServer(loop)
@@ -72,22 +74,27 @@ final class AgentStatusPage {
     ) {
         guard let report = observation.report else { return }
         let (cluster, time) = (observation.cluster, Int64(Clock.wall() / 1_000_000_000))
+        let directory = ConsoleHistoryDirectory(directories[cluster].plots)
         if sampler == nil {
-            let file = PlotHistoryFile(directories[cluster].plots)
-            sampler = MetricsSampler(file)
-            server.show(plots: file.read(now: time), of: cluster)
+            let history = directory.read(now: time)
+            (sampler, timeline) = (MetricsSampler(directory), history.timeline)
+            server.show(plots: history.plots)
         }
         var document = StatusPageModel(report, source: "the agent of \(host.name)")
-        if let (members, point) = sampler?.record(counts, at: now, time: time) {
+        if let (members, points) = sampler?.record(counts, at: now, time: time) {
             document.rates = members
-            if let point { server.add(point, to: cluster) }
+            server.add(points)
         }
         document.setPrefixes(from: counts, isAnonymous: true)
         document.operation = observation.operation
         document.audit = audit
         document.hostFindings = words
         document.backupAge = observation.backup?.seconds
-
+        // Not every observation includes the metrics.
+        if !counts.isEmpty { counters = counts }
+        document.counters = counters
+        directory.record(document, in: &timeline, time: time)
+        document.timeline = timeline
         server.show([document])
     }
 }

@@ -1,6 +1,7 @@
-// Returns the plots of the last hours, for an operator who has only just opened the status page.
+// Returns the plots and the timeline, for an operator who has only just opened the status page.
 
 import AgentCore
+import ClusterIO
 import Console
 import Host
 import JSON
@@ -12,8 +13,7 @@ enum MetricsHistoryQuery: JSONCommandQuery {
     static func facts(
         _ payload: PlotHistoryQuery, _ caller: Caller, _ agent: HostActor
     ) async throws(AgentError) -> JSONValue {
-        try await agent.run { host throws(AgentError) in
-            PlotHistoryQuery.facts(PlotHistoryFile(host.machine.paths.plots).read(now: host.machine.now))
-        }
+        let (path, now) = await agent.run { ($0.machine.paths.plots, $0.machine.now) }
+        return await runBlocking { ConsoleHistoryDirectory(path).read(now: now).json }
     }
 }

@@ -77,7 +77,7 @@ package struct ClusterPaths: Sendable, Equatable {
     package var record: String { records + "/record" }
     package var promise: String { records + "/promise" }
     package var journal: String { records + "/journal" }
-    package var plots: String { records + "/pace" }
+    package var plots: String { records + "/console" }
     var audit: String { records + "/audit" }
     var pendingRenewalFile: String { records + "/unproven-certificates.json" }
     var startedReleaseFile: String { records + "/started-slot" }

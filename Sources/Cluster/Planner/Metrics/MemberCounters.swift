@@ -9,6 +9,7 @@ package struct MemberCounters: Sendable, Equatable {
     package var slowRequests = 0.0
     package var leaderChanges = 0.0
     package var storeBytes = 0.0
+    package var quotaBytes = 0.0
     package var keys = 0.0
     package var watchers = 0.0
     package var memoryBytes = 0.0
@@ -22,6 +23,8 @@ package struct MemberCounters: Sendable, Equatable {
     package var prefixes: [String: TopPrefix] = [:]
     /// With authentication on, members report prefixes only to users who may read all keys.
     package var isAuthEnabled = false
+    /// Whether the member has a metric that etcd lacks.
+    package var isCovey = false
 
     /// Nil if the text is not a member's metrics.
     package init?(_ page: [UInt8]) {
@@ -90,10 +93,11 @@ package struct MemberCounters: Sendable, Equatable {
         case "etcd_server_slow_apply_total", "etcd_server_slow_read_indexes_total": slowRequests += value
         case "etcd_server_leader_changes_seen_total": leaderChanges = value
         case "etcd_mvcc_db_total_size_in_use_in_bytes": storeBytes = value
+        case "etcd_server_quota_backend_bytes": quotaBytes = value
         case "etcd_debugging_mvcc_keys_total": keys = value
         case "etcd_debugging_mvcc_watcher_total": watchers = value
         case "process_resident_memory_bytes": memoryBytes = value
-        case Self.authEnabled: isAuthEnabled = value > 0
+        case Self.authEnabled: (isAuthEnabled, isCovey) = (value > 0, true)
         case "process_cpu_seconds_total": processorSeconds = value
         case "etcd_server_request_duration_seconds_bucket": if let bound { writes.add(bound, UInt64(value)) }
         case "etcd_disk_wal_fsync_duration_seconds_bucket": if let bound { syncs.add(bound, UInt64(value)) }

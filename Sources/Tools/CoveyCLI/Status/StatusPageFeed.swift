@@ -27,7 +27,8 @@ final class StatusPageFeed: @unchecked Sendable {
     private let reader: ClusterReader?
     private let source: String
     private let page: StatusPageServer
-    private let file: PlotHistoryFile
+    private let directory: ConsoleHistoryDirectory
+    private var timeline = EventTimeline()
     private var sampler: MetricsSampler
     private var memory = LastKnownStatus()
     private(set) var address = ""
@@ -45,7 +46,8 @@ final class StatusPageFeed: @unchecked Sendable {
 
     /// `reader`: nil when the operator's identity is not on this machine.
     init(
-        _ loop: EventLoop, _ memberHTTP: MemberHTTPClient, _ clusterObserver: ClusterObserver, reader: ClusterReader? = nil, source: String
+        _ loop: EventLoop, _ memberHTTP: MemberHTTPClient, _ clusterObserver: ClusterObserver, reader: ClusterReader? = nil, source: String,
+        queryHandler: ConsoleQuery.Handler? = nil
     ) {
         self.loop = loop
         self.memberHTTP = memberHTTP
@@ -53,8 +55,9 @@ final class StatusPageFeed: @unchecked Sendable {
         self.reader = reader
         self.source = source
         page = StatusPageServer(loop)
-        file = PlotHistoryFile(clusterObserver.directory.root + "/pace")
-        sampler = MetricsSampler(file)
+        page.queryHandler = queryHandler
+        directory = ConsoleHistoryDirectory(clusterObserver.directory.root + "/console")
+        sampler = MetricsSampler(directory)
     }
 
     /// `place`: empty for the usual port. If that is taken, a free one is used, because two clusters may run on one machine.
@@ -72,16 +75,19 @@ final class StatusPageFeed: @unchecked Sendable {
     }
 
     func begin() {
-        let now = Int64(Clock.wall() / 1_000_000_000)
-        let cluster = observer.file.inventory.name
-        page.show(plots: file.read(now: now), of: cluster)
+        show(directory.read(now: Int64(Clock.wall() / 1_000_000_000)))
         refresh()
         guard let agents = reader?.agents else { return }
         let mailbox = loop.mailbox
         Task {
-            let plots = await AgentHistory.metrics(agents)
-            mailbox.post { if !plots.isEmpty { self.page.show(plots: plots, of: cluster) } }
+            let history = await AgentHistory.longest(agents)
+            mailbox.post { if history.count > 0 { self.show(history) } }
         }
+    }
+
+    private func show(_ history: ConsoleHistory) {
+        timeline = history.timeline
+        page.show(plots: history.plots)
     }
 
     private func refresh() {
@@ -103,28 +109,31 @@ final class StatusPageFeed: @unchecked Sendable {
     private func publish(_ seen: Sample) {
         defer { scheduleRefresh() }
         memory = seen.memory
-        let (now, cluster) = (Int64(Clock.wall() / 1_000_000_000), observer.file.inventory.name)
-        let (members, point) = sampler.record(seen.counts, at: loop.now, time: now)
-        if let point { page.add(point, to: cluster) }
+        let now = Int64(Clock.wall() / 1_000_000_000)
+        let (members, points) = sampler.record(seen.counts, at: loop.now, time: now)
+        page.add(points)
         guard let report = seen.report else { return }
         var document = StatusPageModel(report, source: source)
         document.rates = members
         document.setPrefixes(from: seen.counts, isAnonymous: isAnonymous)
         document.operation = seen.memory.operation
         document.audit = seen.audit
+        document.counters = seen.counts
+        directory.record(document, in: &timeline, time: now)
+        document.timeline = timeline
         page.show([document])
     }
 }
 
 /// The history that agents keep. Unreachable hosts are skipped, because the report shows them.
 private enum AgentHistory {
-    /// The points of the host that has observed the cluster for longest.
-    static func metrics(_ agents: AgentPool) async -> [ClusterRates] {
-        let all = await agents.hosts.concurrentMap { host -> [ClusterRates] in
+    /// The history of the host that has observed the cluster for longest.
+    static func longest(_ agents: AgentPool) async -> ConsoleHistory {
+        let all = await agents.hosts.concurrentMap { host -> ConsoleHistory in
             // An unreachable host has no points.
-            (try? await agents.query(PlotHistoryQuery(), of: host, seconds: 5, policy: .probe)).map { PlotHistoryQuery.points($0) } ?? []
+            ConsoleHistory((try? await agents.query(PlotHistoryQuery(), of: host, seconds: 5, policy: .probe)) ?? .null)
         }
-        return all.max { $0.count < $1.count } ?? []
+        return all.max { $0.count < $1.count } ?? ConsoleHistory()
     }
 
     /// The latest audit records, oldest first.
