@@ -11,7 +11,7 @@ import base64, json, os, select, shutil, subprocess, tempfile, time
 class Browser:
     def __init__(self, binary="chromium"):
         if not shutil.which(binary):
-            raise SystemExit("there is no chromium; on Debian: apt install chromium")
+            raise RuntimeError("there is no chromium; on Debian: apt install chromium")
         self.directory = tempfile.mkdtemp(prefix="browser-")
         (theirs_in, self.out), (self.into, theirs_out) = os.pipe(), os.pipe()
 
