@@ -16,7 +16,7 @@ struct RebootStep: JSONCommandStep, SynchronousStep {
     }
 
     func alreadyDone() throws(AgentError) -> String? {
-        command.bootID != host.bootID ? "it has rebooted" : host.isRebootApproved ? "it is rebooting" : nil
+        try command.bootID != machine.perform { try host.bootID() } ? "it has rebooted" : host.isRebootApproved ? "it is rebooting" : nil
     }
 
     func act() throws(AgentError) -> String {

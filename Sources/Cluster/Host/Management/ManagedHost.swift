@@ -43,9 +43,15 @@ package final class ManagedHost {
     package var adoptedUnit: AdoptedUnit { AdoptedUnit(machine) }
     package var checks: PreflightChecks { PreflightChecks(machine) }
 
-    /// Empty unless systemd supervises the member. An agent with child processes shares its machine, and must not reboot it.
-    package var bootID: String {
-        machine.backend.name == "systemd" ? CurrentProcess.text("/proc/sys/kernel/random/boot_id").filter { !$0.isWhitespace } : ""
+    /// Empty unless systemd supervises the member. An agent with child processes shares its machine, and must not reboot it. The kernel's
+    /// boot ID is not used, because it outlives a container's reboot.
+    package func bootID() throws(SystemError) -> String {
+        guard machine.backend.name == "systemd" else { return "" }
+        let path = "/run/covey-boot-id"
+        if try !FileSystem.exists(path) {
+            try FileSystem.write(Array(String(UInt64.random(in: 0...UInt64.max)).utf8), to: path, mode: 0o644)
+        }
+        return String(decoding: try FileSystem.read(path), as: UTF8.self)
     }
 
     // MARK: The record
@@ -118,7 +124,7 @@ package final class ManagedHost {
         if let usage = DiskSpace.usage(data) { (seen.diskFree, seen.diskSize) = (usage.free, usage.size) }
         let unit = health.withLastError(try machine.unit())
         (seen.unit, seen.problems) = (unit, health.findings(machine.inventory, unit) + maintenanceFindings)
-        seen.bootId = bootID
+        seen.bootId = errors.reporting(else: "") { try bootID() }
         seen.inventoryDigest = rendered?.digest.hex ?? ""
         seen.configurationDigest = errors.reporting(else: "") { try OptionalFile.digest(machine.paths.configuration + "/server.yaml") }
         seen.file = inventoryFileState()

@@ -23,8 +23,8 @@ package final class MaintenanceController: Sendable {
         var growthWarning: String?
         /// The last observation, until it has been acted on.
         var view: ClusterView?
-        /// Observations from before the end of an own operation are outdated.
-        var lastOperation = Duration.zero
+        /// An observation is outdated if it began before the end of an own operation, or before a shutdown was requested.
+        var validFrom = Duration.zero
         var decisions: [Decision] = []
         var attempts: [String: Attempts] = [:]
         /// By kind, when a routine action may be repeated.
@@ -59,7 +59,12 @@ package final class MaintenanceController: Sendable {
     /// Whether the host is waiting to reboot or to power off.
     package var isShutdownPending: Bool {
         get { state.withLock { $0.quorumSeen != nil } }
-        set { state.withLock { ($0.quorumSeen, $0.mayShutDown) = newValue ? ($0.quorumSeen ?? now, $0.mayShutDown) : (nil, false) } }
+        set {
+            state.withLock { state in
+                guard newValue != (state.quorumSeen != nil) else { return }
+                (state.quorumSeen, state.mayShutDown, state.validFrom) = (newValue ? now : nil, false, now)
+            }
+        }
     }
 
     package var mayShutDown: Bool { state.withLock { $0.mayShutDown } }
@@ -96,7 +101,7 @@ package final class MaintenanceController: Sendable {
         return state.withLock { state in
             state.detector.record(view, at: now, wall: runtime.now)
             forecast(view, &state)
-            guard began >= state.lastOperation else { return .zero }
+            guard began >= state.validFrom else { return .zero }
             (state.view, state.decisions) = (view, decide(view, &state))
             if state.quorumSeen != nil || view.record?.openOperation?.maintenance == .reboot(host: host) { return .seconds(1) }
             guard let settings = view.record?.inventory.inventory.maintenance, settings.replacesMembers else { return .seconds(10) }
@@ -130,11 +135,12 @@ package final class MaintenanceController: Sendable {
             let hasQuorum = view.members.values.contains(where: \.isHealthy)
             if hasQuorum { state.quorumSeen = now }
             let isStopped = ["inactive", "failed"].contains(view.agents[host]?.unit?.active)
-            if rules?.delaysReboot != true || isStopped || !hasQuorum && now - seen > .seconds(60) { state.mayShutDown = true }
+            // A host that is joining may become a voter at any moment.
+            let isNeeded = rules.map { $0.delaysReboot && !isStopped } ?? (view.record?.joining.contains(host) == true)
+            if !isNeeded || !hasQuorum && now - seen > .seconds(60) { state.mayShutDown = true }
         }
         guard let rules, let record = view.record, !state.mayShutDown else { return [] }
-        // A view that was taken before the shutdown was requested may have only this host's member.
-        let reboot = state.quorumSeen == nil || view.agents.isEmpty ? [] : [rules.reboot()]
+        let reboot = state.quorumSeen == nil ? [] : [rules.reboot()]
         if let open = record.openOperation {
             if state.open?.digest != record.digest { state.open = (record.digest, now, now) }
             if case .agent(let owner)? = Principal(commonName: open.owner), view.members[owner]?.isHealthy == true {
@@ -168,7 +174,7 @@ package final class MaintenanceController: Sendable {
     /// Runs at most one operation, based on the last observation. Returns what happened, for the log.
     package func act() async -> (text: String, isFailure: Bool)? {
         guard let (action, view) = state.withLock({ nextAction(&$0) }) else { return nil }
-        defer { state.withLock { ($0.view, $0.lastOperation) = (nil, now) } }
+        defer { state.withLock { ($0.view, $0.validFrom) = (nil, now) } }
         do {
             guard let coordinator = try await makeCoordinator() else { return nil }
             guard let open = view.record?.openOperation else {

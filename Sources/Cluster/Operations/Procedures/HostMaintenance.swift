@@ -57,7 +57,8 @@ package struct HostReboot: Procedure {
                 if operation.voters.count > 2 { try await operation.pass("reboot") }
             }
             try await operation.wait(seconds: 1_800, "\(host) has not booted") {
-                await operation.coordinator.reader.observe(.hosts, policy: .probe).agents[host].map { $0.bootId != boot } == true
+                await operation.coordinator.reader.observe(.hosts, policy: .probe).agents[host].map { ![boot, ""].contains($0.bootId) }
+                    == true
             }
         }
         let rejoin = Phase("rejoin \(host)", "its member has caught up") {
