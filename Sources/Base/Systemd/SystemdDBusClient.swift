@@ -31,12 +31,27 @@ package struct UnitStatus: Equatable, Sendable {
     package var isEnabled: Bool { unitFileState == "enabled" || unitFileState == "enabled-runtime" }
 }
 
-/// Delays the host's shutdown until it is released, or the process exits.
+/// Delays the host's shutdown until it is released, or the unit is stopped. The unit's descriptor store has a copy, because otherwise a
+/// restart or a crash would let a waiting shutdown go ahead.
 package final class InhibitorLock {
     private let descriptor: Int32
 
-    fileprivate init(_ descriptor: Int32) { self.descriptor = descriptor }
-    deinit { close(descriptor) }
+    /// The lock of the unit's previous process. Call this once.
+    package init?() {
+        guard sd_listen_fds(0) > 0 else { return nil }
+        descriptor = SD_LISTEN_FDS_START
+    }
+
+    fileprivate init(_ descriptor: Int32) throws(DBusError) {
+        self.descriptor = descriptor
+        let result = unsafe sd_pid_notify_with_fds(0, 0, "FDSTORE=1\nFDNAME=inhibitor", [descriptor], 1)
+        guard result >= 0 else { throw DBusError(name: "", message: unsafe String(cString: strerror(-result)), call: "FDSTORE") }
+    }
+
+    deinit {
+        unsafe sd_notify(0, "FDSTOREREMOVE=1\nFDNAME=inhibitor")
+        close(descriptor)
+    }
 }
 
 @safe package final class SystemdDBusClient {
@@ -192,7 +207,7 @@ package final class InhibitorLock {
         guard result > 0 else { throw unsafe failure(result, error, "Inhibit") }
         let descriptor = fcntl(borrowed, F_DUPFD_CLOEXEC, 3)
         guard descriptor >= 0 else { throw unsafe failure(-errno, error, "Inhibit") }
-        return InhibitorLock(descriptor)
+        return try InhibitorLock(descriptor)
     }
 
     private func logindProperty(_ name: String, _ kind: Unicode.Scalar) throws(DBusError) -> UInt64 {

@@ -78,7 +78,7 @@ private actor ShutdownInhibitor {
     private let executor = ThreadExecutor(name: "logind")
     private let controller: MaintenanceController
     private var bus: SystemdDBusClient?
-    private var lock: InhibitorLock?
+    private var lock = InhibitorLock()
     private var lastPending = ContinuousClock.now
     /// The number of updates in a row that have found a problem.
     private var failures = 0

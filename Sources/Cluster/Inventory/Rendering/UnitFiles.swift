@@ -97,6 +97,8 @@ package enum UnitFiles {
         User=root
         # Servers have units of their own, so they keep running when the agent ends or is replaced.
         KillMode=process
+        # Keeps the shutdown inhibitor while the agent restarts.
+        FileDescriptorStoreMax=1
         Slice=covey.slice
         StateDirectory=covey-agent
         StateDirectoryMode=0700
