@@ -63,7 +63,7 @@ groups:
         # A crash loop is reported only if the host names no cause.
         expr: |
           (
-            covey_member_problem{problem!~"backup.*|space.growth|healing.blocked|ca.expiry|unit.restarts"} > 0
+            covey_member_problem{problem!~"backup.*|space.growth|healing.blocked|ca.expiry|certificate.renewal|unit.restarts"} > 0
             or on (cluster, instance) covey_member_problem{problem="unit.restarts"} > 0
           )
           unless on (cluster) ALERTS{alertname="CoveyNoQuorum", alertstate="firing"}
@@ -208,6 +208,14 @@ groups:
           summary: "The member of {{ $labels.cluster }} on {{ $labels.instance }} is not running."
           remedy: "systemctl status covey-server@{{ $labels.cluster }}"
           runbook_url: docs/how-to/alert-runbooks.md#coveymemberstopped
+      - alert: CoveyRenewalFailing
+        expr: covey_member_problem{problem="certificate.renewal"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificates on {{ $labels.instance }} cannot be renewed."
+          remedy: "covey status shows the reason"
+          runbook_url: docs/how-to/alert-runbooks.md#coveyrenewalfailing
       - alert: CoveyCertificateExpiring
         # A quarter of the usual 30 days.
         expr: min by (cluster, certificate, instance) (covey_certificate_seconds_left) < 7.5 * 86400

@@ -78,6 +78,8 @@ CASES = {
     "growth": (one(problems("space.growth")), "", "QuotaSoonReached"),
     "healing blocked": (one(problems("healing.blocked")), "", "HealingBlocked"),
     "CA expiry": (one(problems("ca.expiry")), "", "CAExpiring"),
+    "renewal": (one(problems("certificate.renewal")), "", "RenewalFailing"),
+    "expired certificate": (one(problems("certificate.expired")), "MemberAtRisk", ""),
     "webhook": (one({"covey_webhook_failing": 1}), "", "WebhookFailing"),
     "no member metrics": (one({"covey_member_metrics_up": 0}), "", "MemberMetricsMissing"),
     "lag": (one({'covey_member_lag_entries member="n2"': 300}), "", "MemberLags"),

@@ -63,9 +63,14 @@ struct ClusterMonitor: Sendable {
     private static func observe(_ host: ManagedHost) -> LocalObservation? {
         let machine = host.machine
         guard let inventory = machine.renderedInventory, let record = machine.knownRecord, let ledger = record.membership,
-            ledger.member(named: machine.name) != nil, let seen = machine.fileErrors.reporting(else: nil, { try host.observe() })
+            ledger.member(named: machine.name) != nil, var seen = machine.fileErrors.reporting(else: nil, { try host.observe() })
         else { return nil }
         host.health.logChanges(seen)
+        // An operator's commands judge the certificates themselves. Alerts and other agents know only the findings.
+        let hasExpired = seen.certificates.contains { $0.notAfter > 0 && $0.notAfter <= machine.now }
+        for (problem, isFound) in [(HealthProblem.renewal, seen.isRenewalFailing), (.expiredCertificate, hasExpired)] where isFound {
+            seen.problems.append(AgentPB.Check(name: problem.rawValue, verdict: problem.verdict, evidence: problem.text))
+        }
         var operation = record.operation
         operation?.progress = seen.progress
         operation?.changed = max(record.operation?.changed ?? 0, record.openOperation == nil ? 0 : seen.lastStep)

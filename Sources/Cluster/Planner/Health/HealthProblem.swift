@@ -18,6 +18,8 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case backupDamage = "backup.damaged"
     case growth = "space.growth"
     case healingBlocked = "healing.blocked"
+    case renewal = "certificate.renewal"
+    case expiredCertificate = "certificate.expired"
     case caExpiry = "ca.expiry"
     /// Not a problem: what the agent is waiting for.
     case waiting = "healing.waiting"
@@ -27,8 +29,8 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     /// `fail`: the cluster is at risk; `warn`: it is degraded.
     package var verdict: AgentPB.Check.Verdict {
         switch self {
-        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .backups: .fail
-        case .backup, .backupTarget, .backupDamage, .growth, .healingBlocked, .caExpiry: .warn
+        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .backups, .expiredCertificate: .fail
+        case .backup, .backupTarget, .backupDamage, .growth, .healingBlocked, .caExpiry, .renewal: .warn
         case .backupsAreGood, .waiting: .pass
         }
     }
@@ -39,6 +41,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile: true
         case .restarts: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
+        case .renewal, .expiredCertificate: false
         }
     }
 
@@ -53,6 +56,8 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .disk, .unreadableFile: .checkDisk(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
         case .restarts, .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: nil
+        case .renewal: .renewCertificates(host: host)
+        case .expiredCertificate: .repairCertificates(host: host)
         }
     }
 
@@ -72,6 +77,8 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .backupDamage: "a backup target has damaged or lost a file"
         case .growth: "its store will soon reach the quota"
         case .healingBlocked: "self-healing needs an operator"
+        case .renewal: "its certificates cannot be renewed"
+        case .expiredCertificate: "a certificate has expired, so new connections fail"
         case .caExpiry: "a CA expires soon"
         case .waiting: "maintenance is waiting"
         case .backupsAreGood: "backups are verified"
