@@ -1,6 +1,7 @@
 """Agents replace members, reclaim space and move the leadership without an operator. Reboots need systemd: see Tests/Lab."""
 
 import json
+import socket
 
 import pytest
 
@@ -33,12 +34,19 @@ def wait_for_replacements(witness, count):
 def test_dead_members_are_replaced_until_most_of_the_first_hosts_are_gone(env, directory, engine):
     cluster = deploy(env, directory, engine, policy="{quietTime: 1s, autoReplace: on, replaceAfter: 8s, replaceInterval: 0s}").bootstrap()
     operator = cluster.operator
-    cluster.n1.kill()
+    with socket.create_server((cluster.n4.address, cluster.n4.ports["client"])):
+        cluster.n1.kill()
+        cluster.n2.agent.wait_for("replacing n1 with n4 failed")
+        assert not cluster.n2.record().removed_members
     assert wait_for_replacements(cluster.n3, 1) == ["n2", "n3", "n4"]
     wait_for_text(operator, "no spare is ready")
 
     # Only one of the hosts that the operator has signed for is left to vote.
-    cluster.n2.lose_data()
+    cluster.n2.kill()
+    for segment in cluster.n2.data.glob("member/wal/*.wal"):
+        with segment.open("r+b") as file:
+            file.write(b"damage" * 1000)
+    cluster.n2.start()
     assert wait_for_replacements(cluster.n3, 2) == ["n2", "n3", "n4"]
 
     cluster.n1.start()
@@ -87,6 +95,7 @@ def test_leadership_returns_to_its_zone_after_a_drain(env, directory):
 
     operator.covey("host", "drain", "n2")
     assert not cluster.n2.server_pid() and cluster.n1.record().drained == ["n2"]
+    assert "is drained" in operator.covey("restart", "n2", code=3)
     wait_for_text(operator, "losing zone zn1 or zn3 would cost the quorum")
 
     operator.configure(policy="{quietTime: 1s, leaderZone: zn2}")

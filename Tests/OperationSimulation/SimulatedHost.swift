@@ -101,11 +101,11 @@ final class SimulatedHost: HostSystem, @unchecked Sendable {
         let controller = MaintenanceController(host: name, self) { [unowned self] in try agentProcess()?.coordinator() }
         self.controller = controller
         let isRunning = { @Sendable [self] in world.runsSelfHealing && isResponsive && self.controller === controller }
-        world.scheduler.spawn { [self] in while isRunning() { await sleep(max(.seconds(1), await controller.observe())) } }
+        world.scheduler.spawn { [self] in while isRunning() { await world.scheduler.sleep(max(.seconds(1), await controller.observe())) } }
         world.scheduler.spawn { [self] in
             while isRunning() {
                 if let (text, _) = await controller.act(), isRunning() { world.trace("\(name) HEALING: \(text)") }
-                await sleep(.seconds(1))
+                await world.scheduler.sleep(.seconds(1))
             }
         }
     }

@@ -78,6 +78,9 @@ package struct MemberGuard {
 
     /// The data of a current member is left in place, so a repeated or late request is harmless.
     package func quarantine(reason: String, _ step: AuthorizedStep) throws(AgentError) -> AgentPB.StepResponse {
+        guard step.caller.isOperator || step.record.allows(.quarantine(host: host)) else {
+            throw AgentError(.denied, "\(host): an agent may quarantine data only on a host that is joining")
+        }
         guard isPlainName(reason) else { throw AgentError(.invalidRequest, "\"\(reason.reported)\" is not a valid directory name") }
         let data = system.memberData()
         if data.state == .absent { return AgentPB.StepResponse(evidence: "there is no data") }

@@ -134,11 +134,11 @@ private func failure<Value>(_ body: () throws -> Value) throws -> AgentError.Kin
         func endorse() throws -> AgentError.Kind? {
             try failure { try agent.endorse(.init(parent: parent.signed, payload: next.payload), by: caller.principal) }
         }
-        #expect(try !promises(agent, next.ballot, by: caller), "this host has no inventory file")
-        system.file = parent.inventory
         #expect(try endorse() == .fenced)
         #expect(try !promises(agent, .init(epoch: 2, round: 1, coordinator: "agent:kv1"), by: caller))
-        #expect(try promises(agent, next.ballot, by: caller) && endorse() == nil)
+        #expect(try promises(agent, next.ballot, by: caller) && endorse() == .denied, "this host has no inventory file")
+        system.file = parent.inventory
+        #expect(try endorse() == nil)
         next.membership?.members.append(Fixture.member(4))
         #expect(try endorse() == .denied)
         next = parent.proposal

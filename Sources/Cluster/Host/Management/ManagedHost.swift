@@ -47,8 +47,9 @@ package final class ManagedHost {
     /// boot ID is not used, because it outlives a container's reboot.
     package func bootID() throws(SystemError) -> String {
         guard machine.backend.name == "systemd" else { return "" }
-        let path = "/run/covey-boot-id"
+        let path = machine.paths.root + "/run/covey-boot-id"
         if try !FileSystem.exists(path) {
+            try FileSystem.makeDirectories(FileSystem.parent(of: path), mode: 0o755)
             try FileSystem.write(Array(String(UInt64.random(in: 0...UInt64.max)).utf8), to: path, mode: 0o644)
         }
         return String(decoding: try FileSystem.read(path), as: UTF8.self)

@@ -29,6 +29,9 @@ package struct PreflightChecks {
         if let record = try machine.record(), record.membership != nil {
             let foreign = MemberData(machine).ownershipProblem(record)
             checks.append(check("data.owner", foreign == nil ? .pass : .fail, foreign ?? "no data of another member", "see covey status"))
+            if record.membership?.member(named: machine.name) == nil, try machine.unit().mainProcess == 0 {
+                checks += request.ports.map { port(Int($0), request.address) }
+            }
         } else {
             let path = machine.paths.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(machine.cluster)" : request.dataDirectory)
             let isInUse = isInUse(path)

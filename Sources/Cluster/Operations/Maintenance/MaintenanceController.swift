@@ -228,9 +228,9 @@ package final class MaintenanceController: Sendable {
         (state.attempts[action.kind], state.decisions) = (nil, [])
         switch action {
         case .reboot: state.mayShutDown = state.quorumSeen != nil
-        case .space: state.cooldowns[action.kind] = now + .seconds(3_600)
+        case .space(_?): state.cooldowns[action.kind] = now + .seconds(3_600)
         case .leader: state.cooldowns[action.kind] = now + .seconds(300)
-        case .replace: break
+        case .replace, .space(nil): break
         }
     }
 }

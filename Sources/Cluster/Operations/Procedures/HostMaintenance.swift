@@ -13,7 +13,7 @@ package struct HostDrain: Procedure {
     package init(recorded arguments: [String]) { self.arguments = arguments }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        try await RollingRestart(recorded: arguments).propose(coordinator, view, isResuming: isResuming)
+        try await RollingRestart(recorded: arguments).proposeStop(coordinator, view, isResuming: isResuming)
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
@@ -44,7 +44,7 @@ package struct HostReboot: Procedure {
     }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        try await RollingRestart(recorded: arguments).propose(coordinator, view, isResuming: isResuming)
+        try await RollingRestart(recorded: arguments).proposeStop(coordinator, view, isResuming: isResuming)
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {

@@ -41,6 +41,15 @@ package struct RollingRestart: Procedure {
     package init(recorded arguments: [String]) { self.arguments = arguments }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        if let host = view.record?.drained.first(where: { $0 == only ?? $0 }) {
+            let text = "\(host) is drained. Nothing was changed. To start it: \(Remedy.apply.command(file: coordinator.file))"
+            throw OperationError(code: 3, text: text, remedies: [.apply])
+        }
+        return try await proposeStop(coordinator, view, isResuming: isResuming)
+    }
+
+    /// Checks that the members can be stopped one at a time.
+    func proposeStop(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let voters = try coordinator.checking { try view.activeMembership() }.voters.map(\.name)
         if let only, !voters.contains(only) { throw OperationError(code: 2, text: "\(only) is not a member") }
         let (current, hosts) = (view.record?.inventory.inventory ?? coordinator.inventory, only.map { [$0] } ?? voters)

@@ -70,7 +70,9 @@ extension ClusterView {
     /// Whether the host's agent reports that its member's data is gone or damaged.
     func hasLostData(_ host: String) -> Bool {
         guard let agent = agents[host] else { return false }
-        return agent.isProvenEmpty || agent.problems.contains { [.data, .damagedData].contains(HealthProblem(rawValue: $0.name)) }
+        let hasInvalidLog = agent.hasData && agent.data?.memberId == 0
+        return agent.isProvenEmpty || hasInvalidLog
+            || agent.problems.contains { [.data, .damagedData].contains(HealthProblem(rawValue: $0.name)) }
     }
 
     func canJoin(_ host: String) -> Bool { obstacle(toJoining: host) == nil }

@@ -1,4 +1,4 @@
-// Predicts when a store reaches its quota. Compaction makes the size a sawtooth, so only its low points count, and a single jump is no trend.
+// Predicts when a store reaches its quota. Compaction makes the size a sawtooth, so only its low points count.
 
 package struct GrowthForecast: Sendable {
     private static let windows: [Duration] = [.seconds(1_800), .seconds(6 * 3_600), .seconds(48 * 3_600)]
