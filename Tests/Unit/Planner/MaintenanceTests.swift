@@ -47,6 +47,12 @@ import Testing
         #expect(try agrees(after: 600) { view, _ in try view.edit(changes[3]) })
     }
 
+    @Test(arguments: [("kv4", true), ("kv3", false)])
+    func `the rate limit exempts only a voter that blocks another host's join`(joining: String, isExempt: Bool) throws {
+        let agrees = try agrees(after: 80) { view, _ in try view.edit { ($0.lastReplacement, $0.joining) = (Fixture.now, [joining]) } }
+        #expect(agrees == isExempt)
+    }
+
     @Test func `a replacement may change only what it has declared`() throws {
         let action = MaintenanceAction.replace(replacement)
         let open = try opening(action, after: record)

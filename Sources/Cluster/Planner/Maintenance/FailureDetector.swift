@@ -59,6 +59,8 @@ package struct FailureDetector: Sendable {
         guard graceLeft(of: name, record, at: now) == .zero, let replacement, replacement.stamp == record.lastReplacement else {
             return "it has not seen \(name) dead for spec.policy.replaceAfter"
         }
+        // No member can be added while another voter is dead, so its removal is part of the replacement that is under way.
+        if !record.joining.isEmpty, !record.joining.contains(name) { return nil }
         guard record.lastReplacement == 0 || now - replacement.at >= record.inventory.inventory.maintenance.replacementInterval else {
             return "the last replacement was less than spec.policy.replaceInterval ago"
         }
