@@ -351,7 +351,14 @@ for target in package.targets where optimizedForSize.contains(target.name) {
     target.swiftSettings?.append(.unsafeFlags(["-Osize"], .when(configuration: .release)))
 }
 
-// Builds only some test targets: TESTS='RaftTests LintTests' swift test
-if let wanted = Context.environment["TESTS"]?.split(separator: " ").map(String.init) {
-    package.targets.removeAll { $0.type == .test && !wanted.contains($0.name) }
+// Builds only some test targets and what they depend on: TESTS='RaftTests LintTests' swift test
+if var pending = Context.environment["TESTS"]?.split(separator: " ").map(String.init) {
+    var needed: Set<String> = []
+    while let name = pending.popLast() {
+        guard let target = package.targets.first(where: { $0.name == name }) else { fatalError("TESTS: there is no target \(name)") }
+        guard needed.insert(name).inserted else { continue }
+        for case .byNameItem(let dependency, _) in target.dependencies { pending.append(dependency) }
+    }
+    package.targets.removeAll { !needed.contains($0.name) }
+    package.products.removeAll { !needed.contains($0.name) }
 }
