@@ -8,6 +8,7 @@
 
 import CLinux
 import Glibc
+import Primitives
 
 /// Called by the loop when a registered descriptor is ready. Errors and hang-ups count as readable, so that the next read reports them. If
 /// both read and write interest are off, a hang-up is reported once, and again when either is turned back on.
@@ -45,6 +46,8 @@ package final class EventLoop {
     /// Called at the end of each iteration with its duration in nanoseconds.
     package var observeIteration: ((UInt64) -> Void)?
     private var running = false
+    /// The thread that is in `run`.
+    private var owner: pthread_t?
     private var again = false
     /// The events from the last `epoll_wait` that have not been handled yet.
     private var reported = 0..<0
@@ -62,6 +65,12 @@ package final class EventLoop {
     }
 
     deinit { close(epoll) }
+
+    /// Stops the process if the loop is running and the caller is on another thread. Entry points of the loop's objects call this.
+    @inline(__always)
+    package func assertOwner(file: StaticString = #fileID, line: UInt = #line) {
+        invariant(owner == nil || owner == pthread_self(), "called on a thread that does not own this state", file: file, line: line)
+    }
 
     // MARK: Descriptors
 
@@ -171,6 +180,8 @@ package final class EventLoop {
 
     package func run() {
         running = true
+        owner = pthread_self()
+        defer { owner = nil }
         reported = 0..<0
         let events = UnsafeMutablePointer<epoll_event>.allocate(capacity: Self.eventsMax)
         defer { unsafe events.deallocate() }
