@@ -11,17 +11,13 @@ final class BackgroundChunkReader<Reader: StoreChunkReader>: Sendable {
     private let chunks = BlockingQueue<Reader.Chunk>()
     private let isOver = Atomic<Bool>(false)
 
-    /// While no chunk is ready, `run` calls its `waiting` callback at this interval, in nanoseconds.
-    private static var timeout: UInt64 { 5_000_000 }
-
-    func run(_ reader: Reader, _ store: LMDBStore, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool) {
+    func run(_ reader: Reader, _ store: LMDBStore, _ take: (Reader.Chunk) -> Bool) {
         let thread = BackgroundThread(name: "read-ahead") { [self] in
             produceChunks(reader, store.view())
             chunks.close()
         }
         var shouldContinue = true
-        while shouldContinue, let some = chunks.takeAll(atMost: Self.timeout) {
-            if some.isEmpty { waiting() }
+        while shouldContinue, let some = chunks.takeAll() {
             for chunk in some where shouldContinue { shouldContinue = take(chunk) }
         }
         isOver.store(true, ordering: .relaxed)
@@ -43,8 +39,8 @@ extension LMDBStore {
     /// A store up to this size is read on the calling thread, because that takes only milliseconds.
     private static let smallBytes = 16 << 20
 
-    package func read<Reader: StoreChunkReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool) {
-        if usedBytes > LMDBStore.smallBytes { return BackgroundChunkReader<Reader>().run(reader, self, waiting: waiting, take) }
+    package func read<Reader: StoreChunkReader>(_ reader: Reader, _ take: (Reader.Chunk) -> Bool) {
+        if usedBytes > LMDBStore.smallBytes { return BackgroundChunkReader<Reader>().run(reader, self, take) }
         var reader = reader
         let view = view()
         while let chunk = reader.next(view), take(chunk) {}

@@ -67,7 +67,7 @@ extension KeyValueStore {
                 crc.update(key)
                 crc.update(stored)
             }
-            if yieldPoint.hasWaitedForDisk() { left = 0 }
+            if diskStalls.hasWaitedForDisk() { left = 0 }
             return true
         }
         job.crc = crc

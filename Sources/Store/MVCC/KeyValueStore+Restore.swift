@@ -69,7 +69,7 @@ extension KeyValueStore {
 
         var failure: StoreLoadError?
         var leases: [[UInt8]: Int64]?
-        store.read(reader, waiting: yieldPoint.onYield) { run in
+        store.read(reader) { run in
             if run.count > 0 {
                 var known = leases ?? Dictionary(saved?.leases.map { ($0.key, $0.lease) } ?? []) { $1 }
                 leases = nil
@@ -106,7 +106,6 @@ extension KeyValueStore {
         compactedRevision = finished
         while let (garbage, isTombstone) = nextToCompact(limit: finished) {
             _ = drop(garbage, isTombstone)
-            yieldPoint.step()
         }
         orphans.removeAll { $0.revision.main <= finished }
     }
@@ -134,7 +133,6 @@ extension KeyValueStore {
             } else if !leases.isEmpty && change.before != nil {
                 leases.removeValue(forKey: [UInt8](key))
             }
-            yieldPoint.step()
         }
         garbage.move(to: &superseded, &tombstones)
     }

@@ -24,7 +24,6 @@ extension KeyValueStore {
     /// Returns the next key that exists at a revision, with its version at that time.
     @inline(__always)
     func next(_ scan: inout KeyIndex.Scan, at main: Int64) -> (ref: KeyIndex.Ref, version: KeyVersion)? {
-        yieldPoint.step()
         if main == .max {
             let ref = index.nextAlive(&scan)
             return ref == 0 ? nil : (ref, index.entries.latest(ref))
@@ -32,7 +31,6 @@ extension KeyValueStore {
         while true {
             let ref = index.next(&scan)
             if ref == 0 { return nil }
-            yieldPoint.step()
             if let version = index.entries.version(ref, at: main), !version.isTombstone { return (ref, version) }
         }
     }

@@ -1,11 +1,21 @@
 // Write transactions. All changes between `beginWrite` and `endWrite` share one new revision, and reads see them at once.
 //
-// A transaction that changes very many keys may yield (`yieldPoint`), so that the member can serve other requests. The member sets
+// A transaction that changes very many keys may be suspended, so that the member can serve other requests. Its owner sets
 // `hidesUncommitted` meanwhile: all reads then run at `currentRevision` and do not see the unfinished changes.
 //
 // A put costs one index search, one copy of its key and value, and three small appends.
 
 import Primitives
+
+/// The progress of deleting a range.
+package struct RangeDeletion {
+    /// The number of keys deleted so far.
+    package fileprivate(set) var count = 0
+    /// The key deleted last; 0 at the start. It stays in the index, because no compaction runs during a transaction.
+    fileprivate var last: KeyIndex.Ref = 0
+
+    package init() {}
+}
 
 extension KeyValueStore {
     package func beginWrite() {
@@ -21,7 +31,6 @@ extension KeyValueStore {
     @discardableResult
     package func endWrite() -> Bool {
         invariant(isWriting, "a transaction that is closed was opened")
-        if let beforeEndOfWrite, !changes.isEmpty { beforeEndOfWrite() }
         isWriting = false
         if operations.sum > operationsBefore + 1 { operations.transactions += 1 }
         if changes.isEmpty { return false }
@@ -32,7 +41,7 @@ extension KeyValueStore {
     /// The revision that reads see. Inside a transaction that has changed something, this is already the new one.
     package var visibleRevision: Int64 { isInsideWrite && !changes.isEmpty ? currentRevision + 1 : currentRevision }
 
-    /// Whether the running code is inside the write transaction, and not a request served while that transaction has yielded.
+    /// Whether the running code is inside the write transaction, and not a request served while that transaction is suspended.
     var isInsideWrite: Bool { isWriting && !hidesUncommitted }
 
     /// The revision at which reads see the current state. Normally .max, the fast path; `currentRevision` while an unfinished write is
@@ -42,7 +51,6 @@ extension KeyValueStore {
     /// Writes a new version of a key.
     package func put(_ key: RawSpan, _ value: RawSpan, lease: Int64) {
         invariant(isWriting, "puts are inside a transaction")
-        yieldPoint.step()
         checkForCoveyKey(key)
         operations.puts += 1
         operations.putBytes += UInt64(key.byteCount + value.byteCount)
@@ -71,23 +79,37 @@ extension KeyValueStore {
 
     /// Deletes all keys of a range in key order, and returns their number. `end` is interpreted like etcd's `range_end`.
     package func deleteRange(_ key: RawSpan, _ end: RawSpan) -> Int {
-        invariant(isWriting, "deletes are inside a transaction")
-        operations.deletes += 1
+        var (deletion, budget) = (RangeDeletion(), KeyBudget(.max))
+        _ = deleteRange(key, end, resuming: &deletion, budget: &budget)
+        return deletion.count
+    }
+
+    /// Deletes keys of a range until the budget is spent. Returns true when none is left. Every call must name the same range.
+    package func deleteRange(_ key: RawSpan, _ end: RawSpan, resuming deletion: inout RangeDeletion, budget: inout KeyBudget) -> Bool {
+        invariant(isInsideWrite, "deletes are inside a transaction")
+        if deletion.last == 0 { operations.deletes += 1 }
         if end.byteCount == 0 {
             let ref = index.find(key)
-            guard ref != 0, !index.entries.isTombstone(ref) else { return 0 }
+            guard ref != 0, !index.entries.isTombstone(ref) else { return true }
             delete(key)
-            return 1
+            deletion.count = 1
+            return true
         }
-        reserveCapacity(forDeleting: count(key, end, at: .max))
-        let (index, before) = (index, changes.count)
-        var scan = index.scan(from: key, to: end, isOpen: KeyValueStore.isOpenEnd(end))
-        while true {
+        if deletion.last == 0 { reserveCapacity(forDeleting: count(key, end, at: .max)) }
+        let (index, isOpen) = (index, KeyValueStore.isOpenEnd(end))
+        var scan =
+            deletion.last == 0
+            ? index.scan(from: key, to: end, isOpen: isOpen) : index.scan(from: index.key(deletion.last), to: end, isOpen: isOpen)
+        repeat {
             let ref = index.nextAlive(&scan)
-            if ref == 0 { return changes.count - before }
+            if ref == 0 { return true }
             let (revision, place) = writeTombstone(index.key(ref))
-            recordDeletion(index.deleteLast(of: &scan, revision), revision, place)
-        }
+            let change = index.deleteLast(of: &scan, revision)
+            recordDeletion(change, revision, place)
+            (deletion.count, deletion.last) = (deletion.count + 1, change.entry)
+            budget.spend(1, diskStalls)
+        } while !budget.isSpent
+        return false
     }
 
     /// Reserves capacity up front, because each reallocation of a very long change list takes milliseconds.
@@ -106,7 +128,6 @@ extension KeyValueStore {
 
     /// Adds a tombstone for `key` to the batch. Call this before updating the index, because `key` may be borrowed from the index.
     private func writeTombstone(_ key: RawSpan) -> (Revision, place: (key: Range<Int>, stored: Range<Int>)) {
-        yieldPoint.step()
         checkForCoveyKey(key)
         let revision = Revision(main: currentRevision + 1, sub: Int64(changes.count))
         return (revision, batch.putTombstone(revision, key: key))

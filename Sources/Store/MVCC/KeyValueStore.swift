@@ -91,10 +91,8 @@ package final class KeyValueStore {
     /// Whether `changes` includes keys that start with covey.io, which the member itself interprets.
     var changesCoveyKeys = false
     package internal(set) var isWriting = false
-    /// Set while a long write transaction has yielded so that other requests can be served. Their reads do not see its changes.
+    /// Set while a long write transaction is suspended so that other requests can be served. Their reads do not see its changes.
     package var hidesUncommitted = false
-    /// Called at the end of each write transaction that changed something, while it can still yield, for work that visits all its changes.
-    package var beforeEndOfWrite: (() -> Void)?
 
     /// Whether each compaction computes and keeps the hash at its revision, so that members can compare hashes to detect corruption.
     /// Computing it reads all records up to that revision.
@@ -102,8 +100,7 @@ package final class KeyValueStore {
     package internal(set) var rememberedHashes: [StoreHash] = []
 
     let store: any OrderedStore
-    /// Called once per key by long operations, so that the member can service Raft in between.
-    package let yieldPoint: YieldPoint
+    package let diskStalls = DiskStallMeter()
     /// The number of operations since the start, for metrics.
     package var operations = OperationCounts()
     /// Write statistics by key prefix.
@@ -142,21 +139,20 @@ package final class KeyValueStore {
     /// Opens the content of `store` and rebuilds the index. `attach` is called for each existing key with a lease, in the order of
     /// keys.
     package convenience init(
-        _ store: any OrderedStore, yieldPoint: YieldPoint = YieldPoint(), attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
+        _ store: any OrderedStore, attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
     ) throws(StoreLoadError) {
-        try self.init(store, yieldPoint: yieldPoint, runsOf: RevisionChunkReader.revisionsPerChunk, attach: attach)
+        try self.init(store, runsOf: RevisionChunkReader.revisionsPerChunk, attach: attach)
     }
 
     /// Like the other initializer, with the number of revisions that are sorted and inserted at a time (`runsOf`). Tests lower it.
     init(
-        _ store: any OrderedStore, yieldPoint: YieldPoint = YieldPoint(), runsOf: Int,
+        _ store: any OrderedStore, runsOf: Int,
         attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
     ) throws(StoreLoadError) {
         self.store = store
-        self.yieldPoint = yieldPoint
         batch = StoreBatch(number: store.committedBatch + 1)
         let file = store.savedIndex()
-        let saved = file.flatMap { SavedKeyIndex($0.reader, yieldPoint) }
+        let saved = file.flatMap { SavedKeyIndex($0.reader) }
         hasReadAll = saved == nil
         index = saved?.index ?? KeyIndex()
         try restore(saved, forgotten: file?.compactedTombstones ?? [], runsOf: runsOf, attach)
@@ -246,7 +242,7 @@ package final class KeyValueStore {
             if let stored = $0 { ProtobufFieldWriter.bytes(tag, stored, &bytes) } else { missing += 1 }
         }
         if missing > 0 { view.failMissing("\(missing) revisions") }
-        yieldPoint.noteLookup()
+        diskStalls.noteLookup()
     }
 
     private func fetch(_ revision: Revision, _ body: (RawSpan) -> Void) {
@@ -254,7 +250,7 @@ package final class KeyValueStore {
         // A local copy avoids overlapping access to the property during the call.
         let key = revisionKey
         var isFound = false
-        yieldPoint.noteLookup()
+        diskStalls.noteLookup()
         view.get(.key, key.rawSpan) {
             if let stored = $0 {
                 isFound = true
@@ -275,7 +271,7 @@ package final class KeyValueStore {
         var shouldContinue = true
         if from.compare(limit.rawSpan) < 0 {
             view.scan(.key, from: from, to: limit) { key, stored in
-                yieldPoint.noteNextRecord()
+                diskStalls.noteNextRecord()
                 shouldContinue = body(key, stored)
                 return shouldContinue
             }

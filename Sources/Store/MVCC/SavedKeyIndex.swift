@@ -26,7 +26,7 @@ struct SavedKeyIndex {
     private(set) var leases: [(key: [UInt8], lease: Int64)] = []
 
     /// Nil if the file has another release's layout, or is damaged.
-    init?(_ file: any SavedKeyIndexReader, _ yieldPoint: YieldPoint = YieldPoint()) {
+    init?(_ file: any SavedKeyIndexReader) {
         guard let head = file.numbers(9) else { return nil }
         func signed(_ i: Int) -> Int64 { Int64(bitPattern: head[i]) }
         (currentRevision, compactedRevision, finishedCompaction) = (signed(1), signed(2), signed(3))
@@ -34,7 +34,7 @@ struct SavedKeyIndex {
             index = KeyIndex()
             guard let orphans = file.numbers(3 * Int(head[6])) else { return nil }
             self.orphans = SavedKeyIndex.orphans(orphans)
-            guard readKeys(file, yieldPoint) else { return nil }
+            guard readKeys(file) else { return nil }
             return
         }
         guard head[0] == SavedKeyIndex.layout else { return nil }
@@ -54,7 +54,7 @@ struct SavedKeyIndex {
         }
     }
 
-    private mutating func readKeys(_ file: any SavedKeyIndexReader, _ yieldPoint: YieldPoint) -> Bool {
+    private mutating func readKeys(_ file: any SavedKeyIndexReader) -> Bool {
         var garbage = CompactionQueueBuilder()
         var leases: [(key: [UInt8], lease: Int64)] = []
         let index = index
@@ -63,7 +63,6 @@ struct SavedKeyIndex {
             if version.storedBytes > 0 { index.entries.setStoredBytes(change.entry, Int(version.storedBytes)) }
             garbage.add(change, version)
             if lease != 0 { leases.append(([UInt8](key), lease)) }
-            yieldPoint.step()
         }
         self.leases = leases
         garbage.move(to: &superseded, &tombstones)

@@ -17,3 +17,18 @@ extension ResponseCursor {
         return isFinished
     }
 }
+
+extension KeyValueStore {
+    /// Executes a transaction, suspending it wherever it can be.
+    func txn(
+        _ request: RawSpan, ranges: TxnRangePolicy = TxnRangePolicy(), leaseExists: (Int64) -> Bool, into body: inout [UInt8]
+    ) throws(KeyValueError) -> TxnOutcome {
+        beginWrite()
+        defer { endWrite() }
+        var executor = try TxnExecutor(request, self, ranges: ranges, compares: nil, leaseExists: leaseExists)
+        while true {
+            var budget = KeyBudget(1)
+            if let outcome = executor.step(request, self, budget: &budget, into: &body) { return outcome }
+        }
+    }
+}

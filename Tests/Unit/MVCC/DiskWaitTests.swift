@@ -25,7 +25,7 @@ import Testing
         }
         disk.submit(store.takeBatch())
         store.batchCommitted(disk.committedBatch)
-        store.yieldPoint.diskStallCheck = { true }
+        store.diskStalls.check = { true }
     }
 
     private static func key(_ number: Int) -> Bytes { [1, UInt8(number >> 8), UInt8(number & 255)] }
@@ -82,7 +82,7 @@ import Testing
         store.beginWrite()
         #expect(store.deleteRange(first.rawSpan, last.rawSpan) == 100)
         store.endWrite()
-        store.yieldPoint.diskStallCheck = { isCold }
+        store.diskStalls.check = { isCold }
         hub.notify(store, sink)
         #expect(hub.isNotifying == isCold)
         while hub.isNotifying { hub.continueNotifying(store, sink) }

@@ -13,7 +13,7 @@ import Testing
     private func change(_ kv: KeyValueStore, _ quotas: PrefixQuotas, _ body: () -> Void) {
         kv.beginWrite()
         body()
-        if kv.endWrite() { quotas.update(kv) }
+        if kv.endWrite() { while !quotas.update(kv, budget: 2) {} }
     }
 
     private func put(_ kv: KeyValueStore, _ key: String, _ count: Int) {
@@ -47,7 +47,9 @@ import Testing
                 kv.batchCommitted(disk.committedBatch)
                 kv.releaseView()
             }
-            for quota in quotas.quotas { #expect(quota.used == kv.bytesStored(below: quota.prefix), "seed \(seed) round \(round)") }
+            let measured = PrefixQuotas()
+            measured.reload(kv)
+            #expect(quotas.quotas == measured.quotas, "seed \(seed) round \(round)")
         }
         #expect(quotas.quotas.count == 4)
         let afterStart = PrefixQuotas()
@@ -101,7 +103,7 @@ import Testing
             }
             let before = model()
             var response: Bytes = []
-            if try kv.txn(request.rawSpan, leaseExists: { _ in true }, into: &response).changed { quotas.update(kv) }
+            if try kv.txn(request.rawSpan, leaseExists: { _ in true }, into: &response).changed { quotas.update(kv, budget: .max) }
             applied += 1
             try #require(quotas.quotas.map(\.used) == model(), "seed \(seed) round \(round)")
             for (quota, before) in zip(quotas.quotas, before) {

@@ -30,7 +30,8 @@ struct StoreRun {
         self.seed = seed
         random = SeededRandom(seed: seed)
         disk.holdsCommits = true
-        store = try KeyValueStore(disk, yieldPoint: Self.yieldPoint(seed))
+        store = try KeyValueStore(disk)
+        store.diskStalls.check = Self.stallCheck(seed)
         // Few keys so that operations often collide; many so that tree nodes split and merge.
         let count = seed % 3 == 0 ? 400 : 12
         var random = random.fork()
@@ -43,11 +44,9 @@ struct StoreRun {
     }
 
     /// For some seeds reads stop early, as they do when records come from the disk.
-    private static func yieldPoint(_ seed: UInt64) -> YieldPoint {
-        let yieldPoint = YieldPoint()
+    private static func stallCheck(_ seed: UInt64) -> () -> Bool {
         var random = SeededRandom(seed: seed)
-        if seed % 4 == 2 { yieldPoint.diskStallCheck = { random.chance(1, in: 2) } }
-        return yieldPoint
+        return { seed % 4 == 2 && random.chance(1, in: 2) }
     }
 
     mutating func key() -> [UInt8] { keys.randomElement(using: &random)! }
@@ -88,23 +87,10 @@ struct StoreRun {
         store.index.verify()
     }
 
-    /// Makes the following transactions yield often. Reads during a yield must see the store as it is now.
-    private mutating func letOthersRead() {
-        var others = self
-        others.random = random.fork()
-        let (store, yieldPoint) = (store, store.yieldPoint)
-        yieldPoint.left = 1
-        yieldPoint.onYield = {
-            // The concurrent reads also visit many keys.
-            if store.hidesUncommitted { return }
-            store.hidesUncommitted = true
-            others.readFromOutside()
-            store.hidesUncommitted = false
-            yieldPoint.left = Int.random(in: 1...5, using: &others.random)
-        }
-    }
-
+    /// Reads while a write transaction is suspended. The model must be a copy from before that transaction.
     private mutating func readFromOutside() {
+        store.hidesUncommitted = true
+        defer { store.hidesUncommitted = false }
         do {
             try range()
             let key = key()
@@ -115,9 +101,8 @@ struct StoreRun {
     }
 
     mutating func write() {
-        let isWatched = random.chance(1, in: 4)
-        if isWatched { letOthersRead() }
-        defer { if isWatched { store.yieldPoint.onYield = {} } }
+        var others = random.chance(1, in: 4) ? self : nil
+        others?.random = random.fork()
         store.beginWrite()
         var sub: Int64 = 0
         for _ in 0..<Int.random(in: 1...4, using: &random) {
@@ -154,12 +139,18 @@ struct StoreRun {
                 let end = random.chance(1, in: 2) ? [] : end(key)
                 var previous: [UInt8] = []
                 #expect(store.listPrevious(key.rawSpan, end.rawSpan, field: 0x12, into: &previous) == nil, "seed \(seed)")
-                let count = store.deleteRange(key.rawSpan, end.rawSpan)
+                var (deletion, budget) = (RangeDeletion(), KeyBudget(1))
+                while !store.deleteRange(key.rawSpan, end.rawSpan, resuming: &deletion, budget: &budget) {
+                    others?.readFromOutside()
+                    budget = KeyBudget(Int.random(in: 1...5, using: &random))
+                }
+                let count = deletion.count
                 let doomed = model.delete(key, end, sub: sub)
                 #expect(Pair.list(previous) == doomed, "seed \(seed)")
                 #expect(count == doomed.count, "seed \(seed)")
                 sub += Int64(count)
             }
+            others?.readFromOutside()
             if random.chance(1, in: 3) {
                 // Reads inside the transaction see it.
                 let key = self.key()
@@ -398,7 +389,8 @@ struct StoreRun {
         disk.holdsCommits = true
         var attached: [[UInt8]: Int64] = [:]
         let runsOf = [1, 3, 20, RevisionChunkReader.revisionsPerChunk].randomElement(using: &random)!
-        store = try KeyValueStore(disk, yieldPoint: Self.yieldPoint(seed), runsOf: runsOf) { attached[$0] = $1 }
+        store = try KeyValueStore(disk, runsOf: runsOf) { attached[$0] = $1 }
+        store.diskStalls.check = Self.stallCheck(seed)
         if !store.isCompacting { try compareWithAllRevisions() }
         if clean {
             #expect(store.currentRevision == model.current, "seed \(seed)")

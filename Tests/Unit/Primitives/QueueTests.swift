@@ -56,12 +56,4 @@ import Testing
             #expect(list.pages.count <= list.count / PagedList<Int>.pageCount + 3, "seed \(seed)")
         }
     }
-
-    @Test func `long work reaches the yield point at regular intervals`() {
-        let yieldPoint = YieldPoint()
-        var asked = 0
-        yieldPoint.onYield = { asked += 1 }
-        for _ in 0..<10 * YieldPoint.itemsPerYield { yieldPoint.step() }
-        #expect(asked == 10)
-    }
 }

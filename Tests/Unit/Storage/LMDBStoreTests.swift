@@ -100,15 +100,14 @@ import Testing
         store.waitUntilCommitted()
         #expect((store.usedBytes > 16 << 20) == (kilobytes > 100))
         var seen: [Int] = []
-        var waits = 0
-        store.read(Hundreds(), waiting: { waits += 1 }) { chunk in
+        store.read(Hundreds()) { chunk in
             seen += chunk
             return true
         }
         #expect(seen == Array(0..<2000))
         // A caller that stops early does not wait for the rest to be read.
         var chunks = 0
-        store.read(Hundreds(), waiting: { waits += 1 }) { chunk in
+        store.read(Hundreds()) { chunk in
             chunks += 1
             #expect(chunk.first == (chunks - 1) * 100)
             return chunks < 3

@@ -27,6 +27,19 @@ package final class PrefixQuotas {
     /// Prefixes whose rules are not enforced, because the limit is not a number or there are too many rules.
     package private(set) var ignored: [Bytes] = []
 
+    /// The revision of the last transaction that `update` has finished, and the progress with the next one.
+    private var countedRevision: Int64 = 0
+    private var progress = UpdateProgress()
+    private var haveRulesChanged = false
+
+    private struct UpdateProgress {
+        var nextChange = 0
+        /// The size of each key after its previous change in this transaction. It is the baseline if a key is changed twice.
+        var sizes: [Bytes: Int] = [:]
+        var changesRule = false
+        var measurement: QuotaMeasurement?
+    }
+
     package init() {}
 
     package var isEmpty: Bool { quotas.isEmpty }
@@ -34,75 +47,72 @@ package final class PrefixQuotas {
     // MARK: Usage
 
     /// Reads the rules and computes the usage of each prefix. Call this when a store is opened or replaced.
-    package func reload(_ kv: KeyValueStore) { readRules(kv, counted: []) }
+    package func reload(_ kv: KeyValueStore) {
+        var (measurement, budget) = (QuotaMeasurement(kv, known: []), KeyBudget(.max))
+        _ = measurement.step(kv, budget: &budget)
+        enforce(measurement.quotas, ignored: measurement.ignored)
+    }
 
-    /// Reloads the quota rules, and measures the usage of prefixes that are not in `counted`. Measuring may yield to other requests, which
-    /// are checked against the previous rules meanwhile.
-    private func readRules(_ kv: KeyValueStore, counted: [Quota]) {
-        var (rules, unfit) = ([Quota](), [Bytes]())
-        kv.forEachPair(below: Self.rulePrefix) { key, value in
-            let prefix = Bytes(key.extracting(Self.rulePrefix.count..<key.byteCount))
-            guard rules.count < Self.countMax, let limit = Self.limit(value) else { return unfit.append(prefix) }
-            rules.append(Quota(prefix: prefix, limit: limit))
-        }
-        for place in rules.indices {
-            let prefix = rules[place].prefix
-            rules[place].used = counted.first { $0.prefix == prefix }?.used ?? kv.bytesStored(below: prefix)
-        }
+    /// Takes over the rules and usage that `fresh` has loaded, possibly on another thread. Reservations are kept.
+    package func adopt(_ fresh: PrefixQuotas) { enforce(fresh.quotas, ignored: fresh.ignored) }
+
+    private func enforce(_ measured: [Quota], ignored: [Bytes]) {
+        var rules = measured
         for place in rules.indices { rules[place].reserved = quotas.first { $0.prefix == rules[place].prefix }?.reserved ?? 0 }
-        (quotas, ignored) = (rules, unfit)
-    }
-
-    /// Parses a quota's limit: a decimal number of bytes, as `covey quota set` writes it.
-    private static func limit(_ value: RawSpan) -> Int? {
-        guard value.byteCount <= 18 else { return nil }
-        return Int(String(decoding: Bytes(value), as: UTF8.self)).flatMap { $0 >= 0 ? $0 : nil }
-    }
-
-    /// Call this at the end of each transaction that has changed something. Returns true when the rules have changed.
-    @discardableResult
-    package func update(_ kv: KeyValueStore) -> Bool {
-        if !quotas.isEmpty { count(kv) }
-        guard kv.changesCoveyKeys, changesRule(kv) else { return false }
-        readRules(kv, counted: quotas)
-        return true
-    }
-
-    private func changesRule(_ kv: KeyValueStore) -> Bool {
-        kv.changes.contains { change in
-            kv.yieldPoint.step()
-            var isRule = false
-            kv.withChange(change) { key, _ in isRule = Self.isRule(key) }
-            return isRule
-        }
+        (quotas, self.ignored, progress, countedRevision) = (rules, ignored, UpdateProgress(), 0)
     }
 
     /// For a transaction with more changes than this, measuring each prefix again is cheaper than accounting for each change.
     private static let changesMax = 10_000
 
-    private func count(_ kv: KeyValueStore) {
-        if kv.changes.count > Self.changesMax {
-            for place in quotas.indices { quotas[place].used = kv.bytesStored(below: quotas[place].prefix) }
-            return
-        }
-        // The size of each key after its previous change in this transaction. It is the baseline if a key is changed twice.
-        var sizes: [Bytes: Int] = [:]
-        for change in kv.changes {
+    /// Accounts for `kv.changes`, visiting about `budget` keys. Call this for each transaction that has changed something, until it returns
+    /// true; further calls do nothing. The previous rules apply until then.
+    @discardableResult
+    package func update(_ kv: KeyValueStore, budget: Int) -> Bool {
+        guard !quotas.isEmpty || kv.changesCoveyKeys, let revision = kv.changes.first?.revision.main, revision != countedRevision
+        else { return true }
+        var budget = KeyBudget(budget)
+        let measuresAll = kv.changes.count > Self.changesMax
+        while !measuresAll || kv.changesCoveyKeys, progress.nextChange < kv.changes.count {
+            if budget.isSpent { return false }
+            let change = kv.changes[progress.nextChange]
             kv.withChange(change) { key, stored in
-                guard quotas.contains(where: { Self.isBelow(key, $0.prefix) }) else { return }
-                let size = change.isDelete ? 0 : stored.byteCount
-                let earlier = kv.changes.count > 1 ? sizes.updateValue(size, forKey: Bytes(key)) : nil
-                let growth = size - (earlier ?? kv.bytesStored(key, at: change.revision.main - 1))
-                for place in quotas.indices where Self.isBelow(key, quotas[place].prefix) { quotas[place].used += growth }
+                if kv.changesCoveyKeys, Self.isRule(key) { progress.changesRule = true }
+                if !measuresAll { count(key, size: change.isDelete ? 0 : stored.byteCount, at: revision, kv) }
             }
-            kv.yieldPoint.step()
+            progress.nextChange += 1
+            budget.spend(1, kv.diskStalls)
         }
+        if measuresAll || progress.changesRule {
+            var measurement = progress.measurement.take() ?? QuotaMeasurement(kv, known: measuresAll ? [] : quotas)
+            guard measurement.step(kv, budget: &budget) else {
+                progress.measurement = measurement
+                return false
+            }
+            if progress.changesRule { haveRulesChanged = true }
+            enforce(measurement.quotas, ignored: measurement.ignored)
+        }
+        (progress, countedRevision) = (UpdateProgress(), revision)
+        return true
+    }
+
+    /// Whether `update` has changed the rules since the previous call.
+    package func takeRulesChanged() -> Bool {
+        defer { haveRulesChanged = false }
+        return haveRulesChanged
+    }
+
+    private func count(_ key: RawSpan, size: Int, at revision: Int64, _ kv: KeyValueStore) {
+        guard quotas.contains(where: { Self.isBelow(key, $0.prefix) }) else { return }
+        let earlier = kv.changes.count > 1 ? progress.sizes.updateValue(size, forKey: Bytes(key)) : nil
+        let growth = size - (earlier ?? kv.bytesStored(key, at: revision - 1))
+        for place in quotas.indices where Self.isBelow(key, quotas[place].prefix) { quotas[place].used += growth }
     }
 
     package static func isRule(_ key: RawSpan) -> Bool { isBelow(key, rulePrefix) }
 
     /// A quick test of whether an encoded put may write a quota rule. It runs for every put, so it checks only one byte of the key,
-    /// assuming that the key is the first field. A rule that it misses still takes effect, but its usage is measured without yielding.
+    /// assuming that the key is the first field. A rule that it misses still takes effect, but its usage is measured in one step.
     package static func mayBeRule(put: RawSpan) -> Bool {
         put.byteCount > 18 && put[byte: put[byte: 1] < 0x80 ? 7 : 8] == UInt8(ascii: ".")
     }

@@ -196,7 +196,6 @@ extension KeyValueStore {
                 cutAt = ref
                 break
             }
-            yieldPoint.step(by: weight >> 12)
         }
         pairs.finish(self, &bytes)
         result.pairs = given
@@ -271,14 +270,14 @@ extension KeyValueStore {
             if options.keysOnly || version.revision >= firstPending {
                 read(store, &bytes)
                 store.append(version, options, tag, &bytes)
-                return store.yieldPoint.hasWaitedForDisk()
+                return store.diskStalls.hasWaitedForDisk()
             }
             RevisionKey.write(version.revision, over: &keys, at: gatheredBytes)
             gatheredBytes += RevisionKey.putCount
             if gatheredBytes < groupBytes { return false }
             read(store, &bytes)
             groupBytes = min(2 * groupBytes, BatchedKeyValueReader.keysMax * RevisionKey.putCount)
-            return store.yieldPoint.checkDiskStall()
+            return store.diskStalls.checkNow()
         }
 
         mutating func finish(_ store: KeyValueStore, _ bytes: inout [UInt8]) {
@@ -347,7 +346,6 @@ extension KeyValueStore {
                 weightLeft -= options.weight(version)
                 return weightLeft > 0 && !hasWaited
             }
-            if !cursor.isFinished { yieldPoint.step(by: steps) }
         } while !cursor.isFinished && weightMax == .max
         pairs.finish(self, &bytes)
         if cursor.isFinished {

@@ -126,7 +126,7 @@ package struct RangeCursor {
                     more = true
                 }
             }
-            if !shouldContinue || steps >= stepsMax || filters && store.yieldPoint.hasWaitedForDisk() { return ref }
+            if !shouldContinue || steps >= stepsMax || filters && store.diskStalls.hasWaitedForDisk() { return ref }
         }
     }
 
@@ -208,7 +208,7 @@ extension KeyValueStore {
             sum += fieldBytes(version, keysOnly: keysOnly)
             // If the size has to be read from the store, charge 16 times as much as for a size that the index knows.
             left -= keysOnly || version.storedBytes == 0 ? 16 : 1
-            return left > 0 && !yieldPoint.hasWaitedForDisk()
+            return left > 0 && !diskStalls.hasWaitedForDisk()
         }
         bytes += sum
     }

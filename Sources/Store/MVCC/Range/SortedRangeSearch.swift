@@ -92,7 +92,7 @@ final class SortedRangeSearch {
                 count += 1
                 if count <= seenMax { add(version, store, &budget) }
             }
-            if budget <= 0 || store.yieldPoint.hasWaitedForDisk() {
+            if budget <= 0 || store.diskStalls.hasWaitedForDisk() {
                 if from == first { reserveCapacity(store) }
                 from = [UInt8](index.key(ref)) + [0]
                 return

@@ -125,8 +125,7 @@ package protocol OrderedStore: AnyObject {
     func view() -> any StoreView
 
     /// Calls `take` for each chunk until it returns false. A store may read chunks ahead on another thread.
-    /// - Parameter waiting: called every few milliseconds while the next chunk is not there yet.
-    func read<Reader: StoreChunkReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool)
+    func read<Reader: StoreChunkReader>(_ reader: Reader, _ take: (Reader.Chunk) -> Bool)
 
     /// The key index saved by an earlier process; nil if there is none, or if later writes have invalidated it.
     func savedIndex() -> SavedKeyIndexSource?
@@ -150,7 +149,7 @@ extension OrderedStore {
     package func savedIndex() -> SavedKeyIndexSource? { nil }
     package func keepSavedIndex() -> Bool { false }
 
-    package func read<Reader: StoreChunkReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Chunk) -> Bool) {
+    package func read<Reader: StoreChunkReader>(_ reader: Reader, _ take: (Reader.Chunk) -> Bool) {
         var reader = reader
         let view = view()
         while let chunk = reader.next(view), take(chunk) {}

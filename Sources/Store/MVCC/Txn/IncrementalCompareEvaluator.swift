@@ -1,7 +1,7 @@
-// Evaluates compares over very many keys across several loop iterations, outside the Raft log: for a read-only transaction, or for a
-// proposer's checks. All compares see the revision at which the first one started. If that revision is compacted, they restart.
+// Evaluates compares over very many keys across several loop iterations: for a large log entry, a read-only transaction, or a proposer's
+// checks. All compares see the revision at which the first one started. If that revision is compacted, they restart.
 //
-//     step, step, ... until it is done  ->  readOnlyTxn(compares:) or checkDirectRanges(compares:), in the same loop iteration
+//     step, step, ... until it is done  ->  TxnExecutor, readOnlyTxn or checkDirectRanges, in the same loop iteration
 
 import Primitives
 import Protobuf
@@ -62,7 +62,7 @@ package final class IncrementalCompareEvaluator {
                 hasKeys = true
                 left -= RangeOptions().weight(version) >> 12
             }
-            if left > 0, !store.yieldPoint.hasWaitedForDisk() { continue }
+            if left > 0, !store.diskStalls.hasWaitedForDisk() { continue }
             walk = ([UInt8](index.key(ref)) + [0], hasKeys)
             return nil
         }

@@ -4,6 +4,9 @@
 //
 // The request is read in place, and the response is appended as encoded fields: `succeeded` and `responses` of a TxnResponse. The
 // caller writes the header before them, with the revision that the store has afterwards.
+//
+// Execution is suspended between two operations, or inside a deletion, when its budget is spent. Each nesting level then saves its position
+// as the recursion unwinds, and the next step descends along the saved positions. A transaction that is never suspended saves nothing.
 
 import Primitives
 import Protobuf
@@ -38,45 +41,18 @@ package struct TxnOutcome {
 }
 
 extension KeyValueStore {
-    /// Executes an encoded TxnRequest that `TxnValidator.check` has accepted, on this member or on the proposer. If it throws, nothing was
-    /// changed. `changed` is called before the write ends, if any key was changed.
-    package func txn(
-        _ request: RawSpan, ranges: TxnRangePolicy = TxnRangePolicy(), leaseExists: (Int64) -> Bool, changed: () -> Void = {},
-        into body: inout [UInt8]
-    ) throws(KeyValueError) -> TxnOutcome {
-        // Compares run inside the write transaction, so that it can yield during compares over very many keys.
-        beginWrite()
-        defer { endWrite() }
-        var run = try checkedRun(request, ranges, nil, leaseExists)
-        let rest = run.execute(request, self, &body)
-        if !changes.isEmpty { changed() }
-        return TxnOutcome(succeeded: run.path[0], changed: !changes.isEmpty, rangeError: run.rangeError, remainder: rest)
-    }
-
-    /// Executes a read-only transaction; this is allowed while a write transaction has yielded. If `compares` were evaluated in advance,
+    /// Executes a read-only transaction; this is allowed while a write transaction is suspended. If `compares` were evaluated in advance,
     /// the ranges are read at the same revision as they were.
     package func readOnlyTxn(
         _ request: RawSpan, compares: IncrementalCompareEvaluator? = nil, weightMax: Int = .max, into body: inout [UInt8]
     ) throws(KeyValueError) -> TxnOutcome {
-        var run = try checkedRun(request, TxnRangePolicy(weightMax: weightMax), compares) { _ in true }
+        var run = try TxnExecutor(request, self, ranges: TxnRangePolicy(weightMax: weightMax), compares: compares) { _ in true }
         run.revision = compares?.revision
         let before = operations.sum
-        let rest = run.execute(request, self, &body)
+        var budget = KeyBudget(.max)
+        guard let outcome = run.step(request, self, budget: &budget, into: &body) else { unreachable("an unlimited budget is not spent") }
         if operations.sum > before + 1 { operations.transactions += 1 }
-        return TxnOutcome(succeeded: run.path[0], changed: false, rangeError: run.rangeError, remainder: rest)
-    }
-
-    private func checkedRun(
-        _ request: RawSpan, _ ranges: TxnRangePolicy, _ compares: IncrementalCompareEvaluator?, _ leaseExists: (Int64) -> Bool
-    ) throws(KeyValueError) -> TxnExecutor {
-        let path = compares?.path ?? CompareEvaluator(self, at: newest).path(request)
-        var run = TxnExecutor(path: path, ranges: ranges)
-        // Check all puts, including nested ones, before any range. The order determines which error the client sees.
-        try run.checkPuts(request, self, leaseExists)
-        run.step = 0
-        if ranges.areChecked || path.count > 1 { try run.checkRanges(request, self, directRanges: ranges.areChecked) }
-        run.step = 0
-        return run
+        return outcome
     }
 
     /// Before proposing, checks that the top-level ranges of the branch that would run now have readable revisions. Does not throw if a put
@@ -86,25 +62,52 @@ extension KeyValueStore {
     ) throws(KeyValueError) {
         var run = TxnExecutor(path: compares?.path ?? CompareEvaluator(self, at: newest).path(request), ranges: TxnRangePolicy())
         do throws(KeyValueError) { try run.checkPuts(request, self, leaseExists) } catch { return }
-        run.step = 0
+        run.branch = 0
         try run.checkDirectRanges(request, self)
     }
 }
 
 /// Checks and executes one transaction, following the branches that its compares chose (`path`).
-private struct TxnExecutor {
+package struct TxnExecutor {
+    /// The position in one transaction, outer or nested.
+    private struct Frame {
+        let succeeded: Bool
+        /// The number of operations that are complete.
+        var done = 0
+        /// The responses from the first one that was too large to append.
+        var rest: ResponseCursor?
+        /// The partial response of the operation that was suspended.
+        var response: [UInt8]?
+    }
+
     let path: [Bool]
     let ranges: TxnRangePolicy
     /// The position in `path` of the next transaction, outer or nested, to visit.
-    var step = 0
+    fileprivate var branch = 0
     /// For a read-only transaction: the revision that it treats as current.
-    var revision: Int64?
+    fileprivate var revision: Int64?
     private var weightLeft: Int
     var rangeError: KeyValueError?
     /// Reusable buffers. The response of each operation is built in one first, because its length precedes it.
     private var buffers: [[UInt8]] = []
+    /// The suspended transactions, outermost last, and the suspended deletion in the innermost one.
+    private var suspended: [Frame] = []
+    private var deletion: (progress: RangeDeletion, previous: [UInt8], rest: ResponseCursor?)?
 
-    init(path: [Bool], ranges: TxnRangePolicy) {
+    /// Checks an encoded TxnRequest that `TxnValidator` has accepted, and changes nothing. Without `compares`, evaluates them at once.
+    package init(
+        _ request: RawSpan, _ store: KeyValueStore, ranges: TxnRangePolicy, compares: IncrementalCompareEvaluator?,
+        leaseExists: (Int64) -> Bool
+    ) throws(KeyValueError) {
+        self.init(path: compares?.path ?? CompareEvaluator(store, at: store.newest).path(request), ranges: ranges)
+        // Check all puts, including nested ones, before any range. The order determines which error the client sees.
+        try checkPuts(request, store, leaseExists)
+        branch = 0
+        if ranges.areChecked || path.count > 1 { try checkRanges(request, store, directRanges: ranges.areChecked) }
+        branch = 0
+    }
+
+    fileprivate init(path: [Bool], ranges: TxnRangePolicy) {
         self.path = path
         self.ranges = ranges
         weightLeft = ranges.weightMax
@@ -156,39 +159,73 @@ private struct TxnExecutor {
         }
     }
 
-    /// Returns the operations of the branch that this transaction's compares chose, and advances `step`.
+    /// Returns the operations of the branch that this transaction's compares chose, and advances `branch`.
     @_lifetime(copy request)
     private mutating func next(_ request: RawSpan) -> RepeatedPayloads.Iterator {
+        branch += 1
+        return Self.operations(of: request, succeeded: path[branch - 1])
+    }
+
+    @_lifetime(copy request)
+    private static func operations(of request: RawSpan, succeeded: Bool) -> RepeatedPayloads.Iterator {
         let txn = ValidatedTxnDecoder.txn(request)
-        let chosen = path[step]
-        step += 1
-        return chosen ? txn.success.makeIterator() : txn.failure.makeIterator()
+        return succeeded ? txn.success.makeIterator() : txn.failure.makeIterator()
     }
 
     // MARK: Operations
 
+    /// Runs operations until the budget is spent. Returns nil if another step, with the same `request` and `body`, must follow.
+    package mutating func step(_ request: RawSpan, _ store: KeyValueStore, budget: inout KeyBudget, into body: inout [UInt8]) -> TxnOutcome?
+    {
+        let rest = execute(request, store, &budget, &body)
+        guard suspended.isEmpty else { return nil }
+        return TxnOutcome(
+            succeeded: path[0], changed: store.visibleRevision > store.currentRevision, rangeError: rangeError, remainder: rest)
+    }
+
+    private mutating func enterBranch(_ body: inout [UInt8]) -> Frame {
+        defer { branch += 1 }
+        if path[branch] { ProtobufFieldWriter.number(0x10, 1, &body) }
+        return Frame(succeeded: path[branch])
+    }
+
     /// Runs the chosen operations and appends their responses to `body`. If one is too large, returns a cursor for it and all later ones.
-    mutating func execute(_ request: RawSpan, _ store: KeyValueStore, _ body: inout [UInt8]) -> ResponseCursor? {
-        if path[step] { ProtobufFieldWriter.number(0x10, 1, &body) }
-        var rest: ResponseCursor?
-        var operations = next(request)
+    private mutating func execute(
+        _ request: RawSpan, _ store: KeyValueStore, _ budget: inout KeyBudget, _ body: inout [UInt8]
+    ) -> ResponseCursor? {
+        var frame = suspended.popLast() ?? enterBranch(&body)
+        var operations = Self.operations(of: request, succeeded: frame.succeeded)
+        for _ in 0..<frame.done { _ = operations.next() }
         while let bytes = operations.next() {
+            if budget.isSpent {
+                suspended.append(frame)
+                return nil
+            }
             let operation = ValidatedTxnDecoder.operation(bytes)
-            var response = buffers.popLast() ?? []
+            var response = frame.response.take() ?? buffers.popLast() ?? []
             var inner: ResponseCursor?
             switch operation.requestField {
             case 1: inner = range(operation.requestRange, store, &response)
             case 2: inner = put(operation.requestPut, store, &response)
-            case 3: inner = delete(operation.requestDeleteRange, store, &response)
+            case 3: inner = delete(operation.requestDeleteRange, store, &budget, &response)
             case 4:
                 // As in etcd, a nested TxnResponse has an empty header field.
-                response.append(0x0a)
-                response.append(0)
-                inner = execute(operation.requestTxn, store, &response)
+                if response.isEmpty {
+                    response.append(0x0a)
+                    response.append(0)
+                }
+                inner = execute(operation.requestTxn, store, &budget, &response)
             default: break
             }
-            if inner != nil { (rest, weightLeft) = (rest ?? ResponseCursor(), 0) }
-            if let rest {
+            if deletion != nil || !suspended.isEmpty {
+                frame.response = response
+                suspended.append(frame)
+                return nil
+            }
+            frame.done += 1
+            budget.spend(1 + response.count >> 8, store.diskStalls)
+            if inner != nil { (frame.rest, weightLeft) = (frame.rest ?? ResponseCursor(), 0) }
+            if let rest = frame.rest {
                 rest.begin(operation.requestField == 0 ? [0x1a] : [0x1a, UInt8(operation.requestField << 3 | 2)])
                 rest.add(response)
                 if let inner { rest.add(inner) }
@@ -199,11 +236,11 @@ private struct TxnExecutor {
             response.removeAll(keepingCapacity: response.capacity <= 1 << 16)
             buffers.append(response)
         }
-        return rest
+        return frame.rest
     }
 
     private mutating func spend(_ weight: Int, _ store: KeyValueStore) {
-        if weightLeft != .max { weightLeft = store.yieldPoint.hasWaitedForDisk() ? 0 : max(0, weightLeft - weight) }
+        if weightLeft != .max { weightLeft = store.diskStalls.hasWaitedForDisk() ? 0 : max(0, weightLeft - weight) }
     }
 
     private mutating func range(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> ResponseCursor? {
@@ -239,17 +276,22 @@ private struct TxnExecutor {
         return rest
     }
 
-    private mutating func delete(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> ResponseCursor? {
+    private mutating func delete(
+        _ request: RawSpan, _ store: KeyValueStore, _ budget: inout KeyBudget, _ response: inout [UInt8]
+    ) -> ResponseCursor? {
         let delete = ValidatedTxnDecoder.delete(request)
-        var previous = buffers.popLast() ?? []
-        var rest: ResponseCursor?
-        if delete.prevKv && ranges.needResponses {
+        let isFirstStep = deletion == nil
+        var (progress, previous, rest) = deletion.take() ?? (RangeDeletion(), buffers.popLast() ?? [], nil)
+        if isFirstStep && delete.prevKv && ranges.needResponses {
             rest = store.listPrevious(delete.key, delete.rangeEnd, field: 0x1a, weightMax: weightLeft, into: &previous)
             spend(previous.count, store)
         }
-        let count = store.deleteRange(delete.key, delete.rangeEnd)
+        guard store.deleteRange(delete.key, delete.rangeEnd, resuming: &progress, budget: &budget) else {
+            deletion = (progress, previous, rest)
+            return nil
+        }
         appendHeader(store, &response)
-        ProtobufFieldWriter.number(0x10, Int64(count), &response)
+        ProtobufFieldWriter.number(0x10, Int64(progress.count), &response)
         response += previous
         previous.removeAll(keepingCapacity: true)
         buffers.append(previous)

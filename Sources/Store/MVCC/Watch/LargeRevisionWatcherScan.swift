@@ -31,7 +31,7 @@ struct LargeRevisionWatcherScan {
                 spansByWatcher[number, default: EventSpan(changes: sub..<sub, count: 0)].add(sub)
             }
             weight += WatchHub.weight(stored.byteCount) + 64 * matched.count
-            return weight < weightMax && !store.yieldPoint.hasWaitedForDisk()
+            return weight < weightMax && !store.diskStalls.hasWaitedForDisk()
         }
         return left.isEmpty
     }

@@ -93,7 +93,7 @@ package final class WatchEventCursor {
                 if let previous { weight += RangeOptions().weight(previous) / 2 }
                 if !take(isDelete, stored, previous) { return false }
             }
-            return weight < Self.stepWeight && !store.yieldPoint.hasWaitedForDisk()
+            return weight < Self.stepWeight && !store.diskStalls.hasWaitedForDisk()
         }
     }
 }

@@ -126,7 +126,7 @@ extension WatchHub {
                 // Many small pairs cost more per byte, so their limit is lower; a thousand of the smallest still fit.
                 let weightMax = budget - left < 8 ? 2 * sliceWeight : sliceWeight / 3
                 let isFull = left <= 0 || wantedMains >= WatchHub.messageRevisionsMax || weight >= weightMax
-                if main != 0 && (isFull || store.yieldPoint.hasWaitedForDisk()) {
+                if main != 0 && (isFull || store.diskStalls.hasWaitedForDisk()) {
                     slice.through = main
                     return false
                 }
@@ -215,7 +215,6 @@ extension WatchHub {
     ) -> WatchEventBlock {
         var encoder = WatchEventEncoder()
         for i in changes {
-            store.yieldPoint.step()
             let change = slice.changes[Int(i)]
             let bytes = slice.bytes
             encoder.append(

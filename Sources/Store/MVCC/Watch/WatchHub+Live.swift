@@ -91,7 +91,7 @@ extension WatchHub {
             }
             guard !isOne, wanted.contains(.previousPairs) else { continue }
             store.withChange(change) { key, _ in weight += store.probePreviousWeight(key, main) }
-            if store.yieldPoint.hasWaitedForDisk() { return false }
+            if store.diskStalls.hasWaitedForDisk() { return false }
         }
         if !isOne { hits.sort { $0.watcher != $1.watcher ? $0.watcher < $1.watcher : $0.change < $1.change } }
         return true
@@ -114,7 +114,6 @@ private struct WatchEventBlockCache {
         }
         var encoder = WatchEventEncoder()
         for hit in hits {
-            store.yieldPoint.step()
             let change = store.changes[Int(hit.change)]
             store.withChange(change) { key, stored in
                 encoder.append(

@@ -64,7 +64,8 @@ extension StateMachine {
         var (compares, sum) = (txn.compare.makeIterator(), 0)
         while let bytes = compares.next() {
             guard let compare = try? CompareView(decoding: bytes), !compare.rangeEnd.isEmpty else { continue }
-            sum += Self.comparedCost * kv.count(from: compare.key, to: compare.rangeEnd)
+            // The index no longer counts the keys that a suspended entry has deleted, but a read still visits them.
+            sum += Self.comparedCost * (kv.count(from: compare.key, to: compare.rangeEnd) + (kv.hidesUncommitted ? kv.changes.count : 0))
         }
         return sum + visited(by: txn.success, depth) + visited(by: txn.failure, depth)
     }

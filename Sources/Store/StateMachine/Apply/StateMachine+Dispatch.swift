@@ -53,7 +53,7 @@ enum ApplyFailure: Error {
 
 extension StateMachine {
     func dispatch(
-        _ entry: borrowing InternalRaftRequestView, index: LogIndex, isAwaited: Bool, output: inout Bytes
+        _ entry: borrowing InternalRaftRequestView, index: LogIndex, isAwaited: Bool, _ progress: inout ApplyProgress, _ output: inout Bytes
     ) throws(ApplyFailure) -> ApplyResult.SideEffect {
         let identity =
             auth.isEnabled
@@ -62,13 +62,15 @@ extension StateMachine {
         do {
             switch entry.kindField {
             case RequestKind.put:
-                try applyPut(try PutRequestView(decoding: body), identity, isAwaited, &output)
+                try applyPut(try PutRequestView(decoding: body), identity, isAwaited, &progress, &output)
             case RequestKind.txn:
                 // If a local client waits for this transaction, this member has already validated it. Otherwise validate it now.
-                guard isAwaited || TxnValidator.isApplicable(body) else { throw ApplyFailure.halt(.undecodableEntry(index: index)) }
-                try applyTxn(body, identity, isAwaited, &output)
+                guard isAwaited || progress.phase != .checking || TxnValidator.isApplicable(body) else {
+                    throw ApplyFailure.halt(.undecodableEntry(index: index))
+                }
+                try applyTxn(body, identity, isAwaited, &progress, &output)
             case RequestKind.deleteRange:
-                try applyDeleteRange(try DeleteRangeRequestView(decoding: body), identity, isAwaited, &output)
+                try applyDeleteRange(try DeleteRangeRequestView(decoding: body), identity, isAwaited, &progress, &output)
             case RequestKind.range:
                 // A range in the log changes nothing, so it is executed only on the member whose client waits for the response.
                 if isAwaited { try range(try RangeRequestView(decoding: body), identity, into: &output) }
@@ -77,7 +79,7 @@ extension StateMachine {
             case RequestKind.leaseGrant:
                 try applyLeaseGrant(try LeaseGrantRequest(decoding: body), isAwaited, &output)
             case RequestKind.leaseRevoke:
-                return try applyLeaseRevoke(try LeaseRevokeRequest(decoding: body), identity, isAwaited, &output)
+                return try applyLeaseRevoke(try LeaseRevokeRequest(decoding: body), identity, isAwaited, &progress, &output)
             case RequestKind.leaseCheckpoint:
                 applyLeaseCheckpoint(try LeaseCheckpointRequest(decoding: body), isAwaited, &output)
             case RequestKind.alarm:

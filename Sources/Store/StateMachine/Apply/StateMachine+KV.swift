@@ -38,50 +38,59 @@ extension StateMachine {
     }
 
     func applyPut(
-        _ request: borrowing PutRequestView, _ identity: AuthIdentity, _ isAwaited: Bool, _ output: inout Bytes
+        _ request: borrowing PutRequestView, _ identity: AuthIdentity, _ isAwaited: Bool, _ progress: inout ApplyProgress,
+        _ output: inout Bytes
     ) throws(GRPCStatus) {
-        if alarms.isCorrupt { throw EtcdError.corrupt }
-        if alarms.isOutOfSpace { throw EtcdError.noSpace }
-        try authorisePut(request, identity)
-        let lease = LeaseID(request.lease)
-        guard lease == .none || lessor.contains(lease) else { throw EtcdError.leaseNotFound }
-        if request.ignoreValue || request.ignoreLease {
-            guard kv.current(request.key) != nil else { throw EtcdError.keyNotFound }
+        if progress.phase == .checking {
+            if alarms.isCorrupt { throw EtcdError.corrupt }
+            if alarms.isOutOfSpace { throw EtcdError.noSpace }
+            try authorisePut(request, identity)
+            let lease = LeaseID(request.lease)
+            guard lease == .none || lessor.contains(lease) else { throw EtcdError.leaseNotFound }
+            if request.ignoreValue || request.ignoreLease {
+                guard kv.current(request.key) != nil else { throw EtcdError.keyNotFound }
+            }
+            if isAwaited {
+                // From here on the put cannot fail, and gets the next revision.
+                header.append(revision: kv.currentRevision + 1, term: raftTerm, to: &output)
+                if request.prevKv { _ = kv.appendCurrent(request.key, field: 0x12, to: &output) }
+            }
+            kv.beginWrite()
+            kv.put(request)
         }
-        if isAwaited {
-            // From here on the put cannot fail, and gets the next revision.
-            header.append(revision: kv.currentRevision + 1, term: raftTerm, to: &output)
-            if request.prevKv { _ = kv.appendCurrent(request.key, field: 0x12, to: &output) }
-        }
-        kv.beginWrite()
-        kv.put(request)
-        attachLeases()
-        kv.endWrite()
+        _ = finishWrite(&progress)
     }
 
     func applyDeleteRange(
-        _ request: borrowing DeleteRangeRequestView, _ identity: AuthIdentity, _ isAwaited: Bool, _ output: inout Bytes
+        _ request: borrowing DeleteRangeRequestView, _ identity: AuthIdentity, _ isAwaited: Bool, _ progress: inout ApplyProgress,
+        _ output: inout Bytes
     ) throws(GRPCStatus) {
-        if alarms.isCorrupt { throw EtcdError.corrupt }
-        try authoriseDeleteRange(request, identity)
-        var previous: Bytes = []
-        swap(&previous, &scratch)
-        kv.beginWrite()
-        var rest: ResponseCursor?
-        if isAwaited && request.prevKv {
-            rest = kv.listPrevious(request.key, request.rangeEnd, field: 0x1a, weightMax: responseWeightMax, into: &previous)
+        if progress.phase == .checking {
+            if alarms.isCorrupt { throw EtcdError.corrupt }
+            try authoriseDeleteRange(request, identity)
+            swap(&progress.body, &scratch)
+            beginWrite(&progress)
+            if isAwaited && request.prevKv {
+                progress.remainder = kv.listPrevious(
+                    request.key, request.rangeEnd, field: 0x1a, weightMax: responseWeightMax, into: &progress.body)
+            }
         }
-        let deleted = kv.deleteRange(request.key, request.rangeEnd)
-        attachLeases()
-        kv.endWrite()
+        if progress.phase == .changing {
+            guard kv.deleteRange(request.key, request.rangeEnd, resuming: &progress.deletion, budget: &progress.budget) else { return }
+        }
+        guard finishWrite(&progress) else { return }
         if isAwaited {
-            header.append(revision: kv.currentRevision, term: raftTerm, to: &output)
-            ResponseFieldWriter.number(0x10, UInt64(deleted), &output)
-            output.append(contentsOf: previous)
-            responseCursor = rest
+            appendHeader(to: &output)
+            ResponseFieldWriter.number(0x10, UInt64(progress.deletion.count), &output)
+            output.append(contentsOf: progress.body)
+            responseCursor = progress.remainder
         }
-        previous.removeAll(keepingCapacity: previous.capacity <= 1 << 16)
-        swap(&previous, &scratch)
+        returnScratch(&progress.body)
+    }
+
+    private func returnScratch(_ buffer: inout Bytes) {
+        buffer.removeAll(keepingCapacity: buffer.capacity <= 1 << 16)
+        swap(&buffer, &scratch)
     }
 
     /// Whether an unreadable top-level range in a logged transaction prevents its writes. This depends on the cluster version, which is
@@ -92,39 +101,42 @@ extension StateMachine {
     /// such ranges (docs/spec/apply.md#logged-ranges). The proposer checks them with `checkTxnProposal`. If one fails anyway, the client
     /// gets its error although the writes took effect.
     func applyTxn(
-        _ request: RawSpan, _ identity: AuthIdentity, _ isAwaited: Bool, _ output: inout Bytes
+        _ request: RawSpan, _ identity: AuthIdentity, _ isAwaited: Bool, _ progress: inout ApplyProgress, _ output: inout Bytes
     ) throws(GRPCStatus) {
-        if alarms.isCorrupt { throw EtcdError.corrupt }
-        if alarms.isOutOfSpace, StateMachine.hasPut(txn: request, nested: membership.version?.refusesNestedPutsAtApply ?? false) {
-            throw EtcdError.noSpace
-        }
-        try authoriseTxn(request, identity, atApply: true)
-        let ranges = TxnRangePolicy(areChecked: checksLoggedRanges, needResponses: isAwaited, weightMax: responseWeightMax)
-        responseCursor = try runTxn(needsResponse: isAwaited, &output) { body throws(KeyValueError) in
-            try kv.txn(request, ranges: ranges, leaseExists: { lessor.contains(LeaseID($0)) }, changed: attachLeases, into: &body)
-        }
-    }
-
-    private func runTxn(
-        needsResponse: Bool = true, revision: Int64? = nil, _ output: inout Bytes, _ run: (inout Bytes) throws(KeyValueError) -> TxnOutcome
-    ) throws(GRPCStatus) -> ResponseCursor? {
-        var body: Bytes = []
-        swap(&body, &scratch)
-        defer {
-            body.removeAll(keepingCapacity: body.capacity <= 1 << 16)
-            swap(&body, &scratch)
-        }
-        do throws(KeyValueError) {
-            let outcome = try run(&body)
-            if needsResponse {
-                if let error = outcome.rangeError { throw error }
-                header.append(revision: revision ?? kv.currentRevision, term: raftTerm, to: &output)
-                output.append(contentsOf: body)
+        if progress.phase == .checking {
+            if alarms.isCorrupt { throw EtcdError.corrupt }
+            if alarms.isOutOfSpace, StateMachine.hasPut(txn: request, nested: membership.version?.refusesNestedPutsAtApply ?? false) {
+                throw EtcdError.noSpace
             }
-            return outcome.remainder
-        } catch {
-            throw GRPCStatus(error)
+            try authoriseTxn(request, identity, atApply: true)
+            if progress.budget.isLimited { progress.compares = IncrementalCompareEvaluator(Bytes(request)) }
+            beginWrite(&progress)
         }
+        if progress.txn == nil {
+            while let compares = progress.compares, !compares.step(kv, budget: progress.budget.left) {
+                if progress.budget.isLimited { return }
+            }
+            let ranges = TxnRangePolicy(areChecked: checksLoggedRanges, needResponses: isAwaited, weightMax: responseWeightMax)
+            do {
+                progress.txn = try TxnExecutor(request, kv, ranges: ranges, compares: progress.compares) { lessor.contains(LeaseID($0)) }
+            } catch {
+                kv.endWrite()
+                throw GRPCStatus(error)
+            }
+            swap(&progress.body, &scratch)
+        }
+        if progress.phase == .changing {
+            guard let outcome = progress.txn?.step(request, kv, budget: &progress.budget, into: &progress.body) else { return }
+            (progress.remainder, progress.rangeError) = (outcome.remainder, outcome.rangeError)
+        }
+        guard finishWrite(&progress) else { return }
+        defer { returnScratch(&progress.body) }
+        if isAwaited {
+            if let error = progress.rangeError { throw GRPCStatus(error) }
+            appendHeader(to: &output)
+            output.append(contentsOf: progress.body)
+        }
+        responseCursor = progress.remainder
     }
 
     /// Serves a transaction that contains only ranges (`TxnSummary.isReadOnly`) from the applied state. If the response's estimated cost in
@@ -135,8 +147,15 @@ extension StateMachine {
         into output: inout Bytes
     ) throws(GRPCStatus) -> ResponseCursor? {
         try authoriseTxn(request, identity, atApply: false)
-        return try runTxn(revision: compares?.revision, &output) { body throws(KeyValueError) in
-            try kv.readOnlyTxn(request, compares: compares, weightMax: weightMax, into: &body)
+        let start = output.count
+        appendHeader(revision: compares?.revision, to: &output)
+        do throws(KeyValueError) {
+            let outcome = try kv.readOnlyTxn(request, compares: compares, weightMax: weightMax, into: &output)
+            if let error = outcome.rangeError { throw error }
+            return outcome.remainder
+        } catch {
+            output.removeSubrange(start...)
+            throw GRPCStatus(error)
         }
     }
 
@@ -179,14 +198,29 @@ extension StateMachine {
         return .compactionScheduled
     }
 
-    /// Updates the leases of the keys that the current transaction has changed.
-    func attachLeases() {
-        for change in kv.changes {
-            // Yield even for changes without a lease: iterating over half a million takes 10 ms.
-            kv.yieldPoint.step()
+    func beginWrite(_ progress: inout ApplyProgress) {
+        kv.beginWrite()
+        progress.phase = .changing
+    }
+
+    /// Updates the leases of the changed keys, and makes the changes visible. Returns false if that needs another step.
+    func finishWrite(_ progress: inout ApplyProgress) -> Bool {
+        progress.phase = .finishing
+        let changes = kv.changes
+        while progress.attached < changes.count {
+            if progress.budget.isSpent { return false }
+            let change = changes[progress.attached]
+            progress.attached += 1
+            // Changes without a lease count too: iterating over half a million takes 10 ms.
+            progress.budget.spend(1, kv.diskStalls)
             guard change.lease != 0 || lessor.hasKeys else { continue }
             kv.withChange(change) { key, _ in lessor.setLease(of: key, to: LeaseID(change.lease)) }
         }
+        if let beforeVisible = progress.beforeVisible, !changes.isEmpty {
+            guard !progress.budget.isSpent, beforeVisible(progress.budget.left) else { return false }
+        }
+        kv.endWrite()
+        return true
     }
 }
 

@@ -20,26 +20,34 @@ extension StateMachine {
 
     /// Deletes the keys of the lease in byte order in a single transaction. The order affects the hash.
     func applyLeaseRevoke(
-        _ request: LeaseRevokeRequest, _ identity: AuthIdentity, _ isAwaited: Bool, _ output: inout Bytes
+        _ request: LeaseRevokeRequest, _ identity: AuthIdentity, _ isAwaited: Bool, _ progress: inout ApplyProgress, _ output: inout Bytes
     ) throws(GRPCStatus) -> ApplyResult.SideEffect {
-        if alarms.isCorrupt { throw EtcdError.corrupt }
         let lease = LeaseID(request.id)
-        try authoriseLeaseKeys(lease, .write, identity)
-        guard lessor.contains(lease) else { throw EtcdError.leaseNotFound }
-        kv.beginWrite()
-        deleteKeys(of: lease)
-        attachLeases()
-        kv.endWrite()
+        if progress.phase == .checking {
+            if alarms.isCorrupt { throw EtcdError.corrupt }
+            try authoriseLeaseKeys(lease, .write, identity)
+            guard let count = lessor.keys(of: lease)?.count else { throw EtcdError.leaseNotFound }
+            beginWrite(&progress)
+            kv.reserveCapacity(forDeleting: count)
+        }
+        if progress.phase == .changing, !deleteKeys(of: lease, &progress) { return .none }
+        guard finishWrite(&progress) else { return .none }
         lessor.remove(lease, into: &kv.batch)
         appendEmptyResponse(isAwaited, &output)
         return .leaseRevoked(lease)
     }
 
-    private func deleteKeys(of lease: LeaseID) {
-        guard let keys = lessor.keys(of: lease) else { return }
-        kv.reserveCapacity(forDeleting: keys.count)
-        let none: Bytes = []
-        for key in keys.all { _ = kv.deleteRange(key.rawSpan, none.rawSpan) }
+    /// Returns true when all keys are deleted. They stay attached to the lease until `finishWrite`.
+    private func deleteKeys(of lease: LeaseID, _ progress: inout ApplyProgress) -> Bool {
+        guard let parts = lessor.keys(of: lease)?.parts else { unreachable("a lease exists until its revocation is applied") }
+        while case let (part, slot) = progress.leaseKey, part < parts.count {
+            if progress.budget.isSpent { return false }
+            let key = parts[part][slot]
+            _ = kv.deleteRange(key.rawSpan, RawSpan())
+            progress.leaseKey = slot + 1 < parts[part].count ? (part, slot + 1) : (part + 1, 0)
+            progress.budget.spend(1, kv.diskStalls)
+        }
+        return true
     }
 
     func applyLeaseCheckpoint(_ request: LeaseCheckpointRequest, _ isAwaited: Bool, _ output: inout Bytes) {

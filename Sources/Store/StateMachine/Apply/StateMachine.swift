@@ -68,8 +68,7 @@ package final class StateMachine {
 
     /// Loads the state machine from a store. An empty store is initialized for a new member.
     package init(
-        _ store: any OrderedStore, settings: Settings, hasher: any PasswordHasher, signer: (any TokenSigner)? = nil,
-        yieldPoint: YieldPoint = YieldPoint()
+        _ store: any OrderedStore, settings: Settings, hasher: any PasswordHasher, signer: (any TokenSigner)? = nil
     ) throws(StoreLoadError) {
         self.settings = settings
         header = ResponseHeaderEncoder(cluster: settings.cluster, member: settings.member)
@@ -77,7 +76,7 @@ package final class StateMachine {
         try StoreRecordValidator.checkAllButRevisions(view)
         var lessor = Lessor(settings.lease)
         try lessor.restore(view)
-        kv = try KeyValueStore(store, yieldPoint: yieldPoint) { key, lease in lessor.setLease(of: key.rawSpan, to: LeaseID(lease)) }
+        kv = try KeyValueStore(store) { key, lease in lessor.setLease(of: key.rawSpan, to: LeaseID(lease)) }
         kv.remembersCompactionHashes = settings.remembersCompactionHashes
         self.lessor = lessor
         auth = AuthStore(
@@ -176,16 +175,27 @@ package final class StateMachine {
     package func apply(
         index: LogIndex, term: Term, data: RawSpan, isAwaited: Bool, output: inout Bytes
     ) -> ApplyResult {
+        var progress = ApplyProgress()
+        return apply(index: index, term: term, data: data, isAwaited: isAwaited, &progress, &output)
+    }
+
+    /// Applies an entry until the budget is spent. If the write transaction is still open afterwards, another call must follow.
+    func apply(
+        index: LogIndex, term: Term, data: RawSpan, isAwaited: Bool, _ progress: inout ApplyProgress, _ output: inout Bytes
+    ) -> ApplyResult {
+        invariant(kv.isWriting == (progress.phase != .checking), "entries are applied one at a time")
         if let reason = check(index, term) { return ApplyResult(effect: .halt(reason)) }
         kv.retractIndex()
-        let applied = apply(data, index: index, isAwaited: isAwaited, output: &output)
+        let applied = apply(data, index: index, isAwaited: isAwaited, &progress, &output)
         // An entry that halts the member is not marked as applied. It is retried after a restart, perhaps by a release that supports it.
         if case .halt = applied.effect { return applied }
-        advance(to: index, term: term)
+        if !kv.isWriting { advance(to: index, term: term) }
         return applied
     }
 
-    private func apply(_ data: RawSpan, index: LogIndex, isAwaited: Bool, output: inout Bytes) -> ApplyResult {
+    private func apply(_ data: RawSpan, index: LogIndex, isAwaited: Bool, _ progress: inout ApplyProgress, _ output: inout Bytes)
+        -> ApplyResult
+    {
         if data.byteCount == 0 { return ApplyResult(effect: .termBegan) }
         guard let entry = try? InternalRaftRequestView(decoding: data), entry.kindField != RequestKind.legacy else {
             return applyLegacy(data, index: index)
@@ -194,7 +204,7 @@ package final class StateMachine {
         var applied = ApplyResult(requestID: entry.requestID)
         let start = output.count
         do {
-            applied.effect = try dispatch(entry, index: index, isAwaited: isAwaited, output: &output)
+            applied.effect = try dispatch(entry, index: index, isAwaited: isAwaited, &progress, &output)
             if isAwaited { applied.outcome = .responded }
         } catch {
             output.removeSubrange(start...)
