@@ -10,8 +10,9 @@ package protocol CallInterceptor: AnyObject {
     /// Called when a read has finished waiting and is about to be served.
     func willRead()
 
-    /// Called when an incrementally applied entry has made its changes, before they are visible. Iterating over them here can still yield.
-    func didChangeManyKeys(in kv: KeyValueStore)
+    /// Called when an incrementally applied entry has made its changes, before they are visible. Visits about `budget` of them, and
+    /// returns true when it is done. Further calls do nothing.
+    func didChangeManyKeys(in kv: KeyValueStore, budget: Int) -> Bool
 
     /// Called when a write has been applied, just before its response is sent.
     func applied(hasChanges: Bool)
@@ -22,7 +23,7 @@ package protocol CallInterceptor: AnyObject {
 
 extension CallInterceptor {
     package func willRead() {}
-    package func didChangeManyKeys(in kv: KeyValueStore) {}
+    package func didChangeManyKeys(in kv: KeyValueStore, budget: Int) -> Bool { true }
     package func applied(hasChanges: Bool) {}
 
     /// The innermost reply, which receives the response.

@@ -92,13 +92,13 @@ package final class AccessLog: AccessRecorder {
     }
 
     package func end(_ note: AccessLogHandle, responseBytes: Int, hasChanges: Bool, _ failure: GRPCStatus?) {
-        end(note, responseBytes: responseBytes, hasChanges: hasChanges, areChangesNoted: false, failure)
+        end(note, responseBytes: responseBytes, hasChanges: hasChanges, notedChanges: 0, failure)
     }
 
-    func end(_ note: AccessLogHandle, responseBytes: Int, hasChanges: Bool, areChangesNoted: Bool, _ failure: GRPCStatus?) {
+    func end(_ note: AccessLogHandle, responseBytes: Int, hasChanges: Bool, notedChanges: Int, _ failure: GRPCStatus?) {
         defer { inFlight.close(note) }
         guard let member else { return }
-        if hasChanges, !areChangesNoted { addChangedKeys(to: note, member.state.kv) }
+        if hasChanges, notedChanges == 0 { _ = addChangedKeys(to: note, member.state.kv, from: 0, budget: .max) }
         guard inFlight.hasKeys(note) else { return }
         if !isFlushScheduled { scheduleFlush() }
         if iterationStart != loop.now || wall == 0 {
@@ -137,13 +137,12 @@ package final class AccessLog: AccessRecorder {
         return false
     }
 
-    /// Adds the keys deleted with a lease, which are only known after the deletion.
-    func addChangedKeys(to note: AccessLogHandle, _ kv: KeyValueStore) {
-        if inFlight.hasKeys(note) { return }
-        for change in kv.changes {
-            kv.withChange(change) { key, _ in inFlight.add(note, change.isDelete ? .delete : .put, key) }
-            kv.yieldPoint.step()
-        }
+    /// Adds the keys deleted with a lease, which are only known after the deletion. Returns the position in `kv.changes` to resume from.
+    func addChangedKeys(to note: AccessLogHandle, _ kv: KeyValueStore, from start: Int, budget: Int) -> Int {
+        if start == 0, inFlight.hasKeys(note) { return kv.changes.count }
+        let changes = kv.changes[start...].prefix(budget)
+        for change in changes { kv.withChange(change) { key, _ in inFlight.add(note, change.isDelete ? .delete : .put, key) } }
+        return changes.endIndex
     }
 
     private func scheduleFlush() {

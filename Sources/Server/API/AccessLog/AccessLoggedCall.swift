@@ -11,7 +11,7 @@ final class AccessLoggedCall: CallInterceptor {
     private unowned let log: AccessLog
     private let note: AccessLogHandle
     private var hasChanges = false
-    private var areChangesNoted = false
+    private var notedChanges = 0
 
     init(_ log: AccessLog, _ note: AccessLogHandle, _ reply: Reply) {
         self.log = log
@@ -19,14 +19,14 @@ final class AccessLoggedCall: CallInterceptor {
         self.reply = reply
     }
 
-    func didChangeManyKeys(in kv: KeyValueStore) {
-        log.addChangedKeys(to: note, kv)
-        areChangesNoted = true
+    func didChangeManyKeys(in kv: KeyValueStore, budget: Int) -> Bool {
+        notedChanges = log.addChangedKeys(to: note, kv, from: notedChanges, budget: budget)
+        return notedChanges == kv.changes.count
     }
 
     func applied(hasChanges: Bool) { self.hasChanges = hasChanges }
 
     func end(responseBytes: Int, _ failure: GRPCStatus?) {
-        log.end(note, responseBytes: responseBytes, hasChanges: hasChanges, areChangesNoted: areChangesNoted, failure)
+        log.end(note, responseBytes: responseBytes, hasChanges: hasChanges, notedChanges: notedChanges, failure)
     }
 }
