@@ -27,7 +27,7 @@ package struct StoreOptions: Sendable {
     package init() {}
 }
 
-// Safe to share: the environment's pointer and table handles never change; LMDB allows read transactions from any thread
+// Sendable: the environment's pointer and table handles never change; LMDB allows read transactions from any thread
 // (MDB_NOTLS) and the one write transaction stays on the thread that began it; the rest is behind the mutex.
 @safe final class LMDBEnvironment: @unchecked Sendable {
     /// The known store formats. Format 2 adds a checksum after each value. A store keeps format 1 until it is rewritten.

@@ -5,14 +5,14 @@ import CLMDB
 import MVCC
 import Primitives
 
-// Safe to share: only one thread uses a read transaction at a time, and the environment's pool passes it on under a mutex.
+// Sendable: only one thread uses a read transaction at a time, and the environment's pool passes it on under a mutex.
 @safe final class ReadTransaction: @unchecked Sendable {
     @safe let txn: OpaquePointer
     private let tables: [MDB_dbi]
     private let path: String
     private let hasChecksums: Bool
     private let damage: DamageReporter
-    /// The environment outlives its readers.
+    /// Unowned: the environment pools its read transactions, and outlives them.
     private unowned let environment: LMDBEnvironment
     /// If set, damage only sets `hasFoundDamage` and is not reported. The caller must then discard what it has read.
     var suppressesDamageReports = false

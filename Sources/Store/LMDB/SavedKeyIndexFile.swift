@@ -10,7 +10,7 @@ import Linux
 import MVCC
 import Primitives
 
-// Safe to share: one thread at a time uses the file, and then hands it to the next.
+// Sendable: one thread at a time uses the file, and then hands it to the next.
 package final class SavedKeyIndexFile: SavedKeyIndexWriter, SavedKeyIndexReader, @unchecked Sendable {
     let number: Bytes
     private var path: String

@@ -17,7 +17,7 @@ package struct ScrubProgress: Sendable, Equatable {
     package init() {}
 }
 
-// Safe to share: it is passed from step to step, and only one thread uses it at a time.
+// Sendable: it is passed from step to step, and only one thread uses it at a time.
 package final class ScrubReader: @unchecked Sendable {
     private let environment: LMDBEnvironment
     private let pages: LMDBPageReader

@@ -8,6 +8,7 @@ import Glibc
 import Linux
 import Primitives
 
+// Sendable: the value cannot be copied and alone owns its mapping, so the memory moves between threads with it.
 @safe struct DirectIOBuffer: ~Copyable, @unchecked Sendable {
     /// The alignment for direct I/O: one memory page, which is at least the block and sector size of every supported file system and disk.
     static let blockBytes = 4096

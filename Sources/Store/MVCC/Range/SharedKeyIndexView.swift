@@ -6,7 +6,7 @@
 
 import Primitives
 
-// Safe to share: other threads only read the index, and the view is withdrawn before the index changes.
+// Sendable: other threads only read the index, and the view is withdrawn before the index changes.
 package struct SharedKeyIndexView: @unchecked Sendable {
     /// The largest response served from this view, as an estimated cost in bytes (see `RangeOptions.weight`).
     private static let weightMax = 64 << 10
