@@ -5,7 +5,7 @@
 //     key     = prefix shared with the key before, length of the rest, the rest, 4 x versions + flags, versions, create, version, lease
 //     version = main (minus that of the one before), 2 x sub + tombstone, stored bytes                  (all numbers are varints)
 //
-// The next start reads only later revisions from the store (`KeyValueStore+Restore`).
+// The next start reads only later revisions from the store (`StoreLoader`).
 
 import Primitives
 
@@ -184,15 +184,8 @@ extension KeyValueStore {
     /// Starts saving the index as of the current revision. Pass the cursor to `save` until it is finished. Keep the cursor until the store
     /// has adopted the file, because it pins the revision.
     package func beginIndexSave() -> KeyIndexSaveCursor {
-        var orphans: [UInt64] = []
-        for orphan in self.orphans {
-            orphans += [UInt64(bitPattern: orphan.revision.main), UInt64(bitPattern: orphan.revision.sub), orphan.isTombstone ? 1 : 0]
-        }
-        let head = [
-            IncrementalKeyIndexFormat.layout, UInt64(bitPattern: currentRevision), UInt64(bitPattern: compactedRevision),
-            UInt64(bitPattern: finishedCompaction), 0, 0, UInt64(self.orphans.count), 0, 0,
-        ]
-        return KeyIndexSaveCursor(RevisionPin(currentRevision, pinned), revisions: unsavedRevisions, head, orphans)
+        let head = [IncrementalKeyIndexFormat.layout] + revisionNumbers + [0, 0, UInt64(compactor.queues.orphans.count), 0, 0]
+        return KeyIndexSaveCursor(RevisionPin(currentRevision, pinned), revisions: unsavedRevisions, head, compactor.queues.orphanNumbers)
     }
 
     /// Called when the store has adopted the saved index file, to record the revision at which it was saved.

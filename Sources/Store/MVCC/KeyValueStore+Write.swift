@@ -56,13 +56,12 @@ extension KeyValueStore {
         operations.putBytes += UInt64(key.byteCount + value.byteCount)
         let revision = Revision(main: currentRevision + 1, sub: Int64(changes.count))
         let change = index.put(key, revision)
-        if let before = change.before, !before.isTombstone { superseded.append(CompactionQueueItem(revision, change.entry)) }
         let place = batch.putRevision(
             revision, key: key, value: value, create: change.after.createRevision, version: change.after.version,
             lease: lease)
         index.entries.setStoredBytes(change.entry, place.stored.count)
-        activity.recordChange(key, before: change.before.map { supersededBytes($0) } ?? 0, after: place.stored.count)
-        record(revision, change.after, lease, place)
+        activity.recordChange(key, before: records.bytesStored(change.before), after: place.stored.count)
+        record(change, lease, place)
     }
 
     /// Writes a new version of a key with its current value, and with its current lease when `lease` is nil.
@@ -91,12 +90,13 @@ extension KeyValueStore {
         if end.byteCount == 0 {
             let ref = index.find(key)
             guard ref != 0, !index.entries.isTombstone(ref) else { return true }
-            delete(key)
+            let (revision, place) = writeTombstone(key)
+            recordDeletion(index.delete(key, revision), place)
             deletion.count = 1
             return true
         }
-        if deletion.last == 0 { reserveCapacity(forDeleting: count(key, end, at: .max)) }
-        let (index, isOpen) = (index, KeyValueStore.isOpenEnd(end))
+        if deletion.last == 0 { reserveCapacity(forDeleting: count(from: key, to: end)) }
+        let (index, isOpen) = (index, KeyIndex.isOpenEnd(end))
         var scan =
             deletion.last == 0
             ? index.scan(from: key, to: end, isOpen: isOpen) : index.scan(from: index.key(deletion.last), to: end, isOpen: isOpen)
@@ -105,7 +105,7 @@ extension KeyValueStore {
             if ref == 0 { return true }
             let (revision, place) = writeTombstone(index.key(ref))
             let change = index.deleteLast(of: &scan, revision)
-            recordDeletion(change, revision, place)
+            recordDeletion(change, place)
             (deletion.count, deletion.last) = (deletion.count + 1, change.entry)
             budget.spend(1, diskStalls)
         } while !budget.isSpent
@@ -120,12 +120,6 @@ extension KeyValueStore {
         batch.reserveAdditionalCapacity(for: count + 1_000)
     }
 
-    /// Deletes an existing key.
-    private func delete(_ key: RawSpan) {
-        let (revision, place) = writeTombstone(key)
-        recordDeletion(index.delete(key, revision), revision, place)
-    }
-
     /// Adds a tombstone for `key` to the batch. Call this before updating the index, because `key` may be borrowed from the index.
     private func writeTombstone(_ key: RawSpan) -> (Revision, place: (key: Range<Int>, stored: Range<Int>)) {
         checkForCoveyKey(key)
@@ -133,12 +127,10 @@ extension KeyValueStore {
         return (revision, batch.putTombstone(revision, key: key))
     }
 
-    private func recordDeletion(_ change: KeyIndex.WriteResult, _ revision: Revision, _ place: (key: Range<Int>, stored: Range<Int>)) {
+    private func recordDeletion(_ change: KeyIndex.WriteResult, _ place: (key: Range<Int>, stored: Range<Int>)) {
         let index = index
-        activity.recordChange(index.key(change.entry), before: change.before.map { supersededBytes($0) } ?? 0, after: 0)
-        superseded.append(CompactionQueueItem(revision, change.entry))
-        tombstones.append(CompactionQueueItem(revision, change.entry))
-        record(revision, change.after, 0, place)
+        activity.recordChange(index.key(change.entry), before: records.bytesStored(change.before), after: 0)
+        record(change, 0, place)
     }
 
     /// Notes whether a change affects Covey's own configuration keys. Checking here costs two comparisons and saves a pass over all
@@ -149,11 +141,11 @@ extension KeyValueStore {
         if key.byteCount >= 8, key.eightBytes(at: 0).littleEndian == 0x6f69_2e79_6576_6f63 { changesCoveyKeys = true }
     }
 
-    private func record(
-        _ revision: Revision, _ version: KeyVersion, _ lease: Int64, _ place: (key: Range<Int>, stored: Range<Int>)
-    ) {
+    private func record(_ change: KeyIndex.WriteResult, _ lease: Int64, _ place: (key: Range<Int>, stored: Range<Int>)) {
+        let (version, revision) = (change.after, change.after.revision)
+        compactor.queues.add(change)
         unsavedRevisions += 1
-        pending.append(
+        records.pending.append(
             PendingRevisions.Item(
                 revision: revision, isTombstone: version.isTombstone, batch: batch.number, stored: place.stored))
         changes.append(
@@ -163,14 +155,8 @@ extension KeyValueStore {
     }
 
     private func currentParts(_ key: RawSpan) -> (bytes: [UInt8], parts: StoredKeyValue)? {
-        guard let version = index.version(of: key, at: newest) else { return nil }
-        var bytes: [UInt8] = []
-        appendStored(version.revision, to: &bytes)
+        guard let bytes = keyValue(key, at: newest) else { return nil }
         guard let parts = StoredKeyValue(bytes.rawSpan) else { unreachable("stored bytes are a KeyValue") }
         return (bytes, parts)
     }
-
-    /// A single zero byte as the end of a range means "no end".
-    @inline(__always)
-    static func isOpenEnd(_ end: RawSpan) -> Bool { end.byteCount == 1 && end[byte: 0] == 0 }
 }

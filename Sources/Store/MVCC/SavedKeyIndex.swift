@@ -20,9 +20,7 @@ struct SavedKeyIndex {
     private(set) var currentRevision: Int64
     private(set) var compactedRevision: Int64
     private(set) var finishedCompaction: Int64
-    private(set) var superseded = PagedList<KeyValueStore.CompactionQueueItem>()
-    private(set) var tombstones = PagedList<KeyValueStore.CompactionQueueItem>()
-    private(set) var orphans: [(revision: Revision, isTombstone: Bool)] = []
+    private(set) var queues = CompactionQueues()
     private(set) var leases: [(key: [UInt8], lease: Int64)] = []
 
     /// Nil if the file has another release's layout, or is damaged.
@@ -33,7 +31,7 @@ struct SavedKeyIndex {
         if head[0] == IncrementalKeyIndexFormat.layout {
             index = KeyIndex()
             guard let orphans = file.numbers(3 * Int(head[6])) else { return nil }
-            self.orphans = SavedKeyIndex.orphans(orphans)
+            queues.orphans = SavedKeyIndex.orphans(orphans)
             guard readKeys(file) else { return nil }
             return
         }
@@ -43,9 +41,7 @@ struct SavedKeyIndex {
             let keys = file.bytes(Int(head[8]))
         else { return nil }
         self.index = index
-        self.superseded = superseded
-        self.tombstones = tombstones
-        self.orphans = SavedKeyIndex.orphans(orphans)
+        queues = CompactionQueues(superseded: superseded, tombstones: tombstones, orphans: SavedKeyIndex.orphans(orphans))
         var start = 0
         for i in stride(from: 0, to: leases.count, by: 2) {
             let end = start + Int(leases[i])
@@ -55,17 +51,17 @@ struct SavedKeyIndex {
     }
 
     private mutating func readKeys(_ file: any SavedKeyIndexReader) -> Bool {
-        var garbage = CompactionQueueBuilder()
+        var garbage = CompactionQueues()
         var leases: [(key: [UInt8], lease: Int64)] = []
         let index = index
         let isWhole = IncrementalKeyIndexFormat.read(file) { key, version, lease in
             let change = index.restore(key, version)
             if version.storedBytes > 0 { index.entries.setStoredBytes(change.entry, Int(version.storedBytes)) }
-            garbage.add(change, version)
+            garbage.add(change)
             if lease != 0 { leases.append(([UInt8](key), lease)) }
         }
         self.leases = leases
-        garbage.move(to: &superseded, &tombstones)
+        queues.append(unsorted: garbage)
         return isWhole
     }
 
@@ -75,13 +71,13 @@ struct SavedKeyIndex {
         }
     }
 
-    private static func queue(_ file: any SavedKeyIndexReader, _ count: Int) -> PagedList<KeyValueStore.CompactionQueueItem>? {
+    private static func queue(_ file: any SavedKeyIndexReader, _ count: Int) -> PagedList<CompactionQueues.Item>? {
         guard let numbers = file.numbers(2 * count) else { return nil }
-        var queue = PagedList<KeyValueStore.CompactionQueueItem>()
+        var queue = PagedList<CompactionQueues.Item>()
         for i in stride(from: 0, to: numbers.count, by: 2) {
             let place = numbers[i + 1]
             queue.append(
-                KeyValueStore.CompactionQueueItem(
+                CompactionQueues.Item(
                     Revision(main: Int64(bitPattern: numbers[i]), sub: Int64(place >> 32)), KeyIndex.Ref(truncatingIfNeeded: place)))
         }
         return queue
@@ -100,24 +96,30 @@ extension KeyValueStore {
     /// Saves the index, so that the next start need not rebuild it from the revisions. All batches must be committed.
     /// - Parameter leases: each key that has a lease, in key order.
     package func save(_ leases: [(key: [UInt8], lease: Int64)], to file: any SavedKeyIndexWriter) {
-        invariant(!isWriting && pending.count == 0 && batch.isEmpty, "an index is saved when everything is in the store")
+        invariant(!isWriting && pendingRevisions == 0 && batch.isEmpty, "an index is saved when everything is in the store")
         let keyBytes = leases.reduce(0) { $0 + $1.key.count }
-        file.write(
-            [
-                SavedKeyIndex.layout, UInt64(bitPattern: currentRevision), UInt64(bitPattern: compactedRevision),
-                UInt64(bitPattern: finishedCompaction),
-            ] + [superseded.count, tombstones.count, orphans.count, leases.count, keyBytes].map { UInt64($0) })
-        file.write(numbers(superseded))
-        file.write(numbers(tombstones))
-        file.write(
-            orphans.flatMap { [UInt64(bitPattern: $0.revision.main), UInt64(bitPattern: $0.revision.sub), $0.isTombstone ? 1 : 0] })
+        let queues = compactor.queues
+        let counts = [queues.superseded.count, queues.tombstones.count, queues.orphans.count, leases.count, keyBytes]
+        file.write([SavedKeyIndex.layout] + revisionNumbers + counts.map { UInt64($0) })
+        file.write(CompactionQueues.numbers(queues.superseded))
+        file.write(CompactionQueues.numbers(queues.tombstones))
+        file.write(queues.orphanNumbers)
         index.save(to: file)
         file.write(leases.flatMap { [UInt64($0.key.count), UInt64(bitPattern: $0.lease)] })
         let keys = leases.flatMap(\.key)
         if !keys.isEmpty { file.write(keys.rawSpan) }
     }
 
-    private func numbers(_ queue: PagedList<CompactionQueueItem>) -> [UInt64] {
+    /// The revisions in the header of a saved index.
+    var revisionNumbers: [UInt64] { [currentRevision, compactedRevision, compactor.finishedRevision].map { UInt64(bitPattern: $0) } }
+}
+
+extension CompactionQueues {
+    var orphanNumbers: [UInt64] {
+        orphans.flatMap { [UInt64(bitPattern: $0.revision.main), UInt64(bitPattern: $0.revision.sub), $0.isTombstone ? 1 : 0] }
+    }
+
+    fileprivate static func numbers(_ queue: PagedList<Item>) -> [UInt64] {
         var numbers: [UInt64] = []
         numbers.reserveCapacity(2 * queue.count)
         for i in 0..<queue.count {

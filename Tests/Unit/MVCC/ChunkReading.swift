@@ -4,7 +4,8 @@
 
 extension KeyValueStore {
     func read(_ cursor: inout RangeCursor, keysMax: Int = .max, weightMax: Int, into bytes: inout [UInt8]) throws(KeyValueError) {
-        try find(&cursor, field: KeyValueReadBatch.rangeTag, after: [], weightMax: weightMax, keysMax: keysMax).read(view, into: &bytes)
+        try cursor.find(self, field: KeyValueReadBatch.rangeTag, after: [], weightMax: weightMax, keysMax: keysMax).read(
+            records.view, into: &bytes)
     }
 }
 
@@ -12,7 +13,7 @@ extension ResponseCursor {
     /// True when it was the last chunk.
     func next(_ store: KeyValueStore, weightMax: Int, into bytes: inout [UInt8]) throws(KeyValueError) -> Bool {
         let start = bytes.count
-        try find(store, weightMax: weightMax).read(store.view, into: &bytes)
+        try find(store, weightMax: weightMax).read(store.records.view, into: &bytes)
         recordSent(bytes.count - start)
         return isFinished
     }

@@ -25,12 +25,12 @@ extension StoreRun {
             #expect(bytes == whole && result.count == expected.count && result.more == expected.more, comment)
             return
         }
-        // A sorted or filtered range may need a search first.
-        #expect((result.pairs > 0 || !options.keepsKeyOrder || options.filters) && whole.starts(with: bytes), comment)
+        // A sorted, filtered or past range may need a search first.
+        #expect((result.pairs > 0 || options.visitsAll) && whole.starts(with: bytes), comment)
         var measured = bytes.count
         var ahead = cursor
         while !ahead.isFinished {
-            try store.measure(&ahead, budget: Int.random(in: 1...600, using: &random), &measured)
+            try ahead.measure(store, budget: Int.random(in: 1...600, using: &random), &measured)
             mutateRandomly()
         }
         #expect(measured == whole.count, comment)
@@ -101,8 +101,15 @@ extension StoreRun {
         let result = try store.range(all.rawSpan, end.rawSpan, RangeOptions(), weightMax: 1, into: &bytes)
         var cursor = try #require(result.remainder?.cursor)
         var measured = bytes.count
-        while !cursor.isFinished { try store.measure(&cursor, budget: 100, &measured) }
+        while !cursor.isFinished { try cursor.measure(store, budget: 100, &measured) }
         #expect(measured == whole.count)
+    }
+
+    @Test(arguments: [false, true]) func `a range at a past revision skips later keys in steps`(countOnly: Bool) throws {
+        let store = try filled(InMemoryStore(), keys: 100) { _ in 10 }
+        var (options, bytes) = (RangeOptions(), Bytes())
+        (options.revision, options.countOnly) = (2, countOnly)
+        #expect(try store.range(all.rawSpan, end.rawSpan, options, weightMax: 2_560, into: &bytes).remainder != nil)
     }
 
     /// Clients display the count, and request pages until nothing is left. `weight`: 1 so that even counting takes many steps.
@@ -117,7 +124,7 @@ extension StoreRun {
             let result = try store.range(first.rawSpan, end.rawSpan, options, weightMax: weight, into: &bytes)
             var (count, more, size) = (result.count, result.more, 0)
             if var ahead = result.remainder?.cursor {
-                while !ahead.isFinished { try store.measure(&ahead, budget: 900, &size) }
+                while !ahead.isFinished { try ahead.measure(store, budget: 900, &size) }
                 (count, more) = (ahead.count, ahead.more)
             }
             #expect(count == left && more == (left > 700))
@@ -125,7 +132,7 @@ extension StoreRun {
             counting.countOnly = true
             let counted = try store.range(first.rawSpan, end.rawSpan, counting, weightMax: weight, into: &bytes)
             var all = counted.remainder?.cursor
-            while all?.isFinished == false { try store.measure(&all!, budget: 900, &size) }
+            while all?.isFinished == false { try all!.measure(store, budget: 900, &size) }
             #expect(all?.count ?? counted.count == left && !(all?.more ?? counted.more))
             if !more { break }
             left -= 700

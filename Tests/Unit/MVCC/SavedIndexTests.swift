@@ -110,8 +110,8 @@ import Testing
         }
         let saved = try #require(SavedKeyIndex(InMemorySavedKeyIndex(portions)))
         saved.index.verify()
-        #expect(saved.currentRevision == store.currentRevision && saved.tombstones.count == store.tombstones.count)
-        #expect(saved.superseded.count == store.superseded.count && saved.leases.map(\.lease) == [7])
+        #expect(saved.currentRevision == store.currentRevision && saved.queues.tombstones.count == store.compactor.queues.tombstones.count)
+        #expect(saved.queues.superseded.count == store.compactor.queues.superseded.count && saved.leases.map(\.lease) == [7])
         for i in 0..<70 {
             let key = [UInt8]("key/\(i)".utf8)
             for revision in 1...store.currentRevision {

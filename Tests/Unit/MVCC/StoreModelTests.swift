@@ -409,7 +409,9 @@ struct StoreRun {
     private func compareWithAllRevisions() throws {
         let whole = try KeyValueStore(disk.crashed(keepingIndex: false))
         #expect(store.keyCount == whole.keyCount && store.index.count == whole.index.count, "seed \(seed)")
-        #expect(store.superseded.count == whole.superseded.count && store.tombstones.count == whole.tombstones.count, "seed \(seed)")
+        #expect(
+            store.compactor.queues.superseded.count == whole.compactor.queues.superseded.count
+                && store.compactor.queues.tombstones.count == whole.compactor.queues.tombstones.count, "seed \(seed)")
         for key in keys {
             let (one, other) = (store.index.find(key.rawSpan), whole.index.find(key.rawSpan))
             guard one != 0, other != 0 else {

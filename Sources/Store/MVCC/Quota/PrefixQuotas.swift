@@ -105,7 +105,7 @@ package final class PrefixQuotas {
     private func count(_ key: RawSpan, size: Int, at revision: Int64, _ kv: KeyValueStore) {
         guard quotas.contains(where: { Self.isBelow(key, $0.prefix) }) else { return }
         let earlier = kv.changes.count > 1 ? progress.sizes.updateValue(size, forKey: Bytes(key)) : nil
-        let growth = size - (earlier ?? kv.bytesStored(key, at: revision - 1))
+        let growth = size - (earlier ?? kv.records.bytesStored(kv.index.version(of: key, at: revision - 1)))
         for place in quotas.indices where Self.isBelow(key, quotas[place].prefix) { quotas[place].used += growth }
     }
 
@@ -166,7 +166,8 @@ package final class PrefixQuotas {
         if Self.isRule(request.key) || request.ignoreValue { return }
         var growth: Int?
         for place in quotas.indices where Self.isBelow(request.key, quotas[place].prefix) {
-            let bytes = growth ?? max(0, Self.bytesStored(request) - kv.bytesStored(request.key, at: kv.newest))
+            let bytes =
+                growth ?? max(0, Self.bytesStored(request) - kv.records.bytesStored(kv.index.version(of: request.key, at: kv.newest)))
             growth = bytes
             sums[place] += bytes
         }

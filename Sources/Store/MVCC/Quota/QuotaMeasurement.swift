@@ -15,7 +15,7 @@ struct QuotaMeasurement {
         while case let ref = index.nextAlive(&scan), ref != 0, PrefixQuotas.isRule(index.key(ref)) {
             let prefix = Bytes(index.key(ref).extracting(droppingFirst: rules.count))
             var limit: Int?
-            if quotas.count < PrefixQuotas.countMax { kv.withValue(index.entries.latest(ref).revision) { limit = Self.limit($0) } }
+            if quotas.count < PrefixQuotas.countMax { kv.records.withValue(index.entries.latest(ref).revision) { limit = Self.limit($0) } }
             guard let limit else {
                 ignored.append(prefix)
                 continue
@@ -43,7 +43,7 @@ struct QuotaMeasurement {
                     unmeasured.append((place, Bytes(index.key(ref))))
                     return false
                 }
-                quotas[place].used += kv.bytesStored(index.entries.latest(ref))
+                quotas[place].used += kv.records.bytesStored(index.entries.latest(ref))
                 budget.spend(1, kv.diskStalls)
             }
         }

@@ -1,7 +1,7 @@
 // Key-value pairs of a response that have been located in the index but not yet read from the store. Locating is cheap and must run on the
 // member's thread. Reading is the expensive part and may run on any thread (`ChunkReader`).
 //
-//     find(&cursor) -> revisions, and pairs that the store does not have yet -> read(view) -> fields of the response
+//     cursor.find -> revisions, and pairs that the store does not have yet -> read(view) -> fields of the response
 
 import Primitives
 
@@ -80,22 +80,22 @@ package struct KeyValueReadBatch: Sendable {
     }
 }
 
-extension KeyValueStore {
+extension RangeCursor {
     /// Locates a range's next pairs, up to `keysMax` keys and an estimated cost of `weightMax` bytes. The result may be empty while deleted
     /// keys are skipped, so call this until the cursor is finished. Keep the cursor alive until the pairs are read, because it protects
     /// them from compaction.
-    func find(
-        _ cursor: inout RangeCursor, field tag: UInt8, after text: [UInt8], weightMax: Int, keysMax: Int
+    mutating func find(
+        _ store: KeyValueStore, field tag: UInt8, after text: [UInt8], weightMax: Int, keysMax: Int
     ) throws(KeyValueError) -> KeyValueReadBatch {
-        try cursor.check(self)
-        let options = cursor.options
+        try check(store)
+        let options = options
         var pairs = KeyValueReadBatch(options, field: tag)
         pairs.addEncoded(text)
-        let firstPending = firstPending
+        let firstPending = store.records.firstPending
         var (weightLeft, keysLeft) = (weightMax, keysMax)
-        cursor.advance(self, stepsMax: 10_000) { version in
+        advance(store, stepsMax: 10_000) { version in
             if version.revision >= firstPending {
-                withStored(version.revision) { pairs.add(stored: $0) }
+                store.records.withStored(version.revision) { pairs.add(stored: $0) }
             } else {
                 pairs.add(version)
             }

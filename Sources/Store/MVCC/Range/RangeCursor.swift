@@ -2,8 +2,8 @@
 // response at one revision: later writes are not seen, and compaction keeps what is still to be read (`PinnedRevisions`).
 //
 //     range(weightMax:) -> the first pairs, and a cursor behind them     openRange -> a cursor at the beginning
-//     measure(&copy) until finished -> bytes of all pairs to come, their count        (needs the index only)
-//     find(&cursor) until finished  -> the pairs (`KeyValueReadBatch`)
+//     copy.measure   until finished -> bytes of all pairs to come, their count        (needs the index only)
+//     cursor.find   until finished  -> the pairs (`KeyValueReadBatch`)
 //
 // When sorted by key, in either direction and with or without filters, a cursor holds only its position, so its size is independent of the
 // response. Any other sort order needs a search first (`SortedRangeSearch`), which takes 24 bytes per pair unless the limit is small.
@@ -38,24 +38,25 @@ package struct RangeCursor {
         case search(SortedRangeSearch, next: Int)
     }
 
-    fileprivate init(
-        _ source: [UInt8], to end: [UInt8], isOpen: Bool, _ options: RangeOptions, _ hold: RevisionPin, given: Int, walked: Int64,
-        last: [UInt8]? = nil, total: Int64?
+    /// A cursor for a response sorted by key. `after`: the last entry that has been returned already, and the number of pairs so far.
+    init(
+        _ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64, in store: KeyValueStore,
+        after: (entry: KeyIndex.Ref, pairs: Int)? = nil
     ) {
-        self.source = .keys(from: source, to: end, isOpen: isOpen)
-        self.options = options
-        self.revisionPin = hold
+        let (index, given) = (store.index, after?.pairs ?? 0)
+        let from = if let after { [UInt8](index.key(after.entry)) + [0] } else { [UInt8](key) }
+        source = .keys(from: from, to: end.byteCount == 0 ? from + [0] : [UInt8](end), isOpen: KeyIndex.isOpenEnd(end))
+        (self.options, revisionPin) = (options, store.pinRevision(main))
         remaining = options.countOnly ? 0 : options.limit > 0 ? Int(options.limit) - given : Int.max
-        self.returnedCount = Int64(given)
-        self.visitedCount = walked
-        self.last = last
-        self.total = total
+        (returnedCount, visitedCount) = (Int64(given), Int64(given))
+        total = main == .max ? Int64(store.count(from: key, to: end)) : store.countCache.find(main, key, end)
     }
 
-    fileprivate init(_ search: SortedRangeSearch, _ options: RangeOptions, _ hold: RevisionPin) {
-        source = .search(search, next: 0)
-        self.options = options
-        self.revisionPin = hold
+    /// A cursor for a response that is not sorted by key.
+    init(sorting key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64, in store: KeyValueStore) {
+        let end = end.byteCount == 0 ? [UInt8](key) + [0] : [UInt8](end)
+        source = .search(SortedRangeSearch(key, end.rawSpan, options, in: store.sortBudget), next: 0)
+        (self.options, revisionPin) = (options, store.pinRevision(main))
         (remaining, returnedCount, visitedCount) = (0, 0, 0)
     }
 
@@ -69,6 +70,21 @@ package struct RangeCursor {
         // A snapshot from the leader has replaced the store since this cursor was opened, so its revision may be gone.
         if revisionPin.pinned !== store.pinned { throw .compacted }
         if case .search(let search, _) = source { try search.checkBudget() }
+    }
+
+    /// Advances the cursor by about `budget` keys, and adds the encoded size of their pairs to `bytes`.
+    mutating func measure(_ store: KeyValueStore, budget: Int, _ bytes: inout Int) throws(KeyValueError) {
+        try check(store)
+        let keysOnly = options.keysOnly
+        var left = budget
+        var sum = 0
+        advance(store, stepsMax: budget) { version in
+            sum += store.records.fieldBytes(version, keysOnly: keysOnly)
+            // If the size has to be read from the store, charge 16 times as much as for a size that the index knows.
+            left -= keysOnly || version.storedBytes == 0 ? 16 : 1
+            return left > 0 && !store.diskStalls.hasWaitedForDisk()
+        }
+        bytes += sum
     }
 
     /// Calls `take` for the next pairs, until it returns false or `stepsMax` keys have been visited.
@@ -133,7 +149,7 @@ package struct RangeCursor {
     private func passes(_ version: KeyVersion, _ store: KeyValueStore, _ steps: inout Int) -> Bool {
         let needsRecord = version.version == 0 && (options.minCreateRevision != 0 || options.maxCreateRevision != 0)
         if needsRecord { steps += options.stepsToRead(version) }
-        return options.accepts(create: (needsRecord ? store.complete(version) : version).createRevision, mod: version.revision.main)
+        return options.accepts(create: (needsRecord ? store.records.complete(version) : version).createRevision, mod: version.revision.main)
     }
 
     private mutating func finish(_ store: KeyValueStore, _ end: [UInt8]) {
@@ -160,56 +176,5 @@ struct PackedKeyVersion {
 
     var version: KeyVersion {
         KeyVersion(revision: Revision(main: main, sub: Int64(sub)), isTombstone: false, storedBytes: storedBytes)
-    }
-}
-
-extension KeyValueStore {
-    /// Opens a cursor that reads a range in chunks, in key order. `end` is interpreted like etcd's `range_end`.
-    package func openRange(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions) throws(KeyValueError) -> RangeCursor {
-        try checkRevision(options.revision)
-        let isNow = options.revision <= 0 || options.revision == currentRevision
-        return cursor(key, end, options, at: isNow ? newest : options.revision)
-    }
-
-    /// A cursor for a whole response in key order.
-    func cursor(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64) -> RangeCursor {
-        let from = [UInt8](key)
-        return RangeCursor(
-            from, to: end.byteCount == 0 ? from + [0] : [UInt8](end), isOpen: KeyValueStore.isOpenEnd(end), options, pinRevision(main),
-            given: 0, walked: 0, total: main == .max ? Int64(count(key, end, at: main)) : nil)
-    }
-
-    /// A cursor for the remainder of a response in key order, starting after the entry `ref`. `last`: the last entry returned, if the limit
-    /// has been reached.
-    func cursor(
-        after ref: KeyIndex.Ref, _ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64, given: Int, walked: Int64,
-        last: KeyIndex.Ref = 0
-    ) -> RangeCursor {
-        let index = index
-        return RangeCursor(
-            [UInt8](index.key(ref)) + [0], to: [UInt8](end), isOpen: KeyValueStore.isOpenEnd(end), options,
-            pinRevision(main), given: given, walked: walked,
-            last: last == 0 ? nil : [UInt8](index.key(last)),
-            total: main == .max ? Int64(count(key, end, at: main)) : nil)
-    }
-
-    /// A cursor for a response that is not sorted by key.
-    func cursor(over search: SortedRangeSearch, _ options: RangeOptions, at main: Int64) -> RangeCursor {
-        RangeCursor(search, options, pinRevision(main))
-    }
-
-    /// Advances the cursor by about `budget` keys, and adds the encoded size of their pairs to `bytes`.
-    package func measure(_ cursor: inout RangeCursor, budget: Int, _ bytes: inout Int) throws(KeyValueError) {
-        try cursor.check(self)
-        let keysOnly = cursor.options.keysOnly
-        var left = budget
-        var sum = 0
-        cursor.advance(self, stepsMax: budget) { version in
-            sum += fieldBytes(version, keysOnly: keysOnly)
-            // If the size has to be read from the store, charge 16 times as much as for a size that the index knows.
-            left -= keysOnly || version.storedBytes == 0 ? 16 : 1
-            return left > 0 && !diskStalls.hasWaitedForDisk()
-        }
-        bytes += sum
     }
 }

@@ -75,7 +75,7 @@ package final class ResponseCursor {
                 continue
             }
             var (ahead, bytes) = (ahead ?? cursor, 0)
-            try store.measure(&ahead, budget: ResponseCursor.measuredKeys, &bytes)
+            try ahead.measure(store, budget: ResponseCursor.measuredKeys, &bytes)
             bytesLeft += bytes
             self.ahead = ahead
             guard ahead.isFinished else { return false }
@@ -140,7 +140,7 @@ package final class ResponseCursor {
             }
             return pairs
         }
-        var pairs = try store.find(&cursor, field: tag ?? KeyValueReadBatch.rangeTag, after: before, weightMax: weightMax, keysMax: keysMax)
+        var pairs = try cursor.find(store, field: tag ?? KeyValueReadBatch.rangeTag, after: before, weightMax: weightMax, keysMax: keysMax)
         parts[next] = .range(cursor, tag: tag)
         if cursor.isFinished {
             next += 1

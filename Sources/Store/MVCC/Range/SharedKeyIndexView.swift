@@ -29,7 +29,7 @@ package struct SharedKeyIndexView: @unchecked Sendable {
             add(version, &pairs)
             return RangeResult(count: 1, pairs: 1)
         }
-        let isOpen = KeyValueStore.isOpenEnd(end)
+        let isOpen = KeyIndex.isOpenEnd(end)
         let count = isOpen ? index.countAlive(from: key) : index.countAlive(from: key, to: end)
         if options.countOnly { return RangeResult(count: Int64(count)) }
         let wanted = options.limit > 0 ? min(count, Int(options.limit)) : count
@@ -58,6 +58,7 @@ extension KeyValueStore {
         invariant(!isWriting && !isIndexPublished, "the index is published once, between transactions")
         retractHandler = hide
         return SharedKeyIndexView(
-            revision: currentRevision, index: index, pending: pending, firstPending: firstPending, openBatch: (batch.number, batch.bytes))
+            revision: currentRevision, index: index, pending: records.pending, firstPending: records.firstPending,
+            openBatch: (batch.number, batch.bytes))
     }
 }

@@ -13,7 +13,7 @@ struct SortKeyPrefixes {
     /// Stores the prefix of the value at `revision`, and returns its position for use with `order`.
     mutating func add(_ revision: Revision, _ store: KeyValueStore) -> Int {
         let number = bytes.count / Self.keptBytes
-        store.withValue(revision) { bytes.append($0.extracting(first: Self.keptBytes)) }
+        store.records.withValue(revision) { bytes.append($0.extracting(first: Self.keptBytes)) }
         bytes += repeatElement(0, count: (number + 1) * Self.keptBytes - bytes.count)
         return number
     }
@@ -24,20 +24,5 @@ struct SortKeyPrefixes {
         let all = bytes.rawSpan
         let order = all.extracting(one * size..<(one + 1) * size).compare(all.extracting(other * size..<(other + 1) * size))
         return order == 0 ? nil : order
-    }
-}
-
-extension KeyValueStore {
-    func withValue(_ revision: Revision, _ body: (RawSpan) -> Void) {
-        withStored(revision) { stored in
-            guard let parts = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
-            body(stored.extracting(parts.value))
-        }
-    }
-
-    func valueOrder(_ one: Revision, _ other: Revision) -> Int {
-        var order = 0
-        withValue(one) { first in withValue(other) { order = first.compare($0) } }
-        return order
     }
 }

@@ -43,7 +43,7 @@ final class SortedRangeSearch {
         first = [UInt8](key)
         from = first
         self.end = [UInt8](end)
-        isOpen = KeyValueStore.isOpenEnd(end)
+        isOpen = KeyIndex.isOpenEnd(end)
         seenMax = options.order != .none || options.filters ? Int.max : options.limit > 0 ? Int(min(options.limit, .max - 1)) + 1 : Int.max
         needsNumbers = options.filters || options.target == .version || options.target == .create
         bestCount = (1...Self.smallLimit).contains(options.limit) ? Int(options.limit) + 1 : nil
@@ -98,7 +98,7 @@ final class SortedRangeSearch {
                 return
             }
         }
-        count = Int64(store.count(first.rawSpan, end.rawSpan, at: .max))
+        count = Int64(store.count(from: first.rawSpan, to: end.rawSpan))
         finishCollecting()
     }
 
@@ -113,7 +113,7 @@ final class SortedRangeSearch {
 
     private func add(_ found: KeyVersion, _ store: KeyValueStore, _ budget: inout Int) {
         if needsNumbers && found.version == 0 || options.target == .value { budget -= options.stepsToRead(found) }
-        let version = needsNumbers ? store.complete(found) : found
+        let version = needsNumbers ? store.records.complete(found) : found
         guard options.accepts(create: version.createRevision, mod: version.revision.main) else { return }
         let rank: Int64 =
             switch options.target {
@@ -134,7 +134,7 @@ final class SortedRangeSearch {
             switch options.target {
             case .value:
                 budget -= Self.storedCost
-                let order = store.valueOrder(new.version.version.revision, other.version.version.revision)
+                let order = store.records.valueOrder(new.version.version.revision, other.version.version.revision)
                 return descends ? order > 0 : order < 0
             default: return descends ? new.rank > other.rank : new.rank < other.rank
             }
@@ -161,7 +161,7 @@ final class SortedRangeSearch {
             precedes = { [values] one, other in
                 let order =
                     values.order(Int(one.rank), Int(other.rank))
-                    ?? store.valueOrder(one.version.version.revision, other.version.version.revision)
+                    ?? store.records.valueOrder(one.version.version.revision, other.version.version.revision)
                 return descends ? order > 0 : order < 0
             }
         } else {

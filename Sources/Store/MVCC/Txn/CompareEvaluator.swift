@@ -38,9 +38,10 @@ struct CompareEvaluator {
             guard let version = store.index.version(of: compare.key, at: main) else { return holdsForMissingKey(compare) }
             return holds(compare, version)
         }
-        var scan = store.index.scan(from: compare.key, to: compare.rangeEnd, isOpen: KeyValueStore.isOpenEnd(compare.rangeEnd))
+        var scan = store.index.scan(from: compare.key, to: compare.rangeEnd, isOpen: KeyIndex.isOpenEnd(compare.rangeEnd))
         var isEmpty = true
-        while let (_, version) = store.next(&scan, at: main) {
+        while case let ref = main == .max ? store.index.nextAlive(&scan) : store.index.next(&scan), ref != 0 {
+            guard let version = store.index.entries.version(ref, at: main), !version.isTombstone else { continue }
             isEmpty = false
             if !holds(compare, version) { return false }
         }
@@ -55,13 +56,13 @@ struct CompareEvaluator {
     func holds(_ compare: borrowing CompareView, _ version: KeyVersion) -> Bool {
         var order = 0
         switch compare.target {
-        case .version: order = Self.order(store.complete(version).version, Self.given(compare))
-        case .create: order = Self.order(store.complete(version).createRevision, Self.given(compare))
+        case .version: order = Self.order(store.records.complete(version).version, Self.given(compare))
+        case .create: order = Self.order(store.records.complete(version).createRevision, Self.given(compare))
         case .mod: order = Self.order(version.revision.main, Self.given(compare))
-        case .lease: order = Self.order(store.parts(version.revision).lease, Self.given(compare))
+        case .lease: order = Self.order(store.records.parts(version.revision).lease, Self.given(compare))
         case .value:
             let (given, isGiven) = (compare.value, compare.targetUnionField == 7)
-            store.withValue(version.revision) { order = isGiven ? $0.compare(given) : $0.byteCount }
+            store.records.withValue(version.revision) { order = isGiven ? $0.compare(given) : $0.byteCount }
         default: break
         }
         return Self.result(compare, order)

@@ -54,7 +54,7 @@ package final class IncrementalCompareEvaluator {
         if compare.rangeEnd.isEmpty { return comparing.holds(compare) }
         let from = walk?.from ?? [UInt8](compare.key)
         var (left, hasKeys) = (budget, walk?.hasKeys == true)
-        var scan = index.scan(from: from.rawSpan, to: compare.rangeEnd, isOpen: KeyValueStore.isOpenEnd(compare.rangeEnd))
+        var scan = index.scan(from: from.rawSpan, to: compare.rangeEnd, isOpen: KeyIndex.isOpenEnd(compare.rangeEnd))
         while case let ref = index.next(&scan), ref != 0 {
             left -= 1
             if let version = index.entries.version(ref, at: revision), !version.isTombstone {

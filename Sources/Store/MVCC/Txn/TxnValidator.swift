@@ -71,7 +71,7 @@ package enum TxnValidator {
         }
 
         private mutating func note(_ delete: borrowing DeleteRangeRequestView) {
-            guard KeyValueStore.isOpenEnd(delete.rangeEnd) else { return }
+            guard KeyIndex.isOpenEnd(delete.rangeEnd) else { return }
             if let deletedFrom, deletedFrom.rawSpan.compare(delete.key) <= 0 { return }
             deletedFrom = [UInt8](delete.key)
         }

@@ -23,7 +23,7 @@ struct LargeRevisionWatcherScan {
     mutating func step(_ store: KeyValueStore, _ index: WatcherIndex, _ watchers: [WatchHub.Watcher], weightMax: Int) -> Bool {
         var (matched, weight) = ([WatchHub.Number](), 0)
         let main = main
-        left = store.scanChanges(left, of: main) { sub, isDelete, stored, parts in
+        left = store.records.scanChanges(left, of: main) { sub, isDelete, stored, parts in
             matched.removeAll(keepingCapacity: true)
             index.match(stored.extracting(parts.key), into: &matched)
             let dropped: WatchHub.WatcherOptions = isDelete ? .dropsDeletes : .dropsPuts

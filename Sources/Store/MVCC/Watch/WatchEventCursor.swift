@@ -40,7 +40,7 @@ package final class WatchEventCursor {
         unmeasured = try visit(unmeasured, store) { isDelete, stored, previous in
             let size = WatchEventEncoder.size(
                 isDelete: isDelete, main: revisionPin.revision + 1, storedBytes: stored.byteCount,
-                previousFieldBytes: previous.map { store.fieldBytes($0, keysOnly: false) } ?? 0)
+                previousFieldBytes: previous.map { store.records.fieldBytes($0, keysOnly: false) } ?? 0)
             let (inMessage, bytes) = (measuredBytes - (ends.last ?? 0), ProtobufFieldWriter.bytesCount(size))
             if inMessage > 0 && inMessage + bytes >= messageBytesMax { ends.append(measuredBytes) }
             measuredBytes += bytes
@@ -57,7 +57,7 @@ package final class WatchEventCursor {
         var pair: [UInt8] = []
         unread = try visit(unread, store) { isDelete, stored, previous in
             pair.removeAll(keepingCapacity: true)
-            if let previous { store.appendStored(previous.revision, to: &pair) }
+            if let previous { store.records.appendStored(previous.revision, to: &pair) }
             encoder.append(isDelete: isDelete, main: revisionPin.revision + 1, stored: stored, previous: previous == nil ? nil : pair)
             return encoder.bytes.count < bytesMax
         }
@@ -85,7 +85,7 @@ package final class WatchEventCursor {
         if revisionPin.pinned !== store.pinned { throw .compacted }
         let main = revisionPin.revision + 1
         var weight = 0
-        return store.scanChanges(changes, of: main) { _, isDelete, stored, parts in
+        return store.records.scanChanges(changes, of: main) { _, isDelete, stored, parts in
             let key = stored.extracting(parts.key)
             weight += WatchHub.weight(stored.byteCount)
             if watcher.wants(key, isDelete: isDelete) {
@@ -103,24 +103,5 @@ extension WatchHub.Watcher {
         if options.contains(isDelete ? .dropsDeletes : .dropsPuts) { return false }
         if end.isEmpty { return key.compare(changed) == 0 }
         return key.compare(changed) <= 0 && (end.count == 1 && end[0] == 0 || end.compare(changed) > 0)
-    }
-}
-
-extension KeyValueStore {
-    /// Calls `body` for each change of revision `main` with a sub-revision in `changes`, until it returns false. Returns the rest of the
-    /// range.
-    func scanChanges(
-        _ changes: Range<Int64>, of main: Int64, _ body: (_ sub: Int64, _ isDelete: Bool, _ stored: RawSpan, StoredKeyValue) -> Bool
-    ) -> Range<Int64> {
-        var next = changes.upperBound
-        let (from, to) = (Revision(main: main, sub: changes.lowerBound), Revision(main: main, sub: changes.upperBound))
-        scanRecords(from: RevisionKey.encode(from), to: RevisionKey.encode(to)) { key, stored in
-            guard let (revision, isTombstone) = RevisionKey.decode(key) else { return true }
-            guard let parts = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
-            if body(revision.sub, isTombstone, stored, parts) { return true }
-            next = revision.sub + 1
-            return false
-        }
-        return next..<changes.upperBound
     }
 }

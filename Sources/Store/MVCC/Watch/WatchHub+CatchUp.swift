@@ -116,7 +116,7 @@ extension WatchHub {
         var lastWanted: Int64 = 0
         // `weight` is the estimated cost so far. `before` holds it and the hit count as of the start of the current revision.
         var (weight, before) = (0, (weight: 0, hits: 0))
-        store.scanRecords(
+        store.records.scanRecords(
             from: RevisionKey.encode(Revision(main: from)),
             to: RevisionKey.encode(Revision(main: store.currentRevision + 1))
         ) { key, stored in

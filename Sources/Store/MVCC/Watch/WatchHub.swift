@@ -417,14 +417,14 @@ extension KeyValueStore {
 extension KeyValueStore {
     /// The estimated cost, in bytes copied, of reading the previous value of a key changed at revision `main`.
     func previousWeight(_ key: RawSpan, _ main: Int64) -> Int {
-        index.version(of: key, at: main - 1).map { 256 + WatchHub.weight(fieldBytes($0, keysOnly: false)) } ?? 0
+        index.version(of: key, at: main - 1).map { 256 + WatchHub.weight(records.fieldBytes($0, keysOnly: false)) } ?? 0
     }
 
     /// Like `previousWeight`, but actually reads the record, so that the caller can detect a wait for the disk.
     func probePreviousWeight(_ key: RawSpan, _ main: Int64) -> Int {
         guard let version = index.version(of: key, at: main - 1) else { return 0 }
         var bytes = 0
-        withStored(version.revision) { bytes = $0.byteCount }
+        records.withStored(version.revision) { bytes = $0.byteCount }
         return 256 + WatchHub.weight(ProtobufFieldWriter.bytesCount(bytes))
     }
 }

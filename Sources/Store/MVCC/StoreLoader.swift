@@ -30,43 +30,31 @@ package enum StoreLoadError: Error, Equatable, Sendable, CustomStringConvertible
     }
 }
 
-/// Collects the superseded revisions and tombstones found during a restore, and sorts them by revision for the compaction queues.
-struct CompactionQueueBuilder {
-    private var superseded: [KeyValueStore.CompactionQueueItem] = []
-    private var tombstones: [KeyValueStore.CompactionQueueItem] = []
+struct StoreLoader {
+    let index: KeyIndex
+    private(set) var queues: CompactionQueues
+    private(set) var currentRevision: Int64
+    let compactedRevision: Int64
+    let finishedCompaction: Int64
+    /// The revision of the saved index, if one was used, and the number of revisions read from the store.
+    let savedRevision: Int64?
+    private(set) var revisionsRead = 0
 
-    mutating func add(_ change: KeyIndex.WriteResult, _ version: KeyVersion) {
-        if version.isTombstone { tombstones.append(KeyValueStore.CompactionQueueItem(version.revision, change.entry)) }
-        if let before = change.before, !before.isTombstone {
-            superseded.append(KeyValueStore.CompactionQueueItem(version.revision, change.entry))
-        }
-    }
-
-    /// Sorts the collected revisions and appends them to the compaction queues. They must be newer than everything already queued.
-    consuming func move(
-        to superseded: inout PagedList<KeyValueStore.CompactionQueueItem>, _ tombstones: inout PagedList<KeyValueStore.CompactionQueueItem>
-    ) {
-        for garbage in self.superseded.sorted(by: { $0.revision < $1.revision }) { superseded.append(garbage) }
-        for garbage in self.tombstones.sorted(by: { $0.revision < $1.revision }) { tombstones.append(garbage) }
-    }
-}
-
-extension KeyValueStore {
     /// Loads all revisions from the store, or only those after a saved index.
-    /// - Parameter runsOf: how many revisions are sorted and inserted at a time.
-    func restore(
-        _ saved: SavedKeyIndex?, forgotten: [UInt8], runsOf: Int, _ attach: (_ key: [UInt8], _ lease: Int64) -> Void
-    ) throws(StoreLoadError) {
+    init(_ store: any OrderedStore, runsOf: Int, attach: (_ key: [UInt8], _ lease: Int64) -> Void) throws(StoreLoadError) {
+        let file = store.savedIndex()
+        let saved = file.flatMap { SavedKeyIndex($0.reader) }
         let view = store.view()
-        let scheduled = try compactionRecord(MetaBucketKey.scheduledCompaction, view) ?? -1
-        let finished = try compactionRecord(MetaBucketKey.finishedCompaction, view) ?? -1
+        let scheduled = try Self.compactionRecord(MetaBucketKey.scheduledCompaction, view) ?? -1
+        let finished = try Self.compactionRecord(MetaBucketKey.finishedCompaction, view) ?? -1
+        (compactedRevision, finishedCompaction) = (max(scheduled, finished), finished)
+        (index, queues, savedRevision) = (saved?.index ?? KeyIndex(), saved?.queues ?? CompactionQueues(), saved?.currentRevision)
+        // The newest record may be gone if etcd compacted it away, so the current revision is at least the compacted one.
+        currentRevision = max(savedRevision ?? 1, 1, compactedRevision)
         var reader = RevisionChunkReader(revisionsPerChunk: runsOf)
-        if let saved {
-            load(saved)
-            let revision = saved.currentRevision
-            reader.begin(after: revision, CompactedTombstone.list(forgotten, after: revision, below: max(scheduled, finished)))
+        if let file, let revision = savedRevision {
+            reader.begin(after: revision, CompactedTombstone.list(file.compactedTombstones, after: revision, below: compactedRevision))
         }
-
         var failure: StoreLoadError?
         var leases: [[UInt8]: Int64]?
         store.read(reader) { run in
@@ -76,19 +64,15 @@ extension KeyValueStore {
                 load(run, &known)
                 leases = known
             }
-            orphans += run.orphans
+            queues.orphans += run.orphans
             currentRevision = max(currentRevision, run.newestRevision)
-            unsavedRevisions += run.count
+            revisionsRead += run.count
             failure = run.failure
             return failure == nil
         }
         if let failure { throw failure }
 
         if let saved, finished > saved.finishedCompaction { dropCompacted(finished) }
-        compactedRevision = max(scheduled, finished)
-        finishedCompaction = finished
-        // The newest record may be gone if etcd compacted it away, so the current revision is at least the compacted one.
-        currentRevision = max(currentRevision, 1, compactedRevision)
         if let leases {
             for (key, lease) in leases.sorted(by: { $0.key.rawSpan.compare($1.key.rawSpan) < 0 }) { attach(key, lease) }
         } else {
@@ -96,21 +80,15 @@ extension KeyValueStore {
         }
     }
 
-    private func load(_ saved: SavedKeyIndex) {
-        currentRevision = saved.currentRevision
-        (superseded, tombstones, orphans) = (saved.superseded, saved.tombstones, saved.orphans)
-    }
-
     /// Removes from the index what a compaction deleted from the store after the index was saved.
-    private func dropCompacted(_ finished: Int64) {
-        compactedRevision = finished
-        while let (garbage, isTombstone) = nextToCompact(limit: finished) {
-            _ = drop(garbage, isTombstone)
+    private mutating func dropCompacted(_ finished: Int64) {
+        while let (item, isTombstone) = queues.next(limit: finished, compactedRevision: finished) {
+            _ = queues.drop(item, isTombstone: isTombstone, from: index)
         }
-        orphans.removeAll { $0.revision.main <= finished }
+        queues.orphans.removeAll { $0.revision.main <= finished }
     }
 
-    private func compactionRecord(_ name: [UInt8], _ view: any StoreView) throws(StoreLoadError) -> Int64? {
+    private static func compactionRecord(_ name: [UInt8], _ view: any StoreView) throws(StoreLoadError) -> Int64? {
         var isThere = false
         var revision: Int64?
         view.get(.meta, name.rawSpan) { value in
@@ -122,18 +100,18 @@ extension KeyValueStore {
         return revision
     }
 
-    private func load(_ run: SortedRevisionChunk, _ leases: inout [[UInt8]: Int64]) {
-        var garbage = CompactionQueueBuilder()
+    private mutating func load(_ run: SortedRevisionChunk, _ leases: inout [[UInt8]: Int64]) {
+        var garbage = CompactionQueues()
         run.forEach { key, version, storedBytes, lease in
             let change = index.restore(key, version)
             if !version.isTombstone { index.entries.setStoredBytes(change.entry, storedBytes) }
-            garbage.add(change, version)
+            garbage.add(change)
             if lease != 0 {
                 leases[[UInt8](key)] = lease
             } else if !leases.isEmpty && change.before != nil {
                 leases.removeValue(forKey: [UInt8](key))
             }
         }
-        garbage.move(to: &superseded, &tombstones)
+        queues.append(unsorted: garbage)
     }
 }
