@@ -14,6 +14,7 @@ package struct HeaderFieldList: Sendable {
     package init() {}
 
     package var isEmpty: Bool { bytes.isEmpty }
+    package var byteCount: Int { bytes.count }
 
     mutating func removeAll() { bytes.removeAll(keepingCapacity: bytes.capacity <= 4096) }
 

@@ -70,10 +70,6 @@ extension ServerSession {
         }
     }
 
-    package func awaitsWritable(_ slot: Int) -> Bool {
-        withStream(slot) { $0.wantsWritable } || drainedStreams.contains { $0.slot == slot }
-    }
-
     private func notifyDrainedStreams() {
         let waiting = drainedStreams
         drainedStreams.removeAll(keepingCapacity: true)

@@ -64,17 +64,17 @@ package final class ServerSession {
         package init() {}
     }
 
-    // The owner keeps the session and outlives it. The session never keeps the owner alive.
-    unowned(unsafe) let owner: any ServerSessionOwner
+    /// Unowned: only the owner calls the functions that deliver events, so it is alive then. It must be set before the first of them.
+    package unowned(unsafe) var owner: (any ServerSessionOwner)!
     package let limits: Limits
     /// A fatal protocol error occurred: flush pending output and close.
     package internal(set) var isFinished = false
 
     @exclusivity(unchecked) var streams = StreamSlab<ServerStream> { ServerStream() }
     var index = StreamIDTable()
-    private(set) var bufferPool: ResponseBufferPool
+    let bufferPool: ResponseBufferPool
     /// Limits the number of open streams, and the memory of their large heads, for all sessions together.
-    private(set) var streamBudget: StreamMemoryBudget
+    let streamBudget: StreamMemoryBudget
     var reservedStreams = 0
     var largeHeads = 0
     package private(set) var nextSerial: UInt64
@@ -116,7 +116,7 @@ package final class ServerSession {
 
     /// Creates a session whose streams get serial numbers from `firstSerial` upwards.
     package init(
-        owner: any ServerSessionOwner, limits: Limits = Limits(), firstSerial: UInt64 = 1,
+        owner: (any ServerSessionOwner)? = nil, limits: Limits = Limits(), firstSerial: UInt64 = 1,
         spares: ResponseBufferPool = ResponseBufferPool(),
         streamBudget: StreamMemoryBudget = StreamMemoryBudget()
     ) {
@@ -142,15 +142,6 @@ package final class ServerSession {
     }
 
     deinit { streamBudget.release(reservedStreams + largeHeads) }
-
-    /// Detaches the session from its loop's shared buffers and memory budget, before it moves to another thread.
-    package func leaveLoop() { joinLoop(ResponseBufferPool(), StreamMemoryBudget()) }
-
-    package func joinLoop(_ spares: ResponseBufferPool, _ streamBudget: StreamMemoryBudget) {
-        self.streamBudget.release(reservedStreams + largeHeads)
-        streamBudget.adopt(reservedStreams + largeHeads)
-        (self.bufferPool, self.streamBudget) = (spares, streamBudget)
-    }
 
     // MARK: Streams
 

@@ -22,8 +22,5 @@ package final class StreamMemoryBudget {
         return true
     }
 
-    /// Takes over the reservation of a session that moves here from another loop.
-    func adopt(_ count: Int) { kilobytes += count }
-
     func release(_ count: Int) { kilobytes -= count }
 }

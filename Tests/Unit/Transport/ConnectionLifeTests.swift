@@ -211,16 +211,16 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         #expect(server.probe.wait { $0.cancelled == 10 })
     }
 
-    @Test func `a busy server moves connections to IO threads, and their calls continue`() throws {
+    @Test func `the main thread keeps the first connections, and IO threads get the others`() throws {
         let server = TestServer(loops: 1, moveAllConnections: false)
         defer { server.stop() }
-        let connections = try (0..<3).map { _ in try open(server) }
+        let connections = try (0..<10).map { _ in try open(server) }
         func path(_ name: String) -> [(String, String)] { [(":path", "/test.Echo/" + name)] + Frame.grpcFields.filter { $0.0 != ":path" } }
         for (i, connection) in connections.enumerated() {
             connection.send(.request(1, path("Chat")), .request(3, path("Hold")), .message(3, []))
             #expect(server.probe.wait { $0.started == 2 * (i + 1) })
         }
-        #expect([server.offloadConnections(), server.offloadConnections(), server.offloadConnections()] == [2, 1, 0])
+        #expect(server.offloadedConnections == 2)
         for (i, connection) in connections.enumerated() {
             connection.send(.message(1, [UInt8](repeating: UInt8(i), count: 10_000)))
             var got: [UInt8] = []

@@ -92,10 +92,9 @@ final class TestServer: Sendable {
 
     func waitForDrain() { _ = drained.takeAll() }
 
-    /// Moves connections to I/O threads, as an overloaded server does.
-    func offloadConnections() -> Int {
+    var offloadedConnections: Int {
         let response = BlockingQueue<Int>()
-        mailbox.post { [server] in response.push(server.value.offloadConnections()) }
+        mailbox.post { [server] in response.push(server.value.offloadedConnections) }
         return response.takeAll()![0]
     }
 

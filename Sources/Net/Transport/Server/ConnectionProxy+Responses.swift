@@ -4,7 +4,7 @@
 import GRPC
 import Primitives
 
-extension ConnectionProxy: ServerCallTransport {
+extension ConnectionProxy: GRPCResponder, ManagedConnection {
     func reply(_ call: ServerCall, _ encode: (inout [UInt8]) -> Void) {
         guard awaitsResponse(call) else { return }
         let start = ioLoop.commands.bytes.count
@@ -27,7 +27,7 @@ extension ConnectionProxy: ServerCallTransport {
         }
         let beginning = Array(ioLoop.commands.bytes[start...])
         ioLoop.commands.bytes.removeSubrange(start...)
-        streams[Int(call.slot)].submitted = GRPCFraming.headerSize + beginning.count
+        streams[Int(call.slot)].submitted += GRPCFraming.headerSize + beginning.count
         runOnIOThread(call, bytes: beginning.count) { server in
             server.replyOrFail(call, isLarge: true) { (output) throws(GRPCStatus) in
                 output += beginning
@@ -36,12 +36,13 @@ extension ConnectionProxy: ServerCallTransport {
         }
     }
 
-    func send(_ call: ServerCall, _ encode: (inout [UInt8]) -> Void) {
-        guard awaitsResponse(call) else { return }
+    func send(_ call: ServerCall, _ encode: (inout [UInt8]) -> Void) -> Int {
+        guard awaitsResponse(call) else { return queuedBytes(call) }
         let start = ioLoop.commands.bytes.count
         encode(&ioLoop.commands.bytes)
         ioLoop.enqueue(call, .send(start..<ioLoop.commands.bytes.count))
         queued(call, GRPCFraming.headerSize + ioLoop.commands.bytes.count - start)
+        return queuedBytes(call)
     }
 
     func finish(_ call: ServerCall, _ status: GRPCStatus) {
@@ -60,11 +61,6 @@ extension ConnectionProxy: ServerCallTransport {
     func observe(_ call: ServerCall, _ observer: any CallCancellationObserver) { objects(call)?.observer = observer }
 
     func streamHandler(of call: ServerCall) -> (any StreamHandler)? { streams[Int(call.slot)].objects?.handler }
-
-    func takeTransferred() -> UInt64 {
-        defer { transferred.before = transferred.now }
-        return transferred.now - transferred.before
-    }
 
     // MARK: Messages in parts
 
@@ -130,14 +126,18 @@ extension ConnectionProxy: ServerCallTransport {
 
     // MARK: The connection
 
-    func announceDrain(_ status: GRPCStatus) { withConnection { $0.announceDrain(status) } }
-    func drain(_ status: GRPCStatus) { withConnection { $0.drain(status) } }
-    func evict() { withConnection { $0.evict() } }
+    func drain(_ status: GRPCStatus, isFinal: Bool) { withConnection { $0.drain(status, isFinal: isFinal) } }
+
+    func evict() {
+        isEvicted = true
+        withConnection { $0.evict() }
+    }
+
     func close() { withConnection { $0.close() } }
 
     /// Runs `body` on the I/O thread. The index is safe to use: it is not reused until that thread has reported the connection closed.
     private func withConnection(_ body: @escaping @Sendable (ServerConnection) -> Void) {
-        ioLoop.enqueueTask { [index] in $0.server.connections[Int(index)].map(body) }
+        ioLoop.enqueueTask { [index] in $0.server.connections.local(index).map(body) }
     }
 
     private func runOnIOThread(_ call: ServerCall, bytes: Int = 0, _ body: @escaping @Sendable (HTTPServer) -> Void) {

@@ -17,17 +17,19 @@ final class ConnectionProxy {
         var awaitsWritable = false
     }
 
-    unowned let server: HTTPServer
+    /// The server releases a proxy when its connection closes, which ends this cycle.
+    let server: HTTPServer
     let ioLoop: IOLoopHandle
-    let index: Int32
-    let peer: PeerIdentity
+    let identity: ConnectionIdentity
+    var index: Int32 { identity.index }
     /// The state of each call, indexed by its HTTP/2 stream's slot.
     var streams: [CallState] = []
     /// The metadata of the call whose handler is running; empty if it has none.
     private(set) var head = HeaderFieldList()
-    var certificateNumber: Int?
-    var transferred: (now: UInt64, before: UInt64) = (0, 0)
+    var isEvicted = false
+    var usage: ConnectionUsage { published.value.withLock { $0 } }
 
+    private let published: PublishedUsage
     private var inbox = Deque<(batch: IOEventBatch, run: IOEventBatch.ConnectionEvents)>()
     /// How many events of the oldest batch in `inbox` have been processed for this connection.
     private var done = 0
@@ -37,18 +39,16 @@ final class ConnectionProxy {
     private var lastRoute: Int32 = -1
     private var isClosed = false
 
-    init(_ server: HTTPServer, _ handle: IOLoopHandle, index: Int32, peer: PeerIdentity) {
-        self.server = server
-        self.ioLoop = handle
-        self.index = index
-        self.peer = peer
+    init(_ server: HTTPServer, _ handle: IOLoopHandle, identity: ConnectionIdentity, usage: PublishedUsage) {
+        (self.server, ioLoop, self.identity, published) = (server, handle, identity, usage)
     }
 
     func isCurrent(_ call: ServerCall) -> Bool { Int(call.slot) < streams.count && streams[Int(call.slot)].serial == call.serial }
 
     func awaitsResponse(_ call: ServerCall) -> Bool { isCurrent(call) && !streams[Int(call.slot)].isResponseComplete }
 
-    func open(_ call: ServerCall) {
+    private func open(_ call: ServerCall) {
+        invariant(call.connection == index && call.serial > identity.firstSerial, "an event of another connection")
         let slot = Int(call.slot)
         if slot >= streams.count { streams += repeatElement(CallState(), count: slot + 1 - streams.count) }
         streams[slot] = CallState(serial: call.serial)
@@ -67,21 +67,19 @@ final class ConnectionProxy {
         // If the inbox was not empty, the connection is already waiting for a time slice.
         guard inbox.count == 1 else { return }
         let isLate = Clock.monotonic() &- server.loop.now > FairScheduler.iterationMax
-        if isLate || processEvents() { server.scheduler.add(index) }
+        if isLate || runSlice() { server.scheduler.add(index) }
     }
 
-    /// Processes events for one time slice. Returns true if it needs another.
-    func processEvents() -> Bool {
+    func runSlice() -> Bool {
         if sliceUsage.iteration != server.loop.iterations { sliceUsage = (server.loop.iterations, 0) }
         let began = Clock.monotonic() - sliceUsage.used
         defer {
             sliceUsage.used = Clock.monotonic() - began
-            if sliceUsage.used > FairScheduler.timeSlice { server.reportSliceExceeded(by: peer, lastRoute, sliceUsage.used) }
+            if sliceUsage.used > FairScheduler.timeSlice { server.reportSliceExceeded(by: identity.peer, lastRoute, sliceUsage.used) }
         }
         if sliceUsage.used > FairScheduler.timeSlice { return !inbox.isEmpty }
         var count = 0
         while let (batch, run) = inbox.first {
-            transferred.now = max(transferred.now, run.transferred)
             let (items, bytes) = (batch.items, batch.bytes)
             while done < run.items.count {
                 if ioLoop.isBehind {
@@ -122,8 +120,8 @@ final class ConnectionProxy {
         case .halfClosed: objects(call)?.handler?.halfClosed()
         case .http(let number, isWhole: false):
             open(call)
-            _ = server.router.httpBodies?(batch.requests[number], call, peer)
-        case .http(let number, isWhole: true): if awaitsResponse(call) { server.router.http?(batch.requests[number], call, peer) }
+            _ = server.router.httpBodies?(batch.requests[number], call, identity.peer)
+        case .http(let number, isWhole: true): if awaitsResponse(call) { server.router.http?(batch.requests[number], call, identity.peer) }
         case .sent(let count, let hasRoom): if awaitsResponse(call) { sent(call, count, hasRoom: hasRoom) }
         case .ended: cancel(call)
         case .closed: closed()
@@ -139,6 +137,7 @@ final class ConnectionProxy {
 
     private func sent(_ call: ServerCall, _ count: Int, hasRoom: Bool) {
         let slot = Int(call.slot)
+        invariant(count <= streams[slot].submitted, "more bytes were sent than submitted")
         streams[slot].sent = max(streams[slot].sent, count)
         guard hasRoom else { return }
         streams[slot].awaitsWritable = false
@@ -161,10 +160,9 @@ final class ConnectionProxy {
 
     /// Called when the connection has closed or its I/O thread has stopped.
     func closed() {
+        guard !isClosed else { return }
         isClosed = true
         for slot in streams.indices { cancel(ServerCall(connection: index, slot: Int32(slot), serial: streams[slot].serial)) }
-        if let certificateNumber { server.certificateObserver?.ended(certificateNumber) }
-        ioLoop.connectionCount -= 1
         server.removed(index)
     }
 }

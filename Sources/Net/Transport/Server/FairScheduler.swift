@@ -43,9 +43,3 @@ final class FairScheduler {
         }
     }
 }
-
-extension HTTPServer {
-    func reportSliceExceeded(by peer: PeerIdentity, _ route: Int32, _ nanoseconds: UInt64) {
-        if route >= 0 { observeSliceExceeded?(peer, router.handlers[Int(route)].path, nanoseconds) }
-    }
-}

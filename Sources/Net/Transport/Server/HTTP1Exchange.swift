@@ -7,8 +7,10 @@
 import HTTP1
 import Primitives
 
-final class HTTP1Exchange {
-    private unowned let connection: ServerConnection
+final class HTTP1Exchange: HTTPResponder {
+    private let connection: ConnectionState
+    private let context: ServerContext
+    private(set) var lastSerial: UInt64
     private var parser: HTTPRequestParser
     private var waiting: [UInt8] = []
     /// The serial number of the current request; zero when there is none.
@@ -34,14 +36,14 @@ final class HTTP1Exchange {
     private var owesContinue = false
     var output: [UInt8] = []
     private(set) var isOver = false
-    var observer: (any CallCancellationObserver)?
+    private var observer: (any CallCancellationObserver)?
     /// The current response has no end of its own; it lasts until the client closes its side of the connection.
     var endsWithInput = false
 
-    init(connection: ServerConnection) {
-        self.connection = connection
+    init(_ connection: ConnectionState, _ context: ServerContext) {
+        (self.connection, self.context, lastSerial) = (connection, context, connection.identity.firstSerial)
         var limits = HTTPLimits()
-        limits.bodyBytesMax = connection.server.limits.bodyBytesMax
+        limits.bodyBytesMax = context.limits.bodyBytesMax
         parser = HTTPRequestParser(limits: limits)
     }
 
@@ -51,45 +53,51 @@ final class HTTP1Exchange {
     private var bodyStartedAt: UInt64 = 0
     private(set) var hasResponded = false
 
-    var isIdle: Bool { current == 0 && requestStartedAt == 0 && !isInMessage }
+    private var isIdle: Bool { current == 0 && requestStartedAt == 0 && !isInMessage }
+    var isUpgraded: Bool { upgraded != nil }
     var isResponding: Bool { current != 0 }
     /// When the incomplete body, or the incomplete message on an upgraded connection, began to arrive; nil if there is none.
     var bodySince: UInt64? {
-        bufferedRequest != nil || upgraded != nil && connection.unfinishedBytes > 0 ? bodyStartedAt : nil
+        bufferedRequest != nil || upgraded != nil && connection.account.unfinishedBytes > 0 ? bodyStartedAt : nil
     }
 
-    /// Whether an incomplete request has timed out. A head has a total time limit, however slowly it arrives. A body must make progress,
+    /// Whether the connection has timed out. A head has a total time limit, however slowly it arrives. A body must make progress,
     /// and a buffered body also has a total time limit.
-    func hasTimedOut(_ now: UInt64, lastRead: UInt64) -> Bool {
-        let limits = connection.server.limits
-        if let since = bodySince, now > since + limits.arrivalTime(connection.unfinishedBytes) { return true }
+    func hasTimedOut(_ now: UInt64) -> Bool {
+        let (limits, lastRead) = (context.limits, connection.lastRead)
+        if limits.idleTimeout > 0, isIdle, now > lastRead + limits.idleTimeout { return true }
+        if let since = bodySince, now > since + limits.arrivalTime(connection.account.unfinishedBytes) { return true }
         if isInMessage { return !isPaused && now > lastRead + limits.headTimeout }
         return current == 0 && requestStartedAt != 0 && now > requestStartedAt + limits.headTimeout
     }
 
-    func restartBodyTimer() { bodyStartedAt = connection.lastRead }
+    func hold(_ bytes: Int, isNew: Bool) -> Bool {
+        let held = connection.account.unfinishedBytes
+        if held == 0 || isNew { bodyStartedAt = connection.lastRead }
+        if bytes > held { return context.budget.reserve(bytes - held, for: connection.account) }
+        context.budget.release(held - bytes, of: connection.account)
+        return true
+    }
 
     /// Drops an incomplete body to free its memory for other connections.
     func dropBody() {
-        if upgraded != nil { return connection.close() }
         guard bufferedRequest != nil else { return }
         takeBufferedRequest()
         fail(.bufferBudgetExceeded)
-        connection.endAfterFlush()
+        connection.closesAfterFlush = true
     }
 
     /// Removes and returns the buffered request, complete or not, and releases its memory reservation.
     @discardableResult
     private func takeBufferedRequest() -> HTTPRequest? {
         defer { bufferedRequest = nil }
-        connection.server.release(connection.unfinishedBytes, of: connection)
+        context.budget.release(connection.account.unfinishedBytes, of: connection.account)
         return bufferedRequest
     }
 
     /// Called when the peer has closed its side. The connection closes after all its responses are sent.
     func endOfInput() {
         inputEnded = true
-        if endsWithInput { return connection.close() }
         noteEnd()
     }
 
@@ -127,9 +135,11 @@ final class HTTP1Exchange {
     private static let outputMax = 1 << 20
 
     func pause(_ paused: Bool) {
+        context.markDirty(connection)
         isPaused = paused && receiver != nil
         if isPaused { return }
-        connection.restartReadTimeout()
+        // The pause was on this side, so it does not count against the read timeout.
+        connection.lastRead = context.loop.now
         resumeParsing()
     }
 
@@ -169,7 +179,7 @@ final class HTTP1Exchange {
                     if let receiver {
                         receiver.received(bytes.extracting(range))
                     } else if bufferedRequest != nil {
-                        guard connection.server.reserve(range.count, for: connection) else { throw .bufferBudgetExceeded }
+                        guard context.budget.reserve(range.count, for: connection.account) else { throw .bufferBudgetExceeded }
                         bufferedRequest?.body.append(bytes.extracting(range))
                     }
                 case .end: ended()
@@ -196,14 +206,14 @@ final class HTTP1Exchange {
         bodyStartedAt = connection.lastRead
         owesContinue = head.expectsContinue
         let request = HTTPRequest(head, body: [])
-        guard let choose = connection.server.router.httpBodies else {
+        guard let choose = context.router.httpBodies else {
             bufferedRequest = request
             return
         }
         start(request)
-        let call = ServerCall(connection: connection.index, slot: 0, serial: current)
+        let call = ServerCall(connection: connection.identity.index, slot: 0, serial: current)
         responseEnds = head.framing != .none
-        receiver = choose(request, call, connection.peer)
+        receiver = choose(request, call, connection.identity.peer)
         responseEnds = false
         if current == 0 {
             // The response is complete or has started, so the remaining request body is skipped.
@@ -217,7 +227,8 @@ final class HTTP1Exchange {
     }
 
     private func start(_ request: HTTPRequest) {
-        current = connection.nextSerial()
+        lastSerial += 1
+        current = lastSerial
         keepsConnection = request.keepsConnection && !draining
         isHead = request.method == "HEAD"
     }
@@ -225,7 +236,7 @@ final class HTTP1Exchange {
     private func ended() {
         isInMessage = false
         owesContinue = false
-        parser.limits.bodyBytesMax = connection.server.limits.bodyBytesMax
+        parser.limits.bodyBytesMax = context.limits.bodyBytesMax
         if let receiver {
             self.receiver = nil
             receiver.ended()
@@ -236,12 +247,12 @@ final class HTTP1Exchange {
     }
 
     private func handle(_ request: HTTPRequest) {
-        let call = ServerCall(connection: connection.index, slot: 0, serial: current)
-        guard let handler = connection.server.router.http else {
+        let call = ServerCall(connection: connection.identity.index, slot: 0, serial: current)
+        guard let handler = context.router.http else {
             return respond(
                 call, status: 404, headers: [("Content-Type", "text/plain")], body: Array("not found\n".utf8))
         }
-        handler(request, call, connection.peer)
+        handler(request, call, connection.identity.peer)
     }
 
     private func fail(_ error: HTTPError) {
@@ -251,7 +262,7 @@ final class HTTP1Exchange {
         }
         let body = Array("\(error.status) \(HTTPStatus.reason(error.status)): \(error)".utf8)
         ResponseWriter.head(
-            status: error.status, headers: [("Content-Type", "text/plain; charset=utf-8")], date: connection.server.date,
+            status: error.status, headers: [("Content-Type", "text/plain; charset=utf-8")], date: context.date,
             length: body.count, close: true, into: &output)
         output.append(contentsOf: body)
         isOver = true
@@ -260,38 +271,48 @@ final class HTTP1Exchange {
 
     func isCurrent(_ call: ServerCall) -> Bool { current != 0 && call.serial == current && !isOver }
 
+    func observe(_ call: ServerCall, _ observer: any CallCancellationObserver) { self.observer = observer }
+
+    func queuedBytes(_ call: ServerCall) -> Int { output.count + connection.backlogBytes }
+
+    /// Returns whether the call is current, and if so has the connection flushed.
+    private func beginWrite(_ call: ServerCall) -> Bool {
+        if isCurrent(call) { context.markDirty(connection) }
+        return isCurrent(call)
+    }
+
     func respond(_ call: ServerCall, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
-        guard isCurrent(call) else { return }
+        guard beginWrite(call) else { return }
         if receiver != nil && isInMessage || responseEnds { keepsConnection = false }
         ResponseWriter.head(
-            status: status, headers: headers, date: connection.server.date, length: body.count, close: !keepsConnection,
+            status: status, headers: headers, date: context.date, length: body.count, close: !keepsConnection,
             into: &output)
         if !isHead { output.append(contentsOf: body) }
         done()
     }
 
     func startChunks(_ call: ServerCall, status: Int, headers: [(name: String, value: String)]) {
-        guard isCurrent(call) else { return }
+        guard beginWrite(call) else { return }
         ResponseWriter.head(
-            status: status, headers: headers, date: connection.server.date, length: nil, close: !keepsConnection, into: &output)
+            status: status, headers: headers, date: context.date, length: nil, close: !keepsConnection, into: &output)
         chunked = true
     }
 
     func sendChunk(_ call: ServerCall, _ bytes: [UInt8]) -> Int? {
-        guard isCurrent(call), chunked else { return nil }
+        guard beginWrite(call), chunked else { return nil }
         ResponseWriter.chunk(bytes, into: &output)
         return output.count
     }
 
     func sendChunk(_ call: ServerCall, _ make: (inout [UInt8]) -> Void) -> Int? {
-        guard isCurrent(call), chunked else { return nil }
+        guard beginWrite(call), chunked else { return nil }
         HTTPWriter.appendChunk(to: &output, make)
-        return output.count
+        return queuedBytes(call)
     }
 
     /// Responds with status 101 and `headers`, and hands the connection to `receiver`.
     func upgrade(_ call: ServerCall, headers: [(name: String, value: String)], _ receiver: any HTTPBodyReceiver) {
-        guard isCurrent(call), !isInMessage else { return }
+        guard beginWrite(call), !isInMessage else { return }
         var fields = HTTPFields()
         for (name, value) in headers { fields.append(name, value) }
         HTTPWriter.append(HTTPResponseHead(101, fields: fields, framing: .none), to: &output)
@@ -301,20 +322,21 @@ final class HTTP1Exchange {
     }
 
     func sendUpgraded(_ call: ServerCall, _ bytes: [UInt8]) -> Int? {
-        guard isCurrent(call), upgraded != nil else { return nil }
+        guard beginWrite(call), upgraded != nil else { return nil }
         output.append(contentsOf: bytes)
-        return output.count
+        return queuedBytes(call)
     }
 
-    func endUpgraded(_ call: ServerCall) { if isCurrent(call), upgraded != nil { done() } }
+    func endUpgraded(_ call: ServerCall) { if beginWrite(call), upgraded != nil { done() } }
 
     func endChunks(_ call: ServerCall) {
-        guard isCurrent(call), chunked else { return }
+        guard beginWrite(call), chunked else { return }
         ResponseWriter.lastChunk(into: &output)
         done()
     }
 
     private func done() {
+        invariant(current != 0, "a response ends without a request")
         current = 0
         hasResponded = true
         chunked = false
@@ -332,12 +354,10 @@ final class HTTP1Exchange {
 
     func drain() {
         draining = true
-        if current == 0 {
-            connection.close()
-        } else if let upgraded {
+        if let upgraded {
             upgraded.ended()
         } else if chunked {
-            connection.endAfterFlush()
+            connection.closesAfterFlush = true
         } else {
             keepsConnection = false
         }
@@ -347,7 +367,7 @@ final class HTTP1Exchange {
     func abandon() {
         isOver = true
         guard current != 0 else { return }
-        let call = ServerCall(connection: connection.index, slot: 0, serial: current)
+        let call = ServerCall(connection: connection.identity.index, slot: 0, serial: current)
         let (receiver, observer) = (receiver ?? upgraded, observer)
         self.receiver = nil
         upgraded = nil

@@ -1,8 +1,8 @@
-// An I/O thread that serves HTTP/2 connections moved off the main server's loop. It has its own `HTTPServer`, whose handlers forward each
+// An I/O thread that serves HTTP/2 connections that the main server accepted. It has its own `HTTPServer`, whose handlers forward each
 // call to the main server, and it sends the main server's responses.
 //
-// The main server's thread initializes it. Once its own thread runs, only that thread uses it; others post to its mailbox. It never blocks
-// on the main server, so the main server may block on it without deadlock.
+// The main server's thread initializes it. Once its own thread runs, only that thread uses it; others post to its mailbox. Neither thread
+// waits for the other, except at shutdown.
 
 import GRPC
 import HTTP1
@@ -19,6 +19,7 @@ package protocol IOThreadRequestHandler: AnyObject {
     func endIteration()
 }
 
+/// Sendable: once its thread runs, other threads only capture it in closures that they post to that thread.
 package final class IOLoop: @unchecked Sendable {
     package let server: HTTPServer
     var service: (any IOThreadRequestHandler)?
@@ -38,7 +39,7 @@ package final class IOLoop: @unchecked Sendable {
         self.channel = post
         self.wake = wake
         server = HTTPServer(loop: loop, router: GRPCRouter(), limits: limits)
-        server.relay = self
+        server.context.relay = self
     }
 
     /// Registers a forwarding handler for each of the main server's methods, under the same index, and forwards observer events too.
@@ -56,24 +57,27 @@ package final class IOLoop: @unchecked Sendable {
                 server.router.unary(path) { [unowned self] in forward($0, $1) }
             }
         }
-        // Calls that started on the main server may end here, so their counters must exist.
-        server.growCounts(0)
         if first.router.http != nil { server.router.http = { [unowned self] request, call, _ in emit(call, request, isWhole: true) } }
         server.router.httpBodies = { [unowned self] request, call, _ in
             emit(call, request, isWhole: false)
             return nil
         }
-        server.observeFailure = { [unowned self] in metricsEvents.append(.failure($0, $1)) }
-        server.observeRejection = { [unowned self] in metricsEvents.append(.rejection(address: $0, serverName: $1, reason: $2)) }
-        if first.observeDuration != nil { server.observeDuration = { [unowned self] in metricsEvents.append(.duration($0, $1)) } }
-        if first.observeHead != nil { server.observeHead = { [unowned self] in metricsEvents.append(.head($0)) } }
+        server.observeFailure = { [unowned self] in report(.failure($0, $1)) }
+        server.observeRejection = { [unowned self] in report(.rejection(address: $0, serverName: $1, reason: $2)) }
+        if first.observeDuration != nil { server.observeDuration = { [unowned self] in report(.duration($0, $1)) } }
+        if first.observeHead != nil { server.observeHead = { [unowned self] in report(.head($0)) } }
+    }
+
+    private func report(_ event: IOLoopChannel.MetricsEvent) {
+        metricsEvents.append(event)
+        pendingEventBytes += event.weight
     }
 
     func run() {
         reportProgress()
         server.loop.run()
         server.closeAll()
-        server.relay = nil
+        server.context.relay = nil
     }
 
     // MARK: Events to the main server
@@ -81,7 +85,7 @@ package final class IOLoop: @unchecked Sendable {
     /// Forwards a unary call to the main server, unless the call has ended.
     package func forward(_ context: CallContext, _ message: RawSpan) {
         let call = context.call
-        guard let route = server.current(call)?.session?.withStream(Int(call.slot), { $0.trailers == nil ? $0.route : nil }) else { return }
+        guard let route = server.http2(call)?.session.withStream(Int(call.slot), { $0.trailers == nil ? $0.route : nil }) else { return }
         let (head, message) = (appendHead(context), append(message))
         emit(call, .unary(route: route, deadline: context.deadline, head: head, message: message), bytes: head.count + message.count)
     }
@@ -106,16 +110,13 @@ package final class IOLoop: @unchecked Sendable {
     fileprivate func emit(_ call: ServerCall, _ what: IOEventBatch.Kind, bytes: Int = 0) {
         let (batch, weight) = (events, bytes + IOLoopChannel.itemBytes)
         if batch.runs.last?.connection != call.connection {
-            let transferred = server.connections[Int(call.connection)]?.transferred ?? 0
-            batch.runs.append(
-                IOEventBatch.ConnectionEvents(
-                    connection: call.connection, items: batch.items.count..<batch.items.count, transferred: transferred))
+            batch.runs.append(IOEventBatch.ConnectionEvents(connection: call.connection, items: batch.items.count..<batch.items.count))
         }
         batch.items.append((call, what))
         let last = batch.runs.count - 1
         batch.runs[last].items = batch.runs[last].items.lowerBound..<batch.items.count
         batch.runs[last].bytes += weight
-        server.connections[Int(call.connection)]?.pendingEventBytes += weight
+        server.connections.local(call.connection)?.pendingEventBytes += weight
         pendingEventBytes += weight
     }
 
@@ -133,7 +134,7 @@ package final class IOLoop: @unchecked Sendable {
     /// Reports send progress once a second, so that the main server can distinguish a slow reader from a stalled one.
     private func reportProgress() {
         awaited = awaited.filter { server.isOpen($0.key) }
-        for (call, ordered) in awaited where server.current(call).map(needsBackpressure) == false {
+        for (call, ordered) in awaited where server.connections.local(call.connection).map(needsBackpressure) == false {
             emit(call, .sent(ordered - server.queuedBytes(call), hasRoom: false))
         }
         server.loop.schedule(after: 1_000_000_000) { [unowned self] in reportProgress() }
@@ -141,7 +142,7 @@ package final class IOLoop: @unchecked Sendable {
 
     /// Whether reading from the connection must pause for backpressure. `readAgain` triggers a new check when that may have changed.
     func needsBackpressure(_ connection: ServerConnection) -> Bool {
-        if pendingEventBytes > IOLoopChannel.loopPendingMax { paused.insert(connection.index) }
+        if pendingEventBytes > IOLoopChannel.loopPendingMax { paused.insert(connection.identity.index) }
         return pendingEventBytes > IOLoopChannel.loopPendingMax || connection.pendingEventBytes > IOLoopChannel.connectionPendingMax
     }
 
@@ -155,7 +156,7 @@ package final class IOLoop: @unchecked Sendable {
     }
 
     private func send() {
-        let (outgoing, remarks, totals) = (events.items.isEmpty ? nil : events, metricsEvents, server.ownTotals)
+        let (outgoing, remarks, totals) = (events.items.isEmpty ? nil : events, metricsEvents, server.context.metrics.totals)
         if outgoing != nil { events = IOEventBatch() }
         self.metricsEvents = []
         let wasEmpty = channel.content.withLock { content in
@@ -171,6 +172,7 @@ package final class IOLoop: @unchecked Sendable {
     // MARK: Commands from the main server
 
     func execute(_ orders: IOCommandBatch) {
+        server.loop.assertOwner()
         let bytes = orders.bytes
         for (call, what) in orders.items {
             switch what {
@@ -180,14 +182,17 @@ package final class IOLoop: @unchecked Sendable {
                 awaited[call] = ordered
                 server.notifyWritable(call)
             case .acknowledged(let count):
-                server.connections[Int(call.connection)]?.pendingEventBytes -= count
-                server.connections[Int(call.connection)]?.readAgain()
+                guard let connection = server.connections.local(call.connection) else { continue }
+                connection.pendingEventBytes -= count
+                invariant(connection.pendingEventBytes >= 0, "a connection's events are acknowledged twice")
+                connection.readAgain()
             case .task(let number): orders.tasks[number](self)
             }
         }
         let weight = orders.weight
         let isAwaited = channel.content.withLock { content in
             content.pendingCommandBytes -= weight
+            invariant(content.pendingCommandBytes >= 0, "a batch of commands is executed twice")
             return content.pendingCommandBytes + weight > IOLoopChannel.pendingCommandBytesMax
         }
         if isAwaited { wake() }
@@ -196,14 +201,16 @@ package final class IOLoop: @unchecked Sendable {
     /// Called when the main server has processed this many bytes of events.
     func acknowledge(_ bytes: Int) {
         pendingEventBytes -= bytes
+        invariant(pendingEventBytes >= 0, "events are acknowledged twice")
         guard pendingEventBytes <= IOLoopChannel.loopPendingMax else { return }
-        for index in paused { server.connections[Int(index)]?.readAgain() }
+        for index in paused { server.connections.local(index)?.readAgain() }
         paused = []
     }
 }
 
 /// Forwards stream events to the real handler on the main server.
-final class ForwardingStreamHandler: StreamHandler {
+private final class ForwardingStreamHandler: StreamHandler {
+    /// Unowned: the loop's thread retains it until it has closed all connections, and with them their handlers.
     private unowned let loop: IOLoop
     private let call: ServerCall
 

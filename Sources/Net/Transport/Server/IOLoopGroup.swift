@@ -1,29 +1,43 @@
-// Decides which connections move from the main server's loop, and to which I/O thread.
-//
-// Calls have the lowest latency on the main loop, and most servers are lightly loaded, so connections stay there unless the operator
-// configures otherwise. While the main thread is more than 50 % busy, half of the active connections are moved each second. They never move
-// back.
+// The I/O threads of a server. An HTTP/2 connection gets its thread before its first call, and keeps it.
 
 import Linux
 import Primitives
 
+/// Calls have the lowest latency on the main thread, so it keeps a few connections. Any other goes to the I/O thread with the fewest.
+struct ConnectionPlacement {
+    /// Enough for the agent, monitoring and a few clients.
+    static let keptByDefault = 8
+
+    /// The number of connections on each I/O thread.
+    private(set) var counts: [Int]
+    private let keptMax: Int
+    private var kept: Set<Int32> = []
+    private var threads: [Int32: Int] = [:]
+
+    init(threads: Int, keeping: Int) { (counts, keptMax) = (Array(repeating: 0, count: threads), keeping) }
+
+    /// Places the connection on the main thread if that has room.
+    mutating func keepsOnMainThread(_ connection: Int32) -> Bool { kept.count < keptMax && kept.insert(connection).inserted }
+
+    mutating func chooseThread(for connection: Int32) -> Int {
+        invariant(threads[connection] == nil && !kept.contains(connection), "connection \(connection) already has a thread")
+        let thread = counts.indices.reduce(0) { counts[$1] < counts[$0] ? $1 : $0 }
+        threads[connection] = thread
+        counts[thread] += 1
+        return thread
+    }
+
+    mutating func remove(_ connection: Int32) {
+        if let thread = threads.removeValue(forKey: connection) { counts[thread] -= 1 } else { kept.remove(connection) }
+    }
+}
+
 final class IOLoopGroup {
-    /// The maximum number of connections moved at once, to keep the loop iteration short.
-    private static let movedMax = 256
-
-    private unowned let server: HTTPServer
     let handles: [IOLoopHandle]
-    /// Whether every connection is moved as soon as possible.
-    let movesAllConnections: Bool
-    /// The proxies of the moved connections, by connection index. A connection keeps its index when it moves.
-    var connections: [ConnectionProxy?] = []
-    /// The connections to move at the end of this loop iteration.
-    var leaving: [Int32] = []
-    private var lastCPUSample = (time: UInt64(0), running: UInt64(0))
+    var placement: ConnectionPlacement
 
-    init(_ count: Int, for server: HTTPServer, movesAllConnections: Bool) throws(SystemError) {
-        self.server = server
-        self.movesAllConnections = movesAllConnections
+    init(_ count: Int, for server: HTTPServer, keeping: Int) throws(SystemError) {
+        placement = ConnectionPlacement(threads: count, keeping: keeping)
         // The I/O threads divide a memory budget of their own, but each gets enough for two connections with maximum-size messages.
         var limits = server.limits
         limits.unfinishedBytesMax = min(
@@ -36,56 +50,16 @@ final class IOLoopGroup {
 
     func send() { for handle in handles { handle.send() } }
 
-    /// Called after the last flush of a loop iteration.
-    func endIteration() {
-        for index in leaving { _ = move(index) }
-        leaving.removeAll(keepingCapacity: true)
-        send()
-    }
+    func stop() { for handle in handles { handle.stop() } }
 
-    /// Blocks until all commands have been executed, so that the descriptors of closed connections are free.
-    func waitForCommands() { for handle in handles { _ = handle.query { _ in } } }
-
-    func stop() {
-        for handle in handles { handle.stop() }
-        for connection in connections { connection?.closed() }
-    }
-
-    /// Called once a second. Offloads connections if the main thread was more than 50 % busy.
-    func tick() {
-        let now = (time: Clock.monotonic(), running: Clock.threadCPUTime())
-        defer { lastCPUSample = now }
-        if !movesAllConnections, lastCPUSample.time != 0, 2 * (now.running - lastCPUSample.running) > now.time - lastCPUSample.time {
-            _ = offloadConnections()
-        }
-    }
-
-    /// Moves the busiest connections to I/O threads. Returns how many were moved.
-    func offloadConnections() -> Int {
-        server.flush()
-        var used: [(index: Int32, bytes: UInt64)] = []
-        for case let connection? in server.connections where connection.session != nil {
-            if connection.lastRead + 1_000_000_000 > server.loop.now { used.append((connection.index, connection.transferred)) }
-        }
-        used.sort { $0.bytes > $1.bytes }
-        return used.prefix(min((used.count + 1) / 2, Self.movedMax)).count { move($0.index) }
-    }
-
-    /// Moves a connection to the I/O thread with the fewest connections. The handover command is sent only after this returns, when this
-    /// thread no longer references the connection.
-    private func move(_ index: Int32) -> Bool {
-        guard !server.isDraining, let connection = server.connections[Int(index)],
-            let handle = handles.min(by: { $0.connectionCount < $1.connectionCount })
-        else { return false }
-        let proxied = ConnectionProxy(server, handle, index: index, peer: connection.peer)
-        guard let moving = ConnectionMigration(connection, leaving: proxied) else { return false }
-        server.connections[Int(index)] = nil
-        if connections.count <= Int(index) { connections += repeatElement(nil, count: Int(index) + 1 - connections.count) }
-        connections[Int(index)] = proxied
-        handle.connectionCount += 1
+    func assign(_ connection: NewConnection, from server: HTTPServer) -> ConnectionProxy {
+        let (handle, published) = (handles[placement.chooseThread(for: connection.identity.index)], PublishedUsage())
+        let (received, sent) = connection.socket.transferred
+        published.value.withLock { $0 = ConnectionUsage(since: connection.openedAt, receivedBytes: received, sentBytes: sent) }
+        var connection = connection
+        connection.published = published
         handle.start()
-        handle.enqueueTask { [handover = OwnershipTransfer(moving)] in handover.take()?.arrive(at: $0) }
-        for call in moving.awaitingWritable { proxied.notifyWritable(call) }
-        return true
+        handle.enqueueTask(bytes: connection.firstBytes.count) { [connection] in $0.server.serve(connection) }
+        return ConnectionProxy(server, handle, identity: connection.identity, usage: published)
     }
 }

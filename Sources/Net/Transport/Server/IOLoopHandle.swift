@@ -7,13 +7,13 @@ final class IOLoopHandle {
     /// A batch larger than this is sent before the end of the loop iteration.
     private static let batchBytes = 256 << 10
 
+    /// Unowned: the server owns this handle, and each proxy that uses the handle retains the server.
     private unowned let server: HTTPServer
     private let loop: IOLoop
     private let mailbox: EventLoopMailbox
     private let channel = IOLoopChannel()
     private var thread: BackgroundThread?
     var commands = IOCommandBatch()
-    var connectionCount = 0
     /// Whether the I/O thread has too many unexecuted commands. `stalled` lists the connections whose calls wait for it to catch up.
     private(set) var isBehind = false
     var stalled: [Int32] = []
@@ -28,7 +28,7 @@ final class IOLoopHandle {
         bell.handle = self
     }
 
-    /// A weak reference that other threads only pass along; it is dereferenced on the main loop alone.
+    /// Sendable: other threads only pass this reference along; it is dereferenced on the main loop alone.
     private final class WeakHandle: @unchecked Sendable { weak var handle: IOLoopHandle? }
 
     func start() {
@@ -42,7 +42,7 @@ final class IOLoopHandle {
     func stop() {
         guard let thread else {
             loop.server.closeAll()
-            loop.server.relay = nil
+            loop.server.context.relay = nil
             return
         }
         enqueueTask { $0.server.loop.stop() }
@@ -54,7 +54,7 @@ final class IOLoopHandle {
     // MARK: Commands
 
     func enqueue(_ call: ServerCall, _ what: IOCommandBatch.Kind) {
-        if commands.items.isEmpty { server.requestFlush() }
+        if commands.items.isEmpty { server.context.requestFlush() }
         commands.items.append((call, what))
     }
 
@@ -80,19 +80,10 @@ final class IOLoopHandle {
         mailbox.post { [loop] in loop.execute(batch) }
     }
 
-    /// Runs a query on the I/O thread after all queued commands, and blocks for the result. This may take a loop iteration, so use it
-    /// rarely. Returns nil if the thread is not running.
-    func query<Response: Sendable>(_ request: @escaping @Sendable (HTTPServer) -> Response) -> Response? {
-        guard thread != nil else { return nil }
-        let responses = BlockingQueue<Response>()
-        enqueueTask { responses.push(request($0.server)) }
-        send()
-        return responses.takeAll()?.first
-    }
-
     // MARK: Events
 
     private func receiveEvents() {
+        server.loop.assertOwner()
         // Take events and observations together, because the I/O thread wakes this one only if both were empty.
         let (batches, remarks, pendingCommandBytes) = channel.content.withLock { content in
             defer { (content.events, content.metricsEvents) = ([], []) }
@@ -105,7 +96,7 @@ final class IOLoopHandle {
             stalled = []
         }
         for batch in batches {
-            for run in batch.runs { server.connectionProxy(run.connection)?.receive(batch, run) }
+            for run in batch.runs { server.connections.proxy(run.connection)?.receive(batch, run) }
         }
     }
 
@@ -117,7 +108,7 @@ final class IOLoopHandle {
     }
 
     /// Returns the I/O thread's counters. Pending observer events are delivered first, so that all metrics agree with the counters.
-    func totals() -> HTTPServer.TrafficTotals {
+    func totals() -> TrafficTotals {
         let (totals, remarks) = channel.content.withLock { content in
             defer { content.metricsEvents = [] }
             return (content.totals, content.metricsEvents)
@@ -128,6 +119,7 @@ final class IOLoopHandle {
 
     private func observe(_ remarks: [IOLoopChannel.MetricsEvent]) {
         for remark in remarks {
+            acknowledge(remark.weight)
             switch remark {
             case .failure(let method, let code): server.observeFailure?(method, code)
             case .duration(let method, let nanoseconds): server.observeDuration?(method, nanoseconds)

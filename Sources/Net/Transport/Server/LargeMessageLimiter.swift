@@ -4,8 +4,6 @@
 // KiB) is always admitted. A longer message stalls after one window, until the messages in flight leave enough budget. So a hundred
 // concurrent puts of a megabyte all succeed, and a client that never finishes them uses little memory.
 
-import GRPC
-import HTTP2
 import Primitives
 
 struct LargeMessageLimiter {
@@ -56,42 +54,4 @@ struct LargeMessageLimiter {
     }
 
     private func fits(_ length: Int, _ max: Int) -> Bool { bytes == 0 || bytes + length <= max }
-}
-
-extension ServerConnection {
-    /// Called with the header of a message that is longer than its stream's window. `here`: the bytes received so far.
-    func beginLarge(_ slot: Int, _ session: ServerSession, _ length: Int, here: Int) {
-        session.holdWindow(slot)
-        let message = LargeMessageLimiter.Message(slot: slot, serial: session.withStream(slot) { $0.serial }, length: length)
-        if largeMessages.admit(message, max: server.limits.largeMessagesMax) { admitLarge(message, session, rest: length - here) }
-    }
-
-    private func admitLarge(_ message: LargeMessageLimiter.Message, _ session: ServerSession, rest: Int) {
-        session.withStream(message.slot) { stream in
-            stream.reservedBytes = message.length
-            // Restart the receive timeout, so that time spent waiting for admission does not count.
-            stream.arrivingSince = 0
-        }
-        session.admitLargeMessage(message.slot, rest: rest)
-        server.markDirty(self)
-    }
-
-    /// Releases a stream's reservation when its message is complete or the stream ends, and admits waiting messages.
-    func endLarge(_ slot: Int, _ session: ServerSession) {
-        let (length, isWaiting) = session.withStream(slot) { stream in
-            defer { stream.reservedBytes = 0 }
-            return (stream.reservedBytes, stream.keepsWindow && stream.reservedBytes == 0)
-        }
-        if isWaiting { largeMessages.forget { session.isCurrent($0.slot, $0.serial) } }
-        guard length > 0 else { return }
-        largeMessages.release(length)
-        while !isClosed, let next = largeMessages.next(max: server.limits.largeMessagesMax) {
-            guard session.isCurrent(next.slot, next.serial), session.withStream(next.slot, { $0.trailers == nil }) else {
-                largeMessages.release(next.length)
-                continue
-            }
-            let here = session.withStream(next.slot) { $0.inbound.count } - GRPCFraming.headerSize
-            admitLarge(next, session, rest: next.length - here)
-        }
-    }
 }

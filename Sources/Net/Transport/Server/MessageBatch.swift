@@ -6,7 +6,8 @@ import HTTP1
 import HTTP2
 import Linux
 
-/// A batch of events from an I/O thread to the main server, in order. Immutable once posted.
+/// A batch of events from an I/O thread to the main server, in order.
+/// Sendable: the I/O thread replaces its batch when it posts it, and the main thread only reads it.
 final class IOEventBatch: @unchecked Sendable {
     /// The type of an event. Ranges are offsets into `bytes`. `head` holds the call's metadata, and is empty if it has none.
     enum Kind {
@@ -30,8 +31,6 @@ final class IOEventBatch: @unchecked Sendable {
         var items: Range<Int>
         /// The memory used by these items.
         var bytes = 0
-        /// The total bytes transferred on the connection's socket so far.
-        var transferred: UInt64 = 0
     }
 
     var runs: [ConnectionEvents] = []
@@ -77,24 +76,18 @@ final class IOLoopChannel: Sendable {
         case duration(Int32, UInt64)
         case rejection(address: String, serverName: String, reason: String)
         case head(HeaderFieldList)
+
+        /// These events count against `loopPendingMax` too, because an I/O thread goes on serving reads while the main thread is blocked.
+        var weight: Int { if case .head(let head) = self { itemBytes + head.byteCount } else { itemBytes } }
     }
 
     struct SharedState {
         var events: [IOEventBatch] = []
         var metricsEvents: [MetricsEvent] = []
         /// The I/O thread's counters, published before the corresponding responses are flushed.
-        var totals = HTTPServer.TrafficTotals()
+        var totals = TrafficTotals()
         var pendingCommandBytes = 0
     }
 
     let content = Mutex(SharedState())
-}
-
-/// Transfers an object to another thread. The sender must keep no reference, and `take` clears the one held here.
-final class OwnershipTransfer<Value>: @unchecked Sendable {
-    private var value: Value?
-
-    init(_ value: Value) { self.value = value }
-
-    func take() -> Value? { value.take() }
 }

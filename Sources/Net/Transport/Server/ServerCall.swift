@@ -82,22 +82,22 @@ package struct CallContext {
     let source: ConnectionKind
 
     enum ConnectionKind {
-        case local(ServerConnection)
+        case local(HTTP2Responder)
         case proxied(ConnectionProxy)
     }
 
     package var peer: PeerIdentity {
         switch source {
-        case .local(let connection): connection.peer
-        case .proxied(let connection): connection.peer
+        case .local(let responder): responder.connection.identity.peer
+        case .proxied(let connection): connection.identity.peer
         }
     }
 
     /// Whether the peer has a verified certificate with a common name. Runs for every call, so it avoids copying `peer`.
     package var hasPeerName: Bool {
         switch source {
-        case .local(let connection): connection.peer.commonName != nil
-        case .proxied(let connection): connection.peer.commonName != nil
+        case .local(let responder): responder.connection.identity.peer.commonName != nil
+        case .proxied(let connection): connection.identity.peer.commonName != nil
         }
     }
 
@@ -105,7 +105,7 @@ package struct CallContext {
     @inline(__always)
     func withMetadata<Result>(_ body: (HeaderFieldList) -> Result?) -> Result? {
         switch source {
-        case .local(let connection): connection.session?.withStream(Int(call.slot)) { $0.parsedHead.hasMetadata ? body($0.head) : nil }
+        case .local(let responder): responder.session.withStream(Int(call.slot)) { $0.parsedHead.hasMetadata ? body($0.head) : nil }
         case .proxied(let connection): connection.head.isEmpty ? nil : body(connection.head)
         }
     }

@@ -42,11 +42,13 @@ package final class Listener: EventHandler {
     }
 
     package func resume() {
+        loop.assertOwner()
         guard let registration else { return }
         loop.change(registration, readable: true, writable: false)
     }
 
     package func stop() {
+        loop.assertOwner()
         guard let registration else { return }
         loop.deregister(registration)
         self.registration = nil
@@ -60,8 +62,16 @@ package final class Listener: EventHandler {
         for _ in 0..<Self.acceptedMax {
             let connection = covey_accept(descriptor)
             if connection >= 0 {
-                // Keep accepting even if this connection is refused, because others may be queued behind it.
-                if let kept = keepBelowLimit(connection, &refused) { accepted(kept) }
+                if accept(connection) { continue }
+                let peer = Socket.peer(connection)
+                if !refused.contains(peer?.host ?? ""), freeDescriptor(peer) {
+                    if accept(connection) { continue }
+                    refused = []
+                    return awaitDescriptor(for: connection, attempts: 100)
+                }
+                // Keep accepting, because connections from other hosts may be queued behind this one.
+                refused.insert(peer?.host ?? "")
+                close(connection)
                 continue
             }
             switch errno {
@@ -75,19 +85,27 @@ package final class Listener: EventHandler {
         }
     }
 
-    /// Returns a descriptor below the limit for the connection. If there is none, closes the connection and returns nil.
-    private func keepBelowLimit(_ connection: Int32, _ refused: inout Set<String>) -> Int32? {
-        if connection < descriptorLimit { return connection }
-        defer { close(connection) }
-        let peer = Socket.peer(connection)
-        let host = peer?.host ?? ""
-        if !refused.contains(host) && freeDescriptor(peer) {
-            let lower = fcntl(connection, F_DUPFD_CLOEXEC, 0)
-            if lower >= 0 && lower < descriptorLimit { return lower }
+    /// Passes the connection on, with a descriptor below the limit. Returns false, and leaves it open, if there is none.
+    private func accept(_ connection: Int32) -> Bool {
+        let lower = connection < descriptorLimit ? connection : fcntl(connection, F_DUPFD_CLOEXEC, 0)
+        guard lower >= 0 && lower < descriptorLimit else {
             if lower >= 0 { close(lower) }
+            return false
         }
-        refused.insert(host)
-        return nil
+        if lower != connection { close(connection) }
+        accepted(lower)
+        return true
+    }
+
+    /// Holds one connection, and accepts no others, until an I/O thread has closed the connections that were evicted for it.
+    private func awaitDescriptor(for connection: Int32, attempts: Int) {
+        if let registration { loop.change(registration, readable: false, writable: false) }
+        loop.schedule(after: 1_000_000) { [self] in
+            if registration != nil, accept(connection) { return resume() }
+            if registration != nil, attempts > 1 { return awaitDescriptor(for: connection, attempts: attempts - 1) }
+            close(connection)
+            if registration != nil { pauseAccepting() }
+        }
     }
 
     private func pauseAccepting() {
@@ -99,9 +117,6 @@ package final class Listener: EventHandler {
         }
         guard let registration else { return }
         loop.change(registration, readable: false, writable: false)
-        loop.schedule(after: 100_000_000) { [weak self] in
-            guard let self, let registration = self.registration else { return }
-            loop.change(registration, readable: true, writable: false)
-        }
+        loop.schedule(after: 100_000_000) { [weak self] in self?.resume() }
     }
 }

@@ -49,9 +49,11 @@ final class ServerSocket: EventHandler {
         tls = accepted.tls
         acceptsCleartext = accepted.acceptsCleartext
         (receivedBytes, sentBytes) = accepted.transferred
+        backlog = accepted.backlog
     }
 
     func start(_ owner: any SocketOwner) throws(SystemError) {
+        invariant(registration == nil && !isClosed, "a socket starts once")
         registration = try loop.register(descriptor, self)
         self.owner = owner
     }
@@ -133,6 +135,8 @@ final class ServerSocket: EventHandler {
 
     /// Called on the loop when a handshake step has completed.
     func finishHandshakeStep(_ step: TLSHandshakePool.Step) {
+        loop.assertOwner()
+        invariant(isHandshakeOffloaded, "a handshake step finishes once")
         isHandshakeOffloaded = false
         guard !isClosed else { return }
         backlog += step.cipher
@@ -165,6 +169,7 @@ final class ServerSocket: EventHandler {
     /// Writes the bytes, and adds what the kernel does not accept to the backlog. Returns false if the caller should wait for
     /// `canSendMore`.
     func write(_ plain: RawSpan) -> Bool {
+        invariant(!isHandshakeOffloaded, "a write while a handshake thread owns the TLS session")
         if let tls {
             guard tls.encrypt(plain, cipher: &backlog) else {
                 notifyOwner(.gone)
@@ -264,15 +269,15 @@ final class ServerSocket: EventHandler {
         owner = nil
     }
 
-    /// Detaches the socket so that another loop can serve it. Returns nil if it cannot be moved right now.
-    func release() -> AcceptedSocket? {
-        guard let registration, !isHandshakeOffloaded, !acceptsCleartext, tls?.isEstablished != false else { return nil }
-        guard lingersUntil == 0, !inputEnded, waitingBytes == 0 else { return nil }
+    /// Detaches the socket so that another loop can serve it.
+    func release() -> AcceptedSocket {
+        guard let registration = registration.take() else { unreachable("a closed socket is handed over") }
+        invariant(!isHandshakeOffloaded && lingersUntil == 0, "a socket is handed over during its handshake or its shutdown")
         isClosed = true
         loop.deregister(registration)
-        self.registration = nil
         owner = nil
-        return AcceptedSocket(descriptor: descriptor, tls: tls, transferred: (receivedBytes, sentBytes))
+        return AcceptedSocket(
+            descriptor: descriptor, tls: tls.take(), transferred: (receivedBytes, sentBytes), backlog: Array(backlog[backlogStart...]))
     }
 
     func tick(_ now: UInt64) {
@@ -295,11 +300,13 @@ final class InputBuffer {
     var bytes = [UInt8](repeating: 0, count: 65536)
 }
 
-/// A socket that is not registered with a loop: newly accepted, or moving between loops.
+/// A socket that is not registered with a loop: newly accepted, or on its way to an I/O thread.
 struct AcceptedSocket {
     var descriptor: Int32
     var tls: (any TLSEngine)?
     /// The first byte decides whether the connection uses TLS.
     var acceptsCleartext = false
     var transferred: (received: UInt64, sent: UInt64) = (0, 0)
+    /// The end of the TLS handshake, if it has not been sent yet.
+    var backlog: [UInt8] = []
 }

@@ -110,7 +110,7 @@ package enum ServerOptions {
         Option(
             "io-threads", uint, default: "0",
             "Number of I/O threads, including the main thread. Additional threads serve TLS, HTTP/2 and small reads (0: automatic; "
-                + "with four or more processors, additional threads help while the main thread is busy).", group: "Member"),
+                + "with four or more processors, they serve the connections beyond the first eight).", group: "Member"),
         Option("socket-reuse-port", .bool, "Set SO_REUSEPORT on listeners.", group: "Member"),
         Option("socket-reuse-address", .bool, "Accepted for compatibility: SO_REUSEADDR is always set.", group: "Member"),
         Option("raft-read-timeout", .duration, default: "5s", "Accepted for compatibility: always 5s.", group: "Member"),
