@@ -37,6 +37,7 @@ package protocol ClientSessionOwner: AnyObject {
         package init() {}
     }
 
+    /// Unowned: the owner holds the session, and events are delivered only during its calls.
     package unowned let owner: any ClientSessionOwner
     package let limits: Limits
     /// A fatal protocol error occurred: flush pending output and close.
@@ -329,6 +330,7 @@ extension ClientStream {
 }
 
 /// The nghttp2 callback table, shared by all sessions. Each callback forwards its event to the `ClientSession`.
+/// Sendable: the table is never modified after init.
 @safe private final class Nghttp2ClientCallbacks: @unchecked Sendable {
     // Written once in init and only read afterwards, so it is safe to share.
     static let shared = Nghttp2ClientCallbacks()

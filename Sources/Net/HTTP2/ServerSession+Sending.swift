@@ -65,6 +65,10 @@ extension ServerSession {
         let stream = unsafe streams.pointer(slot)
         if unsafe stream.pointee.queuedBytes <= limits.lowWater {
             unsafe drainedStreams.append((slot, stream.pointee.serial))
+            // Nothing empties the list while the peer does not read, so drop repeated requests and those of closed streams.
+            guard drainedStreams.count > 2 * slotCount else { return }
+            var seen: Set<Int> = []
+            drainedStreams = drainedStreams.filter { isCurrent($0.slot, $0.serial) && seen.insert($0.slot).inserted }
         } else {
             unsafe stream.pointee.wantsWritable = true
         }
@@ -183,6 +187,10 @@ extension ServerSession {
             if unsafe stream.pointee.wantsWritable && waiting - count <= limits.lowWater {
                 unsafe stream.pointee.wantsWritable = false
                 unsafe drainedStreams.append((slot, stream.pointee.serial))
+                // Nothing empties the list while the peer does not read, so drop repeated requests and those of closed streams.
+                guard drainedStreams.count > 2 * slotCount else { return }
+                var seen: Set<Int> = []
+                drainedStreams = drainedStreams.filter { isCurrent($0.slot, $0.serial) && seen.insert($0.slot).inserted }
             }
         }
         if count == waiting {

@@ -190,6 +190,7 @@ package final class ServerSession {
     func begin(_ streamID: Int32) -> Int {
         let slot = unsafe streams.allocate()
         let stream = unsafe streams.pointer(slot)
+        invariant(unsafe !stream.pointee.isOpen, "the slot of an open stream is reused")
         unsafe stream.pointee.streamID = streamID
         unsafe stream.pointee.serial = nextSerial
         unsafe stream.pointee.isOpen = true
@@ -222,6 +223,7 @@ package final class ServerSession {
         index.remove(unsafe stream.pointee.streamID)
         unsafe stream.pointee.reset()
         openStreams &-= 1
+        invariant(openStreams == index.count && queuedBytes >= 0, "the stream counters disagree")
         unsafe streams.deallocate(slot)
     }
 
@@ -253,6 +255,7 @@ package final class ServerSession {
     /// Frees the stream slots left over from a burst of streams. Does nothing while a stream is open.
     package func shrink() {
         guard openStreams == 0, reservedStreams > 64 else { return }
+        invariant(readyToSend.isEmpty && blockedOnConnection.isEmpty, "a closed stream waits to send")
         unsafe streams.removeAll()
         streamBudget.release(reservedStreams)
         reservedStreams = 0

@@ -6,6 +6,8 @@
 //
 // The limit is checked once for every sixteen streams.
 
+import Primitives
+
 package final class StreamMemoryBudget {
     package static let perSessionMax = 128 << 10
     package static let guaranteedKilobytes = 1 << 10
@@ -22,5 +24,8 @@ package final class StreamMemoryBudget {
         return true
     }
 
-    func release(_ count: Int) { kilobytes -= count }
+    func release(_ count: Int) {
+        invariant(count <= kilobytes, "more stream memory is released than reserved")
+        kilobytes -= count
+    }
 }

@@ -6,7 +6,7 @@ import Glibc
 import Linux
 import Primitives
 
-// Immutable after init; OpenSSL contexts may be used from several threads at once.
+// Sendable: immutable after init; OpenSSL contexts may be used from several threads at once.
 @safe final class TLSMaterial: @unchecked Sendable {
     let configuration: TLSConfiguration
     let revocation: RevocationList?

@@ -305,6 +305,7 @@ import Primitives
 }
 
 /// The BIO that connects OpenSSL to a session's current buffers. Its method table is created once for the process.
+/// Sendable: the table is never modified after init.
 @safe private final class SessionBIO: @unchecked Sendable {
     // Written once in init, read-only afterwards.
     static let shared = SessionBIO()
@@ -336,7 +337,8 @@ import Primitives
     }
 }
 
-/// A TLS session ticket, for resuming a session. Sendable because it is never modified, and OpenSSL's reference counting is thread-safe.
+/// A TLS session ticket, for resuming a session.
+/// Sendable: it is never modified, and OpenSSL's reference counting is thread-safe.
 @safe package final class TLSSessionTicket: @unchecked Sendable {
     let pointer: OpaquePointer
     init(owned pointer: OpaquePointer) { unsafe self.pointer = pointer }

@@ -12,6 +12,7 @@ import Transport
 
 final class Peer {
     let id: MemberID
+    /// Unowned: the transport holds its peers, and lives until its loop has finished.
     unowned let transport: PeerTransport
     let isRemote: Bool
     var urls: PeerURLPicker
@@ -31,6 +32,7 @@ final class Peer {
     private(set) var activeSince: UInt64?
 
     init(_ id: MemberID, urls: [String], isRemote: Bool, _ transport: PeerTransport) {
+        invariant(id != transport.identity.member, "a member is its own peer")
         self.id = id
         self.transport = transport
         self.isRemote = isRemote
@@ -67,6 +69,7 @@ final class Peer {
 
     func send(_ message: Message) {
         invariant(message.kind != .snapshot, "snapshots are sent with sendSnapshot")
+        invariant(message.to == id, "a message to \(message.to) is sent to \(id)")
         if message.kind == .append, let writer = appendWriter {
             if write(message, writer) { return }
         }

@@ -12,6 +12,7 @@ final class PeerPipeline {
     static let concurrencyMax = 4
     static let timeout: UInt64 = 10_000_000_000
 
+    /// Unowned: the peer holds this object, and stops it before the transport releases the peer. No callback uses the peer after that.
     private unowned let peer: Peer
     private var queue = Deque<Message>()
     private var posts: [ObjectIdentifier: PostRequest] = [:]

@@ -11,6 +11,7 @@ final class PeerProber: HTTP1ResponseHandler {
     static let driftMax: Int64 = 1_000_000_000
     private static let warningInterval: UInt64 = 30_000_000_000
 
+    /// Unowned: the peer holds this object, and stops it before the transport releases the peer. No callback uses the peer after that.
     private unowned let peer: Peer
     private var call: HTTP1ClientCall?
     private var timer: TimerID?

@@ -68,9 +68,7 @@ extension PeerTransport {
     }
 
     private func bufferBody(_ call: ServerCall, max: Int, _ done: @escaping (Bytes) -> Void) -> any HTTPBodyReceiver {
-        BufferedBody(max: max, done) { [self] in
-            server.respond(call, .error(413, "request body is larger than \(max) bytes"), [])
-        }
+        BufferedBody(max: max, bodyBudget, done) { [self] in server.respond(call, $0, []) }
     }
 
     // MARK: Messages
@@ -211,26 +209,37 @@ extension HTTPServer {
     }
 }
 
+/// The memory for the request bodies of all peer connections together.
+final class PeerBodyBudget {
+    /// Bodies up to this size are always accepted, so that large ones cannot block votes and lease renewals.
+    static let smallBytes = 16 << 10
+    fileprivate var bytesLeft: Int
+
+    init(bytesMax: Int) { bytesLeft = bytesMax }
+}
+
 /// Collects a body of bounded size.
-private final class BufferedBody: HTTPBodyReceiver {
+final class BufferedBody: HTTPBodyReceiver {
     private var bytes: Bytes = []
     private let max: Int
     private var done: ((Bytes) -> Void)?
-    private let tooLarge: () -> Void
+    private let budget: PeerBodyBudget
+    private let refuse: (PeerEndpointResponse) -> Void
 
-    init(max: Int, _ done: @escaping (Bytes) -> Void, tooLarge: @escaping () -> Void) {
-        self.max = max
-        self.done = done
-        self.tooLarge = tooLarge
+    init(max: Int, _ budget: PeerBodyBudget, _ done: @escaping (Bytes) -> Void, refuse: @escaping (PeerEndpointResponse) -> Void) {
+        (self.max, self.budget, self.done, self.refuse) = (max, budget, done, refuse)
     }
+
+    deinit { budget.bytesLeft += bytes.count }
 
     func received(_ chunk: RawSpan) {
         guard done != nil else { return }
-        if bytes.count + chunk.byteCount > max {
-            done = nil
-            bytes = []
-            return tooLarge()
+        let size = bytes.count + chunk.byteCount
+        guard size <= max, size <= PeerBodyBudget.smallBytes || chunk.byteCount <= budget.bytesLeft else {
+            failed()
+            return refuse(size > max ? .error(413, "request body is larger than \(max) bytes") : .error(503, "too many large requests"))
         }
+        budget.bytesLeft -= chunk.byteCount
         bytes.append(chunk)
     }
 
@@ -240,8 +249,5 @@ private final class BufferedBody: HTTPBodyReceiver {
         done?(bytes)
     }
 
-    func failed() {
-        done = nil
-        bytes = []
-    }
+    func failed() { done = nil }
 }

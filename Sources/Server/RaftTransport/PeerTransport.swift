@@ -88,6 +88,7 @@ package final class PeerTransport {
     lazy var disk = Worker(name: "peer-disk")
     package var snapshotsUnderWay: [ObjectIdentifier: SnapshotReceiver] = [:]
     var snapshotsSeen = 0
+    let bodyBudget = PeerBodyBudget(bytesMax: 2 * PeerTransport.messageBytesMax)
     /// For tests: the peak number of received snapshot bytes that were queued for the disk.
     package var largestSnapshotAhead = 0
 
@@ -124,6 +125,7 @@ package final class PeerTransport {
     /// Returns the addresses on which the server listens. With port zero, the system chooses one.
     @discardableResult
     package func listen(_ url: String) throws(SystemError) -> [SocketAddress] {
+        loop.assertOwner()
         guard let target = ListenURL(url) else { throw SystemError("parse URL", url, code: EINVAL) }
         let tls = target.isSecure ? tlsServer : nil
         if target.isSecure && tls == nil { throw SystemError("listen without certificates", url, code: EINVAL) }
@@ -166,13 +168,17 @@ package final class PeerTransport {
 
     /// Adds a member or changes its URLs.
     package func setPeer(_ id: MemberID, urls: [String]) {
+        loop.assertOwner()
         guard !isStopped, id != identity.member else { return }
         if let peer = peers[id], !peer.isRemote { return peer.update(urls) }
         peers[id]?.stop()
         peers[id] = Peer(id, urls: urls, isRemote: false, self)
     }
 
-    package func removePeer(_ id: MemberID) { peers.removeValue(forKey: id)?.stop() }
+    package func removePeer(_ id: MemberID) {
+        loop.assertOwner()
+        peers.removeValue(forKey: id)?.stop()
+    }
 
     /// Adds a peer from the member list that a joining member fetched at startup, so that it can respond before its log lists that peer.
     /// These URLs take precedence over those that the peer reports, which may be outdated.
@@ -183,6 +189,7 @@ package final class PeerTransport {
 
     /// Adds a server that is not known as a member yet but may need responses, with the URLs that it reported.
     package func addRemote(_ id: MemberID, urls: [String]) {
+        loop.assertOwner()
         guard !isStopped, id != identity.member else { return }
         if let known = peers[id] {
             if known.isRemote, !listed.contains(id) { known.update(urls) }
@@ -202,6 +209,7 @@ package final class PeerTransport {
 
     /// Queues messages, which leave with `flush` or at the end of the loop iteration. Snapshots cannot be sent this way.
     package func send(_ messages: [Message]) {
+        loop.assertOwner()
         guard !isStopped else { return }
         for message in messages {
             // Messages to removed members are dropped silently, because Raft will learn of the removal.
@@ -225,6 +233,7 @@ package final class PeerTransport {
 
     /// Sends a snapshot. `owner.snapshotSent` is always called afterwards, on success or failure.
     package func sendSnapshot(_ message: Message, database: any SnapshotDatabaseSource) {
+        loop.assertOwner()
         invariant(message.kind == .snapshot && message.snapshot != nil, "a snapshot to \(message.to)")
         guard !isStopped else { return }
         guard let peer = peers[message.to] else { return reportSnapshot(message.to, ok: false) }
@@ -267,6 +276,7 @@ package final class PeerTransport {
 
     /// Delivers a message that came from a stream or a POST.
     func deliver(_ message: Message) {
+        loop.assertOwner()
         guard !isStopped else { return }
         if message.kind == .snapshot { return logRateLimited("a snapshot without its database", message.from) }
         if let problem = rejection(message) { return logRateLimited("message dropped: \(problem.text)", message.from) }
@@ -325,6 +335,7 @@ package final class PeerTransport {
 
     /// Closes all connections. No method of the owner is called afterwards.
     package func stop() {
+        loop.assertOwner()
         guard !isStopped else { return }
         isStopped = true
         if let heartbeats { loop.cancel(heartbeats) }

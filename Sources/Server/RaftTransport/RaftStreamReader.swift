@@ -17,6 +17,7 @@ final class RaftStreamReader: HTTP1ResponseHandler {
     private static let textBytesMax = 4096
 
     let kind: RaftStreamKind
+    /// Unowned: the peer holds this object, and stops it before the transport releases the peer. No callback uses the peer after that.
     private unowned let peer: Peer
     private var call: HTTP1ClientCall?
     private var origin: HTTPOrigin?

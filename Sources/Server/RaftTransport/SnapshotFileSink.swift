@@ -16,7 +16,7 @@ protocol SnapshotSink: AnyObject, Sendable {
 }
 
 /// Writes the image to a file as it arrives, because the pages from etcd members come in no useful order.
-// Sent to the writing thread and used only there, one call after the other.
+// Sendable: it is sent to the writing thread and used only there, one call after the other.
 final class SnapshotFileSink: SnapshotSink, @unchecked Sendable {
     private let path: String
     private let checks: Bool

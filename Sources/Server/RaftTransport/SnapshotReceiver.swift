@@ -18,6 +18,7 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     static let aheadMax = 8 << 20
     static let aheadLow = 2 << 20
 
+    /// Unowned: the transport holds the receiver and its connection, and results from the disk are dropped once it has stopped.
     private unowned let transport: PeerTransport
     private let call: ServerCall
     private let sink: any SnapshotSink
@@ -121,6 +122,7 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
         onDisk({ sink throws(PeerFailure) in try sink.finish() }) { [self] problem in
             if isOver { return }
             if let problem { return refuse(500, "failed to save KV snapshot (\(problem))") }
+            invariant(ahead == 0, "a snapshot is delivered before all of it is written")
             end()
             counters?.successes.increment()
             counters?.duration.observe(nanoseconds: transport.loop.now - startedAt)
@@ -171,6 +173,7 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     }
 
     private func end() {
+        invariant(!isOver, "a snapshot transfer ends once")
         isOver = true
         counters?.underWay.add(-1)
         transport.snapshotEnded(self)

@@ -17,6 +17,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
     /// How long the receiver may stall without reading. It is limited because the open read transaction makes the store grow.
     static let timeout: UInt64 = 60_000_000_000
 
+    /// Unowned: the peer holds this object, and stops it before the transport releases the peer. No callback uses the peer after that.
     private unowned let peer: Peer
     /// The database being sent. Set to nil once it has been read, so that the store can reuse its pages.
     private var database: (any SnapshotDatabaseSource)?
@@ -113,6 +114,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
     }
 
     private func arrived(_ result: Result<[Bytes], PeerFailure>) {
+        invariant(isReading && chunks.count <= SnapshotSender.chunksAhead / 2, "chunks arrive that were not requested")
         isReading = false
         guard call != nil else { return }
         switch result {

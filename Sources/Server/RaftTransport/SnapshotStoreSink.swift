@@ -9,7 +9,7 @@ import Primitives
 import StateMachine
 import WAL
 
-// Sent to the writing thread and used only there, one call after the other.
+// Sendable: it is sent to the writing thread and used only there, one call after the other.
 final class SnapshotStoreSink: SnapshotSink, @unchecked Sendable {
     private let directory: String
     private let sums: Bool

@@ -57,6 +57,7 @@ package final class GRPCDialler {
     package func dial(
         _ address: SocketAddress, _ settings: Settings, tls: TLSSession?, _ owner: any GRPCClientConnectionOwner
     ) throws(SystemError) -> GRPCClientConnection {
+        loop.assertOwner()
         let connection = try GRPCClientConnection(
             dialler: self, address: address, settings: settings, tls: tls, owner: owner)
         connections[ObjectIdentifier(connection)] = connection
@@ -65,12 +66,14 @@ package final class GRPCDialler {
 
     /// Closes every connection at the end of this loop iteration.
     package func closeAll(_ reason: GRPCStatus) {
+        loop.assertOwner()
         for connection in connections.values { connection.close(reason) }
     }
 
     func removed(_ connection: GRPCClientConnection) { connections[ObjectIdentifier(connection)] = nil }
 
     func markDirty(_ connection: GRPCClientConnection) {
+        loop.assertOwner()
         guard !connection.isDirty else { return }
         connection.isDirty = true
         dirty.append(connection)

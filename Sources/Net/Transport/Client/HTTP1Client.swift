@@ -186,6 +186,7 @@ package final class HTTP1Client {
     package func send(
         _ request: HTTP1ClientRequest, to origin: HTTPOrigin, _ handler: any HTTP1ResponseHandler
     ) -> HTTP1ClientCall {
+        loop.assertOwner()
         let call = HTTP1ClientCall(request, origin, handler, now: Clock.monotonic())
         if isStopped {
             loop.schedule(after: 0) { call.fail(.stopped) }
@@ -225,6 +226,7 @@ package final class HTTP1Client {
 
     /// Closes all connections. Their handlers are not called any more.
     package func stop() {
+        loop.assertOwner()
         isStopped = true
         for connection in Array(connections.values) { connection.abort() }
         if let ticker { loop.cancel(ticker) }

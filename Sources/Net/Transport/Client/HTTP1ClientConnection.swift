@@ -14,6 +14,7 @@ import TLS
 final class HTTP1ClientConnection: EventHandler {
     private enum State { case resolving, connecting, handshaking, busy, idle, closed }
 
+    /// Unowned: the client holds its connections, and its owner stops it, which closes them, before releasing it.
     private unowned let client: HTTP1Client
     let origin: HTTPOrigin
     private var state = State.resolving

@@ -119,7 +119,9 @@ final class ServerSocket: EventHandler {
             isHandshakeOffloaded = true
             updateInterest()
             defer { hasBegunHandshake = true }
-            return handshakes.run(TLSHandshakePool.Step(self, tls, [UInt8](bytes), isFirst: !hasBegunHandshake), loop.mailbox)
+            if handshakes.run(TLSHandshakePool.Step(self, tls, [UInt8](bytes), isFirst: !hasBegunHandshake), loop.mailbox) { return }
+            notifyOwner(.refused(reason: "too many TLS handshakes are waiting", serverName: ""))
+            return notifyOwner(.gone)
         }
         var plain: [UInt8] = []
         let shouldContinue = tls.receive(bytes, plain: &plain, cipher: &backlog)

@@ -12,8 +12,12 @@ package final class TLSHandshakePool: Sendable {
         return processors > 1 ? TLSHandshakePool(threads: min(threadsMax, processors - 1)) : nil
     }()
     private static let threadsMax = 8
+    /// A step stays queued when its client disconnects, so the number of connections does not bound the queues.
+    private static let stepsMax = 16_384
+    private let stepCount = Mutex(0)
 
-    /// One step of a handshake. The loop's thread creates it and gets it back; only the pool thread uses it in between.
+    /// One step of a handshake.
+    /// Sendable: the loop's thread creates it and gets it back; only the pool thread uses it in between.
     final class Step: @unchecked Sendable {
         let socket: ServerSocket
         let tls: any TLSEngine
@@ -69,16 +73,24 @@ package final class TLSHandshakePool: Sendable {
         }
     }
 
-    /// Runs a handshake step on a pool thread, and then calls `finishHandshakeStep` on the socket's loop.
-    func run(_ step: Step, _ mailbox: EventLoopMailbox) {
+    /// Runs a handshake step on a pool thread, and then calls `finishHandshakeStep` on the socket's loop. Returns false if too many wait.
+    func run(_ step: Step, _ mailbox: EventLoopMailbox) -> Bool {
+        let hasRoom = stepCount.withLock { count in
+            guard count < Self.stepsMax else { return false }
+            count += 1
+            return true
+        }
+        guard hasRoom else { return false }
         queues[Int(step.socket.number) % queues.count].push(
             (
                 step.isFirst,
                 {
                     step.perform()
+                    self.stepCount.withLock { $0 -= 1 }
                     mailbox.post { step.socket.finishHandshakeStep(step) }
                 }
             ))
+        return true
     }
 }
 
