@@ -34,6 +34,7 @@ OPTIONS = {
     "--subject": dict(metavar="KIND", default="covey", help="the default kind of cluster member; etcd35 validates a test itself"),
     "--seed": dict(default=os.environ.get("TEST_SEED", "20261"), help="a number, or 'random' (default: $TEST_SEED, or 20261)"),
     "--seconds": dict(type=int, help="the duration of each test with load, faults or fuzzing, or of a whole soak"),
+    "--io-threads": dict(type=int, metavar="N", help="--io-threads for every Covey server whose test does not set it, except in drills"),
     "--members": dict(type=int, choices=(3, 5), help="the cluster size in fault tests (default: both)"),
     "--tls": dict(choices=("yes", "no"), help="TLS in fault tests (default: both)"),
     "--quota": dict(type=int, metavar="MEGABYTES", help="the quota that fault and storage tests exceed; 0 for none in fault tests"),
@@ -63,6 +64,8 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     seed = getattr(config, "workerinput", {}).get("seed", config.option.seed)
     config.option.seed = random.randrange(1 << 31) if seed == "random" else int(seed)
+    if config.option.io_threads is not None:
+        os.environ["TEST_COVEY_IO_THREADS"] = str(config.option.io_threads)
     # Servers inherit blocked and ignored signals, and a shell ignores SIGINT in background jobs. A handler is not inherited, and
     # this one also makes SIGTERM run the teardown.
     signal.pthread_sigmask(signal.SIG_SETMASK, [])
@@ -77,7 +80,7 @@ def pytest_configure_node(node):
 
 
 def pytest_report_header(config):
-    return "binary: %s, seed: %d" % (config.option.covey, config.option.seed)
+    return "binary: %s, seed: %d, I/O threads: %s" % (config.option.covey, config.option.seed, config.option.io_threads or "automatic")
 
 
 # Selection

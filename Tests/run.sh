@@ -154,7 +154,7 @@ swift_tests() {
 
 # python_tests NICENESS WORKERS MARKERS. COLUMNS keeps pytest from cutting the failure messages in its summary.
 python_tests() {
-    COLUMNS=200 at_priority "$1" .deps/venv/bin/pytest -v --durations=5 -n "$2" -m "$3"
+    COLUMNS=200 at_priority "$1" .deps/venv/bin/pytest -v --durations=5 -n "$2" -m "$3" --io-threads="${IO_THREADS:-3}"
 }
 
 # concurrently FUNCTION...: runs the functions at the same time. The output of the first one is shown at once, and the others follow.

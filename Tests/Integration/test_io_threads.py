@@ -10,6 +10,8 @@ import json
 import subprocess
 import threading
 
+import pytest
+
 from harness.checks import expect
 from harness.cluster import CLIENT_PORT, until
 
@@ -55,6 +57,28 @@ def read_what_was_acknowledged(scenario, size):
     for node in nodes:
         until_an_io_thread_serves(node, key=b"0/a")
     return "%d of 1200 reads were served by I/O threads" % (sum(io_thread_reads(node) for node in nodes) - size)
+
+
+@pytest.mark.parametrize("tls", [False, True])
+def test_connections_are_assigned_before_their_first_call(scenario, tls):
+    node = scenario.cluster(1, flags=IO_THREADS, tls=tls)[1]
+    node.put("a", "1")
+    before = node.metric("covey_io_thread_connections")
+    clients = [another_connection(node) for _ in range(6)]
+    for count, client in enumerate(clients, 1):
+        client.put("large", bytes([count]) * 1_000_000)
+        expect(client.get("large") == bytes([count]) * 1_000_000, "the value is intact")
+        expect(node.metric("covey_io_thread_connections") == before + count, "an I/O thread has the connection")
+    for client in clients:
+        client.channel.close()
+    until("the connections are released", lambda: node.metric("covey_io_thread_connections") == before)
+
+
+@pytest.mark.parametrize("flags", [[], ["--io-threads", "1"]])
+def test_the_pytest_option_is_only_a_default(scenario, options, flags):
+    node = scenario.cluster(1, flags={"covey": flags})[1]
+    node.put("a", "1")
+    assert (node.metric("covey_io_thread_connections") > 0) == (not flags and (options.io_threads or 0) > 1)
 
 
 def test_reads_of_one_member(scenario):

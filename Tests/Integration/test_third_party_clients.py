@@ -75,7 +75,7 @@ def gateway_client(port):
 
 @pytest.fixture
 def port(env):
-    """The server has an I/O thread for these connections. Most other tests use the machine's default."""
+    """The server has an I/O thread for these connections."""
     return Server(env.server + " --io-threads 2", []).client
 
 

@@ -60,7 +60,8 @@ class Container:
 
     @property
     def environment(self):
-        return dict(line.split("=", 1) for line in self.config["Env"])
+        inherited = {name: value for name, value in os.environ.items() if name == "TEST_COVEY_IO_THREADS"}
+        return dict((line.split("=", 1) for line in self.config["Env"]), **inherited)
 
     def run(self, *args, status=0):
         # The command is resolved with the image's PATH.

@@ -23,7 +23,7 @@ NEVER_HAPPENED = (
 # Members have different numbers of I/O threads, so that every run checks both read paths.
 FLAGS = {
     "covey": ["--snapshot-count", "500", "--snapshot-catchup-entries", "100"],
-    ("covey", 1): ["--io-threads", "2"], ("covey", 3): ["--io-threads", "3"]}
+    ("covey", 1): ["--io-threads", "2"], ("covey", 2): ["--io-threads", "1"], ("covey", 3): ["--io-threads", "3"]}
 
 
 class Client(threading.Thread):

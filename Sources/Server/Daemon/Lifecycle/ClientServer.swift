@@ -10,8 +10,12 @@ extension HTTPServer {
     /// `report` is called if the additional I/O threads cannot be started.
     convenience init(forClients configuration: ServerConfiguration, _ loop: EventLoop, report: (String) -> Void) {
         self.init(loop: loop, router: GRPCRouter(), limits: Limits(configuration))
-        let loops = IOThreadCount.chosen(configuration.ioThreads, processors: ProcessControl.processorCount)
-        do throws(SystemError) { try addLoops(loops - 1, moveAllConnections: configuration.ioThreads > 0) } catch {
+        // The integration tests replace the default with this variable. ETCD_IO_THREADS would conflict with the flag, and would not
+        // reach members that have a configuration file.
+        let testDefault = ProcessControl.variable("TEST_COVEY_IO_THREADS").flatMap { UInt64($0) } ?? 0
+        let wanted = configuration.ioThreads > 0 ? configuration.ioThreads : testDefault
+        let loops = IOThreadCount.chosen(wanted, processors: ProcessControl.processorCount)
+        do throws(SystemError) { try addLoops(loops - 1, moveAllConnections: wanted > 0) } catch {
             report("failed to start I/O threads; serving clients on the main thread only: \(error)")
         }
     }
