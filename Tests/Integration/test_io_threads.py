@@ -5,8 +5,10 @@ The tests check in the metrics that I/O threads did serve reads. test_faults.py 
 """
 
 import concurrent.futures
+import contextlib
 import copy
 import json
+import socket
 import subprocess
 import threading
 
@@ -79,6 +81,17 @@ def test_the_pytest_option_is_only_a_default(scenario, options, flags):
     node = scenario.cluster(1, flags={"covey": flags})[1]
     node.put("a", "1")
     assert (node.metric("covey_io_thread_connections") > 0) == (not flags and (options.io_threads or 0) > 1)
+
+
+def test_idle_connections_on_io_threads_free_their_descriptors(scenario):
+    cluster = scenario.unstarted(1, flags=IO_THREADS)
+    cluster.network.command_prefix = lambda _: ["prlimit", "--nofile=150"]
+    node = cluster.start()[1]
+    with contextlib.ExitStack() as held:
+        for number in range(300):
+            connection = held.enter_context(socket.create_connection((node.host, CLIENT_PORT), timeout=60))
+            connection.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+            expect(connection.recv(1), "connection %d is served" % number)
 
 
 def test_reads_of_one_member(scenario):

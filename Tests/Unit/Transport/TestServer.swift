@@ -49,7 +49,7 @@ final class TestServer: Sendable {
     init(
         _ limits: HTTPServer.Limits = HTTPServer.Limits(), loops: Int = TestServer.usualLoops, moveAllConnections: Bool = true,
         sendBufferBytes: Int32 = 0, httpToo: Bool = true, tls: (@Sendable () -> any TLSEngine)? = nil,
-        addMethods: @escaping @Sendable (HTTPServer) -> Void = { _ in }
+        admits: Bool? = nil, addMethods: @escaping @Sendable (HTTPServer) -> Void = { _ in }
     ) {
         let queue = BlockingQueue<Started>()
         let probe = CallRecorder()
@@ -66,7 +66,7 @@ final class TestServer: Sendable {
                 let report: (String) -> Void = { text in probe.counts.withLock { $0.reports.append(text) } }
                 let listener = try Listener(address, loop: loop, report: report) { descriptor in
                     if sendBufferBytes > 0 { Socket.set(descriptor, SOL_SOCKET, SO_SNDBUF, sendBufferBytes) }
-                    server.add(descriptor, tls: tls?())
+                    server.add(descriptor, tls: tls?(), admission: admits.map { verdict in { $1(verdict) } })
                 }
                 queue.push(
                     Started(port: listener.address.port, mailbox: loop.mailbox, server: TestThreadConfined(value: server)))

@@ -67,7 +67,7 @@ package final class Listener: EventHandler {
                 if !refused.contains(peer?.host ?? ""), freeDescriptor(peer) {
                     if accept(connection) { continue }
                     refused = []
-                    return awaitDescriptor(for: connection, attempts: 100)
+                    return awaitDescriptor(for: connection, attempts: 1_000)
                 }
                 // Keep accepting, because connections from other hosts may be queued behind this one.
                 refused.insert(peer?.host ?? "")
@@ -97,7 +97,8 @@ package final class Listener: EventHandler {
         return true
     }
 
-    /// Holds one connection, and accepts no others, until an I/O thread has closed the connections that were evicted for it.
+    /// Holds one connection, and accepts no others, until an I/O thread has closed the connections that were evicted for it. It tries
+    /// once per millisecond.
     private func awaitDescriptor(for connection: Int32, attempts: Int) {
         if let registration { loop.change(registration, readable: false, writable: false) }
         loop.schedule(after: 1_000_000) { [self] in
