@@ -96,7 +96,6 @@ let package = Package(
         module("LMDB", "Sources/Store/LMDB", ["CLMDB", "CLinux", "Digest", "Formats", "Linux", "MVCC", "Primitives"]),
 
         // Server
-        module("ReplicaCore", "Sources/Server/ReplicaCore", ["Formats", "GRPC", "MVCC", "Primitives", "Raft", "StateMachine"]),
         module("RaftWire", "Sources/Server/RaftWire", ["Primitives", "Protobuf", "Raft"]),
         module(
             "RaftTransport", "Sources/Server/RaftTransport",
@@ -107,13 +106,13 @@ let package = Package(
         module(
             "Replica", "Sources/Server/Replica",
             [
-                "CLI", "Compatibility", "Crypto", "Formats", "GRPC", "LMDB", "Linux", "MVCC", "Primitives", "Protobuf", "Raft",
-                "RaftTransport", "ReplicaCore", "StateMachine", "Systemd", "Telemetry", "Transport", "WAL",
+                "Compatibility", "Formats", "GRPC", "Linux", "MVCC", "Primitives", "Protobuf", "Raft", "RaftTransport", "StateMachine",
+                "Telemetry", "Transport",
             ]),
         module(
             "API", "Sources/Server/API",
             [
-                "CLI", "Compatibility", "CoveyClient", "Crypto", "GRPC", "LMDB", "Linux", "MVCC", "Primitives", "Protobuf", "Raft",
+                "CLI", "Compatibility", "CoveyClient", "Crypto", "GRPC", "Linux", "MVCC", "Primitives", "Protobuf", "Raft",
                 "RaftTransport", "Replica", "StateMachine", "Telemetry", "Transport",
             ]),
         module(
@@ -249,7 +248,11 @@ let package = Package(
             ]),
         tool("covey-crash", "Tests/Support/CrashWriter", ["Formats", "LMDB", "Linux", "MVCC", "Primitives", "WAL"]),
         tool(
-            "covey-sim", "Tests/Simulation", ["Formats", "GRPC", "MVCC", "Primitives", "Protobuf", "Raft", "ReplicaCore", "StateMachine"]),
+            "covey-sim", "Tests/Simulation",
+            [
+                "API", "Compatibility", "Formats", "GRPC", "HTTPAPI", "Linux", "MVCC", "Primitives", "Protobuf", "Raft", "RaftTransport",
+                "Replica", "StateMachine", "Transport",
+            ]),
         .executableTarget(
             name: "covey-opsim",
             dependencies: [
@@ -268,9 +271,6 @@ let package = Package(
         tests(
             "StateMachineTests", "Tests/Unit/StateMachine",
             ["Compatibility", "Crypto", "GRPC", "JSON", "MVCC", "Primitives", "Protobuf", "StateMachine", "TestSupport"], data: true),
-        tests(
-            "ReplicaCoreTests", "Tests/Unit/ReplicaCore",
-            ["Formats", "GRPC", "MVCC", "Primitives", "Protobuf", "Raft", "ReplicaCore", "StateMachine"]),
         tests("FormatsTests", "Tests/Unit/Formats", ["Digest", "Formats", "Primitives", "TestSupport"], data: true),
         tests("CLITests", "Tests/Unit/CLI", ["CLI"]),
         tests("HTTP1Tests", "Tests/Unit/HTTP1", ["HTTP1", "Primitives", "TestSupport"]),
@@ -299,8 +299,9 @@ let package = Package(
         tests(
             "ServerTests", "Tests/Unit/Server",
             [
-                "API", "CLI", "CoveyClient", "Crypto", "Daemon", "GRPC", "HTTP1", "HTTP2", "HTTPAPI", "JSON", "Linux", "MVCC", "Planner",
-                "Primitives", "Protobuf", "Proxies", "RaftTransport", "Replica", "ReplicaCore", "StateMachine", "Telemetry", "TestSupport",
+                "API", "CLI", "CoveyClient", "Crypto", "Daemon", "Formats", "GRPC", "HTTP1", "HTTP2", "HTTPAPI", "JSON", "Linux", "MVCC",
+                "Planner",
+                "Primitives", "Protobuf", "Proxies", "Raft", "RaftTransport", "Replica", "StateMachine", "Telemetry", "TestSupport",
                 "Transport",
             ], data: true),
         tests(

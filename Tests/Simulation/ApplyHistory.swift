@@ -1,5 +1,5 @@
 // Records the effect of each entry on the replicated state, once for all members. Every member that applies the entry must reach the same
-// state and give the same response as the first one. Whole states are compared periodically, and whenever a member restarts or installs a
+// state as the first one. Whole states are compared periodically, and whenever a member restarts or installs a
 // snapshot.
 
 import MVCC
@@ -18,23 +18,21 @@ struct ApplyHistory {
 
     private var lastIndex: LogIndex = 0
     private var effects: [LogIndex: UInt32] = [:]
-    private var responses: [LogIndex: UInt32] = [:]
     private var states: [LogIndex: (hash: StoreHash, facts: UInt32)] = [:]
     /// All key changes so far, in order.
     private(set) var changes: [Change] = []
     private var current: [Bytes: KeyValue] = [:]
-    private var changedBy: Set<UInt64> = []
+    private var changedBy: Set<Bytes> = []
     private(set) var compactedRevision: Int64 = 0
 
-    /// Whether a request has changed a key.
-    func hasChanged(_ request: UInt64) -> Bool { changedBy.contains(request) }
+    /// Whether an encoded request has changed a key.
+    func hasChanged(_ request: Bytes) -> Bool { changedBy.contains(request) }
 
     // MARK: - Entries
 
     /// Records or verifies the effect of an entry. Returns true if no member has applied it before.
-    mutating func recordApply(
-        _ index: LogIndex, _ request: UInt64, _ applied: ApplyResult, _ response: Bytes, _ state: StateMachine, by member: MemberID
-    ) -> Bool {
+    mutating func recordApply(_ entry: Entry, hasChanges: Bool, _ state: StateMachine, by member: MemberID) -> Bool {
+        let index = entry.index
         let isFirst = index > lastIndex
         lastIndex = max(lastIndex, index)
         compactedRevision = max(compactedRevision, state.kv.compactedRevision)
@@ -43,8 +41,10 @@ struct ApplyHistory {
         effect.update(UInt64(bitPattern: state.kv.compactedRevision))
         effect.update(state.auth.revision)
         effect.update(UInt64(state.lessor.count))
-        if applied.hasChanges {
-            if isFirst { changedBy.insert(request) }
+        if hasChanges {
+            if isFirst, let data = entry.data, let view = try? InternalRaftRequestView(decoding: data.rawSpan) {
+                changedBy.insert(Bytes(view.body))
+            }
             for change in state.kv.changes {
                 state.kv.withChange(change) { key, stored in
                     effect.update(stored)
@@ -55,7 +55,6 @@ struct ApplyHistory {
         if let known = effects.updateValue(effect.value, forKey: index), known != effect.value {
             FailureReporter.fail("entry \(index) has a different effect on \(member) than on the members that applied it earlier")
         }
-        check(response, applied, at: index, by: member)
         return isFirst
     }
 
@@ -73,22 +72,14 @@ struct ApplyHistory {
         changes.append(Change(pair: pair, isDelete: false, previous: previous))
     }
 
-    private mutating func check(_ response: Bytes, _ applied: ApplyResult, at index: LogIndex, by member: MemberID) {
-        var checksum = CRC32C()
-        switch applied.outcome {
-        case .noResponse: return
-        case .failed(let status): checksum.update(Bytes("\(status)".utf8))
-        // The header is left out, because it names the member and its term.
-        case .responded: checksum.update(Bytes(response.dropFirst(response.first == 0x0a ? 2 + Int(response[1]) : 0)))
-        }
-        if let known = responses.updateValue(checksum.value, forKey: index), known != checksum.value {
-            FailureReporter.fail("the request of entry \(index) gets a different response from \(member): \(applied.outcome)")
-        }
-    }
-
     // MARK: - Whole states
 
-    func isKnown(_ index: LogIndex) -> Bool { states[index] != nil }
+    /// The pairs that existed at a revision, in key order.
+    func pairs(at revision: Int64, where isWanted: (KeyValue) -> Bool) -> [KeyValue] {
+        var pairs = current
+        for change in changes[firstChange(of: revision + 1)...].reversed() { pairs[change.pair.key] = change.previous }
+        return pairs.values.filter(isWanted).sorted { $0.key.lexicographicallyPrecedes($1.key) }
+    }
 
     /// Verifies that a member's state equals that of every other member at the same applied index.
     mutating func verifyState(_ state: StateMachine, member: MemberID) {

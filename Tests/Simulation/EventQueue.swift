@@ -3,43 +3,36 @@
 
 typealias Microseconds = Int
 
-struct EventQueue<Event> {
-    private var heap: [(time: Microseconds, order: Int, event: Event)] = []
-    private var scheduled = 0
+struct EventQueue {
+    /// The time in the high half, and the event's position in `events` in the low half.
+    private var heap: [Int] = []
+    private var events: [(() -> Void)?] = []
     private(set) var now: Microseconds = 0
 
-    mutating func schedule(after delay: Microseconds, _ event: Event) {
-        scheduled += 1
-        heap.append((now + max(0, delay), scheduled, event))
+    mutating func schedule(at time: Microseconds, _ event: @escaping () -> Void) {
+        heap.append(max(time, now) << 32 | events.count)
+        events.append(event)
         var child = heap.count - 1
-        while child > 0 {
-            let parent = (child - 1) / 2
-            guard isBefore(child, parent) else { break }
-            heap.swapAt(child, parent)
-            child = parent
+        while child > 0, heap[child] < heap[(child - 1) / 2] {
+            heap.swapAt(child, (child - 1) / 2)
+            child = (child - 1) / 2
         }
     }
 
     /// Nil when nothing is left.
-    mutating func next() -> Event? {
+    mutating func next() -> (() -> Void)? {
         guard !heap.isEmpty else { return nil }
         heap.swapAt(0, heap.count - 1)
         let first = heap.removeLast()
         var parent = 0
-        while true {
-            var least = parent
-            for child in [2 * parent + 1, 2 * parent + 2] where child < heap.count && isBefore(child, least) {
-                least = child
-            }
-            guard least != parent else { break }
-            heap.swapAt(parent, least)
-            parent = least
+        while 2 * parent + 1 < heap.count {
+            var child = 2 * parent + 1
+            if child + 1 < heap.count, heap[child + 1] < heap[child] { child += 1 }
+            guard heap[child] < heap[parent] else { break }
+            heap.swapAt(parent, child)
+            parent = child
         }
-        now = first.time
-        return first.event
-    }
-
-    private func isBefore(_ a: Int, _ b: Int) -> Bool {
-        (heap[a].time, heap[a].order) < (heap[b].time, heap[b].order)
+        now = first >> 32
+        return events[first & 0xffff_ffff].take()
     }
 }

@@ -1,7 +1,10 @@
 // Injects faults, and simulates an operator who changes the membership at the same time.
 
 import Primitives
+import Protobuf
 import Raft
+import Replica
+import StateMachine
 
 extension SimulatedCluster {
     private func someHost() -> SimulatedHost { hosts[Int.random(in: 0..<hosts.count, using: &random)] }
@@ -9,6 +12,7 @@ extension SimulatedCluster {
     func injectFault() {
         if plan.stalls, random.chance(1, in: 6) { return stallLink() }
         if plan.triggers, random.chance(1, in: 3) { return armTrigger() }
+        if plan.crashes, random.chance(1, in: 12) { return call(someHost().id) { $0.shutDown() } }
         switch Int.random(in: 0..<(plan.diskRollbacks ? 16 : 13), using: &random) {
         case 0..<4 where plan.crashes: crash(someHost())
         case 4 where plan.crashes:
@@ -18,26 +22,30 @@ extension SimulatedCluster {
         case 8 where plan.pauses:
             // Pausing the leader is more interesting, because only then do the others have to react.
             let host = random.chance(1, in: 2) ? leader ?? someHost() : someHost()
-            host.pause(using: &random)
+            host.pause(until: now + draw(10_000...600_000))
+            if random.chance(1, in: 2) { host.peerInputPausedUntil = host.pausedUntil + draw(0...5_000) }
         case 9:
             let host = someHost()
             host.isDiskSlow.toggle()
         case 10 where plan.transfers: transfer()
-        case 11: someHost().drift(using: &random)
+        case 11:
+            let host = someHost()
+            host.isOverQuota = true
+            schedule(at: now + 30_000) { host.isOverQuota = false }
         case 12 where plan.refusals: reportExit(someHost())
         case 13:
             let host = someHost()
-            if host.isUp { host.makeCopy() }
+            if host.node != nil { host.copy = host.disk.copy() }
         case 14, 15: prepareRollback()
         default: break
         }
     }
 
     func crash(_ host: SimulatedHost, atLeast: Microseconds = 1_000, atMost: Microseconds = 800_000) {
-        guard host.isUp else { return }
+        guard let end = host.process?.now else { return }
         host.crash()
         if plan.refusals { reportExit(host) }
-        schedule(after: Int.random(in: atLeast...atMost, using: &random), .start(host.id))
+        schedule(at: end + draw(atLeast...atMost), host.start)
     }
 
     // MARK: - Stalls and triggers
@@ -77,9 +85,9 @@ extension SimulatedCluster {
         guard let leader, leader.pausedUntil <= now, let voters = leader.node?.raft.confState.voters, voters.count > 2 else { return }
         let others = voters.filter { $0 != leader.id }.shuffled(using: &random)
         let behind = Array(others.suffix((voters.count - 1) / 2))
-        host(others[0]).makeCopy()
+        if host(others[0]).node != nil { host(others[0]).copy = host(others[0]).disk.copy() }
         cut(behind, bothWays: true)
-        schedule(after: Int.random(in: 30_000...300_000, using: &random), .rollBack(others[0]))
+        schedule(at: now + draw(30_000...300_000)) { self.rollBack(others[0]) }
     }
 
     /// Rolls the member back to its old disk copy, crashes the leader, and heals the partition. With the rolled-back member's vote, a
@@ -92,11 +100,11 @@ extension SimulatedCluster {
         network.heal()
     }
 
-    /// Only one member at a time may be rolled back, and only if the others can elect a leader without it. No protocol survives the
+    /// Only one member at a time may be rolled back or damaged, and only if the others can elect a leader without it. No protocol survives the
     /// rollback of a majority.
-    func mayRollBack(_ host: SimulatedHost) -> Bool {
+    func mayLoseData(_ host: SimulatedHost) -> Bool {
         let voters = leader?.node?.raft.confState.voters ?? []
-        return isFaulty && voters.count > 2 && !hosts.contains { $0.isRolledBack && $0.id != host.id } && random.chance(2, in: 3)
+        return isFaulty && voters.count > 2 && !hosts.contains { ($0.isRolledBack || $0.disk.damage != nil) && $0.id != host.id }
     }
 
     // MARK: - Other faults
@@ -104,7 +112,7 @@ extension SimulatedCluster {
     /// Reports to most other members, each at a different time, that this member's process has exited.
     private func reportExit(_ gone: SimulatedHost) {
         for host in hosts where host.id != gone.id && host.isUp && random.chance(3, in: 4) {
-            schedule(after: Int.random(in: 100...plan.tick, using: &random), .goneReport(host.id, host.incarnation, gone.id))
+            schedule(at: now + draw(100...plan.tick)) { self.call(host.id) { $0.peer?.gone(gone.id) } }
         }
     }
 
@@ -123,7 +131,8 @@ extension SimulatedCluster {
     private func transfer() {
         guard let leader, leader.pausedUntil <= now else { return }
         let voters = leader.node!.raft.confState.voters
-        leader.transfer(to: voters[Int.random(in: 0..<voters.count, using: &random)])
+        let request = MoveLeaderRequest(targetID: voters.randomElement(using: &random)!.rawValue)
+        call(leader.id) { $0.call(RPC.Maintenance.moveLeader, request) }
     }
 
     /// Adds, promotes and removes members. There are at most a handful, and always at least one voter.
@@ -132,17 +141,16 @@ extension SimulatedCluster {
         guard isFaulty, let leader, leader.pausedUntil <= now, !hosts.contains(where: \.isRolledBack) else { return }
         let conf = leader.node!.raft.confState
         if let learner = conf.learners.first, random.chance(2, in: 3) {
-            let status = leader.node!.raft.peerStatus.first { $0.id == learner }
-            guard let status, status.match * 10 >= leader.node!.raft.lastIndex * 9 else { return }
-            return leader.propose(.addNode, learner)
+            return call(leader.id) { if $0.replica!.leadership.isInSync(learner) { $0.propose(.promote(learner)) } }
         }
         let members = conf.members
         if members.count < 6 && random.chance(1, in: 2) {
             guard hosts.count < 12 else { return }
             let newcomer = addHost()
-            newcomer.start()
+            newcomer.create(founders: [])
             // Members are sometimes added directly as voters, which is allowed and harder.
-            return leader.propose(random.chance(1, in: 3) ? .addNode : .addLearnerNode, newcomer.id)
+            let record = MemberRecord(id: newcomer.id, peerURLs: newcomer.record.peerURLs, isLearner: random.chance(2, in: 3))
+            return call(leader.id) { $0.propose(.add(record)) }
         }
         guard members.count > 1 else { return }
         let leaver = members[Int.random(in: 0..<members.count, using: &random)]
@@ -153,15 +161,20 @@ extension SimulatedCluster {
         let staying = conf.voters.filter { $0 != leaver }
         let ready = leader.node!.raft.peerStatus.filter { staying.contains($0.id) && $0.isRecentlyActive }
         guard !staying.isEmpty, ready.count > staying.count / 2 else { return }
-        leader.propose(.removeNode, leaver)
+        if random.chance(1, in: 3) {
+            return call(leader.id) { $0.call(RPC.Cluster.memberRemove, MemberRemoveRequest(id: leaver.rawValue)) }
+        }
+        // An etcd member forwards the removal of its leader without a transfer.
+        if leaver == leader.id, random.chance(1, in: 2) { return call(staying[0]) { $0.propose(.remove(leaver)) } }
+        call(leader.id) { $0.propose(.remove(leaver)) }
         if random.chance(1, in: 2), let next = members.first(where: { $0 != leaver }) {
-            leader.propose(.removeNode, next)  // Raft must reject this second, overlapping change.
+            call(leader.id) { $0.propose(.remove(next)) }  // Raft must reject this second, overlapping change.
         }
     }
 
     /// A leader applies a removal before the others know that it is committed. If it is partitioned at that moment together with the
     /// smallest majority of the new configuration, it may continue. The others, still on the old configuration, must not.
-    func removalIsApplied(by leader: MemberID, _ conf: ConfState) {
+    func removalIsApplied(by leader: MemberID, _ conf: Raft.ConfState) {
         guard isFaulty, plan.partitions, conf.voters.contains(leader), random.chance(1, in: 2) else { return }
         let others = conf.voters.filter { $0 != leader }
         cut([leader] + others.prefix(conf.voters.count / 2), bothWays: true)
@@ -177,12 +190,22 @@ extension SimulatedCluster {
     /// A removed member stops only when the remaining ones know about the removal. Before that, they may still need it.
     private func retireRemoved() {
         for host in hosts where !host.isRetired && host.isUp {
-            guard let removedAt = host.removedAt else { continue }
-            let staying = host.node!.raft.confState.voters
-            guard staying.allSatisfy({ self.host($0).applied >= removedAt }) else { continue }
+            guard let node = host.node, node.peers.isRemoved(host.id) else { continue }
+            guard node.raft.confState.voters.allSatisfy({ self.host($0).node?.peers.isRemoved(host.id) == true }) else { continue }
             log(host.id, "is removed and stops")
             host.isRetired = true
             host.crash()
+        }
+    }
+}
+
+extension SimulatedProcess {
+    /// Proposes a membership change without the Cluster service's checks, as any other member could.
+    fileprivate func propose(_ change: Membership.Change) {
+        let (kind, context) = change.entry(isLearner: replica!.state.membership[change.id]?.isLearner ?? false)
+        world.log(host.id, "proposes: \(change)")
+        replica!.proposals.add(.confChange, .discard) {
+            RaftPB.ConfChange(id: $0, type: .init(rawValue: kind), nodeId: change.id.rawValue, context: context).encoded()
         }
     }
 }

@@ -1,6 +1,7 @@
-// Bugs that can be injected on purpose (`--break`), to prove that the simulator detects them. Most are in the core, some in its driver.
+// Bugs that can be injected on purpose (`--break`), to prove that the simulator detects them. They are in Raft, the replica or the disk.
 
 import Raft
+import Replica
 
 enum InjectedBug: String, CaseIterable {
     case commitsOlderTerms = "commits-older-terms"
@@ -27,7 +28,7 @@ enum InjectedBug: String, CaseIterable {
     case skipsInstall = "skips-install"
     /// A snapshot is sent before the store contains the index that its message claims.
     case sendsStaleSnapshots = "sends-stale-snapshots"
-    /// A snapshot record is written to the WAL before the store has persisted that index.
+    /// The store reports batches as committed before they are, so snapshot records get ahead of it.
     case snapshotsBeforeStored = "snapshots-before-stored"
     /// The store keeps changes without their index, so a restart applies their entries again.
     case losesIndex = "loses-index"
@@ -39,8 +40,25 @@ enum InjectedBug: String, CaseIterable {
     case renewsWithoutRead = "renews-without-read"
     /// Watchers are not notified of the changes in a received snapshot.
     case forgetsWatchers = "forgets-watchers"
+    /// A lagging member reports progress below a watch's start revision (etcd issue 20221).
+    case progressBelowStart = "progress-below-start"
+    /// LeaseTimeToLive lists the keys of a lease whose revocation is half done.
+    case readsInsideEntry = "reads-inside-entry"
+    /// A member that cannot reach its peers gives up the repair, and uses its damaged store.
+    case usesDamagedStore = "uses-damaged-store"
 
-    var sabotage: InjectedBugs {
+    var inReplica: PlantedDefect? {
+        switch self {
+        case .readsTooEarly: .readsTooEarly
+        case .renewsWithoutRead: .renewsWithoutRead
+        case .readsInsideEntry: .readsInsideEntry
+        case .forgetsWatchers: .forgetsWatchers
+        case .usesDamagedStore: .usesDamagedStore
+        default: nil
+        }
+    }
+
+    var inRaft: InjectedBugs {
         switch self {
         case .commitsOlderTerms: .commitsOlderTerms
         case .votesTwice: .votesTwice
@@ -55,9 +73,7 @@ enum InjectedBug: String, CaseIterable {
         case .heartbeatsOvercommit: .heartbeatsOvercommit
         case .ignoresDiskRollback: .trustsOldCopies
         case .repeatsReadTokens: [.repeatsReadTokens, .confirmsReadsByToken]
-        case .forgetsVote, .losesSyncedEntry, .readsTooEarly, .skipsInstall, .sendsStaleSnapshots, .snapshotsBeforeStored, .losesIndex,
-            .expiresEarly, .forgetsLeases, .renewsWithoutRead, .forgetsWatchers:
-            []
+        default: []
         }
     }
 }

@@ -6,6 +6,7 @@ import MVCC
 import Primitives
 import Protobuf
 import Raft
+import Replica
 import StateMachine
 
 struct LeaseChecker {
@@ -26,6 +27,7 @@ struct LeaseChecker {
     private(set) var ids: [LeaseID] = []
     /// When the last leader was elected, which restarts every lease's TTL.
     var promotedAt: Microseconds = 0
+    var isAuthUsed = false
 
     mutating func guarantee(_ id: LeaseID, ttl: Int64, since asked: Microseconds, now: Microseconds) {
         let until = asked + Int(ttl) * 1_000_000
@@ -43,9 +45,9 @@ struct LeaseChecker {
         guarantee(id, ttl: ttl, since: asked, now: now)
     }
 
-    /// The leader extended the lease when the request arrived. The client has no guarantee yet, but the expiry is delayed.
-    mutating func extended(_ id: LeaseID, _ result: Lessor.RenewalResult, now: Microseconds) {
-        if case .renewed = result { leases[id]?.renewedAt = now }
+    /// The leader extends the lease when a request arrives. The client has no guarantee yet, but the expiry is delayed.
+    mutating func extended(_ id: LeaseID, now: Microseconds) {
+        leases[id]?.renewedAt = now
     }
 
     /// A renewal of a lease whose grant was acknowledged has returned TTL 0.
@@ -70,12 +72,12 @@ struct LeaseChecker {
     }
 
     /// Checks the leader's leases after a time without faults.
-    func checkEnd(_ state: StateMachine, now: Microseconds, electionTimeout: Microseconds) {
-        // A revocation during a change of users is refused, and proposed again some seconds later.
-        guard !state.auth.isEnabled else { return }
-        for id in state.lessor.listing.ids {
+    func checkEnd(_ leader: Replica, now: Microseconds, healedAt: Microseconds) {
+        // A revocation during a change of users or a backlog is refused, and proposed again some seconds later.
+        guard !isAuthUsed, leader.metrics.refusedWrites.isEmpty else { return }
+        for id in leader.state.lessor.listing.ids {
             guard let lease = leases[id] else { continue }
-            let end = max(lease.renewedAt, promotedAt) + Int(lease.ttl) * 1_000_000 + electionTimeout
+            let end = max(lease.renewedAt, promotedAt, healedAt) + Int(lease.ttl) * 1_000_000
             if now > end + 1_000_000 { FailureReporter.fail("lease \(id) is still there \(now - end) us after its end") }
         }
     }
@@ -83,22 +85,22 @@ struct LeaseChecker {
 
 extension SimulatedCluster {
     /// Sends a keep-alive to a member. The leader serves it, and other members forward it.
-    func renew(_ lease: LeaseID, on host: SimulatedHost, asked: Microseconds, hops: Int = 0) {
-        guard let node = host.node else { return }
-        guard node.raft.isLeader else {
-            guard hops < 3, node.raft.leader != .none, !network.isCut(from: host.id, to: node.raft.leader) else { return }
-            return call(node.raft.leader, after: Int.random(in: 50...plan.delayMax, using: &random)) { [unowned self] leader in
-                renew(lease, on: leader, asked: asked, hops: hops + 1)
-            }
+    func renew(_ lease: LeaseID, on server: SimulatedProcess) {
+        let asked = now
+        leases.extended(lease, now: now)
+        let stream = SimulatedStream(server, RPC.Lease.leaseKeepAlive) { [self] (_, response: LeaseKeepAliveResponse) in
+            if response.ttl > 0 { leases.renewed(lease, ttl: response.ttl, since: asked, now: now) } else { leases.denied(lease, now: now) }
         }
-        leases.extended(lease, node.renew(lease, now: Nanoseconds(host.now), isCounted: false), now: now)
-        let respond = { [unowned self] in
-            switch node.renew(lease, now: Nanoseconds(host.now)) {
-            case .renewed(let ttl, _): leases.renewed(lease, ttl: ttl, since: asked, now: now)
-            case .unknown: leases.denied(lease, now: now)
-            case .notLeader, .expiring: break
-            }
+        stream.write(LeaseKeepAliveRequest(id: lease.rawValue), isLast: true)
+    }
+
+    /// The keys of a lease must be those at the revision of the response.
+    func listKeys(_ lease: LeaseID, on server: SimulatedProcess) {
+        let request = LeaseTimeToLiveRequest(id: lease.rawValue, keys: true)
+        server.call(RPC.Lease.leaseTimeToLive, request) { [self] (response: LeaseTimeToLiveResponse) in
+            guard response.ttl >= 0 else { return response.grantedTTL == 0 ? leases.denied(lease, now: now) : () }
+            let expected = history.pairs(at: response.header!.revision) { $0.lease == lease.rawValue }.map(\.key)
+            if response.keys != expected { fail("\(server.host.id) lists the keys \(response.keys) of lease \(lease), not \(expected)") }
         }
-        if breakage == .renewsWithoutRead { respond() } else { host.read { if $0 == nil { respond() } } }
     }
 }

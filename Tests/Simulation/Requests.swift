@@ -1,45 +1,9 @@
-// The requests of simulated clients: real ones, with the bytes that a server writes into the log.
+// The requests of simulated clients whose history is checked for linearizability.
 
 import MVCC
 import Primitives
 import Protobuf
 import StateMachine
-
-/// A request as it appears in a log entry.
-struct LogRequest {
-    var kind: UInt32
-    var body: Bytes
-
-    private init(_ kind: UInt32, _ message: some WireMessage) {
-        self.kind = kind
-        body = message.encoded()
-    }
-
-    init(_ message: some ProposableRequest) { self.init(type(of: message).requestKind, message) }
-
-    static func put(_ request: PutRequest) -> LogRequest { LogRequest(RequestKind.put, request) }
-    static func delete(_ request: DeleteRangeRequest) -> LogRequest { LogRequest(RequestKind.deleteRange, request) }
-    static func txn(_ request: TxnRequest) -> LogRequest { LogRequest(RequestKind.txn, request) }
-
-    func entry(id: UInt64, _ identity: AuthIdentity) -> Bytes {
-        var header = RequestHeader()
-        header.id = id
-        header.username = ByteString(identity.user)
-        header.authRevision = identity.authRevision
-        var data: Bytes = []
-        InternalRaftRequest.append(to: &data, header: header, kindField: kind, body: body.rawSpan)
-        return data
-    }
-}
-
-/// The outcome of a request.
-enum ProposalResult {
-    case done(Bytes)
-    /// The request has certainly changed nothing.
-    case refused
-    /// The request may or may not have taken effect.
-    case lost
-}
 
 /// An operation on one of a few keys that nothing else touches, so that its history can be checked. Every value is written only
 /// once, and each write returns the previous value.
@@ -59,22 +23,23 @@ struct RegisterCommand: Equatable {
 
     var keyBytes: Bytes { [0x72, 0x30 + UInt8(key)] }
 
-    /// Nil for a read, which is not written into the log.
-    var request: LogRequest? {
+    /// No two writes have the same bytes, so that they can be recognized in the log. A deletion's range contains only its key.
+    var request: (method: MethodDescriptor, bytes: Bytes) {
         switch operation {
-        case .read: return nil
-        case .write(let value): return .put(PutRequest(key: keyBytes, value: bigEndian(value), prevKv: true))
-        case .delete: return .delete(DeleteRangeRequest(key: keyBytes, prevKv: true))
+        case .read: return (RPC.KV.range, RangeRequest(key: keyBytes).encoded())
+        case .write(let value): return (RPC.KV.put, PutRequest(key: keyBytes, value: bigEndian(value), prevKv: true).encoded())
+        case .delete:
+            return (RPC.KV.deleteRange, DeleteRangeRequest(key: keyBytes, rangeEnd: keyBytes + bigEndian(id), prevKv: true).encoded())
         case .compareAndSwap(let expected, let new):
             let compare =
                 expected == 0
                 ? Compare(result: .equal, target: .version, key: keyBytes, targetUnion: .version(0))
                 : Compare(result: .equal, target: .value, key: keyBytes, targetUnion: .value(bigEndian(expected)))
-            return .txn(
-                TxnRequest(
-                    compare: [compare],
-                    success: [RequestOp(request: .requestPut(PutRequest(key: keyBytes, value: bigEndian(new))))],
-                    failure: [RequestOp(request: .requestRange(RangeRequest(key: keyBytes)))]))
+            let txn = TxnRequest(
+                compare: [compare],
+                success: [RequestOp(request: .requestPut(PutRequest(key: keyBytes, value: bigEndian(new))))],
+                failure: [RequestOp(request: .requestRange(RangeRequest(key: keyBytes)))])
+            return (RPC.KV.txn, txn.encoded())
         }
     }
 

@@ -4,6 +4,7 @@ import GRPC
 import Primitives
 import Protobuf
 import Raft
+import Replica
 import StateMachine
 
 struct SimulatedClients {
@@ -78,9 +79,9 @@ struct SimulatedClients {
     mutating func thinkTime() -> Microseconds { Int.random(in: 1_000...25_000, using: &random) }
 
     /// The operations that can be checked. Those with unknown results only matter if they have changed something.
-    func history(hasChanged: (UInt64) -> Bool) -> [HistoryOperation] {
+    func history(hasChanged: (Bytes) -> Bool) -> [HistoryOperation] {
         operations.enumerated().filter { position, operation in
-            !void.contains(position) && (operation.end != nil || hasChanged(operation.command.id))
+            !void.contains(position) && (operation.end != nil || hasChanged(operation.command.request.bytes))
         }.map(\.element)
     }
 }
@@ -90,46 +91,31 @@ extension SimulatedCluster {
     private static let timeout: ClosedRange<Microseconds> = 60_000...600_000
 
     /// The hosts that can serve a client.
-    var servingHosts: [MemberID] { hosts.filter { $0.isUp && $0.node!.raft.confState.contains($0.id) }.map(\.id) }
+    var servingHosts: [MemberID] { hosts.filter { $0.node?.raft.confState.contains($0.id) == true }.map(\.id) }
 
     func beginOperation(_ client: Int) {
         guard let (command, target) = clients.next(client, id: newID(), hosts: servingHosts) else {
-            return schedule(after: 20_000, .client(client))
+            return schedule(at: now + 20_000) { self.beginOperation(client) }
         }
-        schedule(after: Int.random(in: Self.timeout, using: &random), .clientTimeout(client, command))
-        call(target) { host in
-            host.submit(command) { [unowned self] response in clientReceived(client, command, response) }
+        schedule(at: now + draw(Self.timeout)) { self.clientReceived(client, command, .failure(EtcdError.timeout)) }
+        call(target) { server in
+            if command.operation == .read { server.checker?.probeRead() }
+            let (method, request) = command.request
+            server.call(method, request) { self.clientReceived(client, command, $0) }
         }
     }
 
-    private func clientReceived(_ client: Int, _ command: RegisterCommand, _ response: ProposalResult) {
+    private func clientReceived(_ client: Int, _ command: RegisterCommand, _ response: Result<Bytes, GRPCStatus>) {
         guard clients.waits(client, for: command) else { return }
         switch response {
-        case .done(let bytes):
+        case .success(let bytes):
             guard let (outcome, revision) = try? command.outcome(bytes) else {
                 fail("the response to \(command) cannot be decoded: \(Hexadecimal.encode(bytes))")
             }
             clients.finish(client, outcome, revision: revision)
-        case .refused: clients.abandon(client, neverHappened: true)
-        case .lost: clients.abandon(client, neverHappened: false)
+        // Any other error promises that the request has changed nothing.
+        case .failure(let status): clients.abandon(client, neverHappened: status.code != .unavailable && status != EtcdError.stopped)
         }
-        schedule(after: clients.thinkTime(), .client(client))
-    }
-
-    func clientTimedOut(_ client: Int, _ command: RegisterCommand) { clientReceived(client, command, .lost) }
-}
-
-extension SimulatedHost {
-    func submit(_ command: RegisterCommand, _ done: @escaping (ProposalResult) -> Void) {
-        if let request = command.request { return submit(request, id: command.id, done) }
-        read { [unowned self] failure in
-            guard failure == nil, let node else { return done(.lost) }
-            let request = RangeRequest(key: command.keyBytes).encoded()
-            var response: Bytes = []
-            do {
-                _ = try node.state.range(RangeRequestView(decoding: request.rawSpan), identity(), into: &response)
-                done(.done(response))
-            } catch { done(.refused) }
-        }
+        schedule(at: now + clients.thinkTime()) { self.beginOperation(client) }
     }
 }

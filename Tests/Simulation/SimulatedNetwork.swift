@@ -18,23 +18,15 @@ struct SimulatedNetwork {
 
     init(random: SeededRandom) { self.random = random }
 
-    /// The delays after which copies of a message arrive. Empty when it is lost.
-    mutating func deliveries(of message: Message, plan: SimulationPlan) -> [Microseconds] {
-        guard !isCut(from: message.from, to: message.to) else { return [] }
-        guard isFaulty else { return [Int.random(in: 50...500, using: &random)] }
-        if random.chance(plan.lossPercent, in: 100) { return [] }
-        var delays = [delay(plan)]
-        // Forwarded proposals are never doubled. Members use TCP, and a second copy would append the entry twice.
-        if message.kind != .propose && random.chance(plan.duplicatePercent, in: 100) { delays.append(delay(plan)) }
-        return delays
-    }
-
-    func isCut(from: MemberID, to: MemberID) -> Bool { cut.contains(Link(from: from, to: to)) }
-
-    private mutating func delay(_ plan: SimulationPlan) -> Microseconds {
+    /// How long a packet takes; nil when it is lost.
+    mutating func delay(on link: Link, plan: SimulationPlan) -> Microseconds? {
+        guard isFaulty else { return Int.random(in: 50...500, using: &random) }
+        if cut.contains(link) || random.chance(plan.lossPercent, in: 100) { return nil }
         let usual = Int.random(in: 50...plan.delayMax, using: &random)
         return random.chance(1, in: plan.straggleOneIn) ? usual + Int.random(in: 0...400_000, using: &random) : usual
     }
+
+    func isCut(from: MemberID, to: MemberID) -> Bool { cut.contains(Link(from: from, to: to)) }
 
     mutating func heal() { cut = [] }
 
@@ -44,13 +36,12 @@ struct SimulatedNetwork {
         stalledUntil[link] = max(stalledUntil[link] ?? 0, end)
     }
 
-    /// How much longer a message that is due now has to wait; nil when its link is not stalled. The backlog arrives message by
+    /// Until when a message that is due now has to wait; nil when its link is not stalled. The backlog arrives message by
     /// message, so that the receiver acts on old messages before it sees the newer ones.
-    mutating func stallDelay(of message: Message, now: Microseconds) -> Microseconds? {
-        let link = Link(from: message.from, to: message.to)
+    mutating func stallEnd(on link: Link, now: Microseconds) -> Microseconds? {
         guard isFaulty, let end = stalledUntil[link], end > now else { return nil }
         stalledUntil[link] = end + Int.random(in: 1...1_000, using: &random)
-        return end - now
+        return end
     }
 
     mutating func split(_ side: [MemberID], from others: [MemberID], bothWays: Bool) {

@@ -20,7 +20,8 @@ struct SimulationPlan {
     // Disk.
     var syncMax: Microseconds
     var slowSyncOneIn: Int
-    var syncsInline: Bool
+    /// The number of queued flushes or batches at which the WAL and the store report a backlog.
+    var backlogMax: Int
 
     // Member.
     var preVote: Bool
@@ -28,7 +29,11 @@ struct SimulationPlan {
     var appendBytesMax: Int
     var applyBytesMax: Int
     var inflightMessagesMax: Int
-    var appliesBeforeStable: Bool
+    var entryBytesMax: Int
+    var chunkWeight: Int
+    var hasIOThreads: Bool
+    var preemptionOneIn: Int
+    var workerDelayMax: Microseconds
     var snapshotEvery: Int
     var catchUpEntries: Int
     var iterationDelayMax: Microseconds
@@ -47,10 +52,13 @@ struct SimulationPlan {
     var refusals: Bool
     /// Disks are rolled back to old copies.
     var diskRollbacks: Bool
-    /// Members can crash between any two actions of a loop iteration.
-    var crashesMidIteration: Bool
+    /// The power or the disk fails at a write, in the middle of a loop iteration.
+    var writesFail: Bool
+    /// Stores are damaged. Not combined with membership changes, after which a damaged member may know none of the current members.
+    var bitFlips: Bool
 
     // State machine.
+    var usesAuth: Bool
     var batchEvery: Microseconds
     var storeSyncMax: Microseconds
     var backgroundRequestEvery: Microseconds
@@ -67,13 +75,17 @@ struct SimulationPlan {
         straggleOneIn = pick([1_000_000, 200, 30])
         syncMax = pick([200, 2_000, 10_000])
         slowSyncOneIn = pick([1_000_000, 300, 40])
-        syncsInline = random.chance(1, in: 4)
+        backlogMax = pick([5, 1_000_000, 1_000_000])
         preVote = random.chance(3, in: 4)
         mixedPreVote = random.chance(1, in: 5)
         appendBytesMax = pick([1, 300, 1 << 20])
         applyBytesMax = pick([1, 400, 1 << 20])
         inflightMessagesMax = pick([1, 4, 512])
-        appliesBeforeStable = random.chance(1, in: 3)
+        entryBytesMax = pick([3_000, 1 << 28, 1 << 28, 1 << 28])
+        chunkWeight = pick([64, 400, 1 << 18])
+        hasIOThreads = random.chance(1, in: 2)
+        preemptionOneIn = pick([30, 300, 1_000_000])
+        workerDelayMax = pick([200, 5_000, 40_000])
         snapshotEvery = pick([10, 50, 200, 1_000_000])
         catchUpEntries = pick([0, 5, 50])
         iterationDelayMax = pick([0, 0, 300, 3_000])
@@ -84,10 +96,12 @@ struct SimulationPlan {
         transfers = random.chance(1, in: 2)
         refusals = random.chance(1, in: 2)
         diskRollbacks = crashes && random.chance(1, in: 2)
-        crashesMidIteration = crashes && random.chance(1, in: 2)
+        bitFlips = !membership && random.chance(2, in: 3)
+        writesFail = crashes && random.chance(1, in: 2)
         batchEvery = pick([2_000, 20_000, 150_000])
         storeSyncMax = pick([1_000, 20_000, 200_000])
         backgroundRequestEvery = pick([5_000, 15_000, 50_000])
+        usesAuth = random.chance(1, in: 3)
         stalls = random.chance(1, in: 2)
         triggers = random.chance(1, in: 2)
     }

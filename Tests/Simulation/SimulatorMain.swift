@@ -67,9 +67,8 @@ enum SimulatorMain {
             total.add(SimulatedCluster(seed: seed, isVerbose: isVerbose, breakage: breakage).run())
             count += 1
         }
-        print(
-            "\(count) seeds passed in \(time(nil) - began) s: \(total.events) events, \(total.operations) operations, "
-                + "\(total.entries) entries, \(total.terms) leaderships")
+        let counts = zip(SimulatedCluster.Summary.Kind.allCases, total.counts).map { "\($0)=\($1)" }
+        print("\(count) seeds passed in \(time(nil) - began) s: \(counts.joined(separator: " "))")
     }
 
     private static func stop() -> Never {

@@ -15,28 +15,26 @@ struct SimulatedWatcher {
     var next: Int64 = 1
     /// The start revision of the current watch.
     var start: Int64 = 1
-    var host = MemberID.none
-    var life = 0
-    var stream: WatchHub.StreamNumber = -1
-    /// The tag of the watcher's current stream. Deliveries on its earlier streams are ignored.
-    var tag: UInt64 = 0
+    /// Responses on earlier streams are ignored.
+    var stream: SimulatedStream?
+    var openedAt: Microseconds = 0
 
-    static let all = [
-        SimulatedWatcher(part: nil, withPrevious: true), SimulatedWatcher(part: 0x62, withPrevious: false),
-        SimulatedWatcher(part: 0x6c, withPrevious: true),
-        SimulatedWatcher(part: 0x72, withPrevious: false),
-    ]
+    static var all: [SimulatedWatcher] {
+        [
+            SimulatedWatcher(part: nil, withPrevious: true), SimulatedWatcher(part: 0x62, withPrevious: false),
+            SimulatedWatcher(part: 0x6c, withPrevious: true),
+            SimulatedWatcher(part: 0x72, withPrevious: false),
+        ]
+    }
 
     func wants(_ change: ApplyHistory.Change) -> Bool { part.map { change.pair.key.first == $0 } ?? true }
 
-    var request: WatcherRequest {
-        var request = WatcherRequest()
-        request.key = part.map { [$0] } ?? [0]
-        request.end = part.map { [$0 + 1] } ?? [0]
-        request.startRevision = next
-        request.previousPairs = withPrevious
-        request.progress = true
-        return request
+    func isSettled(by time: Microseconds) -> Bool { stream?.isOpen == true && openedAt < time }
+
+    var request: WatchRequest {
+        let (key, end) = ([part ?? 0], [part.map { $0 + 1 } ?? 0])
+        let create = WatchCreateRequest(key: key, rangeEnd: end, startRevision: next, progressNotify: true, prevKv: withPrevious)
+        return WatchRequest(requestUnion: .createRequest(create))
     }
 
     // MARK: - Checking deliveries
@@ -76,7 +74,6 @@ struct SimulatedWatcher {
             fail("an invalid compaction notice for \(revision); it needs \(next)")
         }
         next = revision
-        host = .none
     }
 
     func checkReceived(through revision: Int64, _ history: ApplyHistory) {
@@ -103,74 +100,32 @@ extension ApplyHistory {
 }
 
 extension SimulatedCluster {
-    /// Called periodically. The watcher connects to a member, requests progress, gets a periodic progress notification, or moves to another
-    /// member.
+    /// Called periodically. The watcher connects to a member, requests progress, or moves to another member.
     func stepWatcher(_ number: Int) {
-        schedule(after: Int.random(in: 20_000...200_000, using: &random), .watcher(number))
-        let watcher = watchers[number]
-        if watcher.host != .none, host(watcher.host).isUp, host(watcher.host).incarnation == watcher.life {
-            let leaves = isFaulty && random.chance(1, in: 10)
-            if leaves { (watchers[number].host, watchers[number].tag) = (.none, 0) }
-            return call(watcher.host) { host in host.serve(watcher.stream, ends: leaves) }
+        if let stream = watchers[number].stream, stream.isOpen, !isFaulty || random.chance(9, in: 10) {
+            return stream.process.input { stream.write(WatchRequest(requestUnion: .progressRequest(WatchProgressRequest()))) }
         }
         guard let target = servingHosts.randomElement(using: &random) else { return }
-        call(target) { [unowned self] host in
-            watchers[number].host = host.id
-            watchers[number].life = host.incarnation
-            watchers[number].start = watchers[number].next
-            watchers[number].tag = newID() << 8 | UInt64(number)
-            watchers[number].stream = host.open(watchers[number].request, tag: watchers[number].tag)
+        call(target) { [self] server in
+            closeWatcher(number)
+            let stream = SimulatedStream(server, RPC.Watch.watch) { [self] in if watchers[number].stream === $0 { received($1, by: number) }
+            }
+            (watchers[number].stream, watchers[number].start, watchers[number].openedAt) = (stream, watchers[number].next, now)
+            stream.write(watchers[number].request)
         }
     }
 
-    func deliverToWatcher(_ delivery: WatchDelivery, from teller: SimulatedHost) -> Bool {
-        let number = Int(delivery.stream & 0xff)
-        guard watchers[number].tag == delivery.stream else { return true }
-        if random.chance(1, in: 30) {
-            let stream = watchers[number].stream
-            call(teller.id, after: Int.random(in: 500...50_000, using: &random)) { $0.resume(stream) }
-            return false
-        }
-        func hear(_ block: WatchEventBlock) {
-            guard let response = try? WatchResponse(decoding: block.bytes) else { fail("\(teller.id) sends events that cannot be read") }
+    private func closeWatcher(_ number: Int) { if let stream = watchers[number].stream.take() { stream.process.input(stream.cancel) } }
+
+    private func received(_ response: WatchResponse, by number: Int) {
+        if response.canceled {
+            guard response.compactRevision > 0 else { fail("a watch is cancelled: \(response.cancelReason)") }
+            watchers[number].verify(compacted: response.compactRevision, history)
+            closeWatcher(number)
+        } else if !response.events.isEmpty {
             watchers[number].verify(response.events, history)
+        } else if !response.created {
+            watchers[number].verify(progress: response.header!.revision, history)
         }
-        switch delivery.content {
-        case .events(let block, _): hear(block)
-        case .stored(let events):
-            guard let block = try? events.readAll(teller.node!.state.kv) else { fail("\(teller.id) has lost events that it announced") }
-            hear(block)
-        case .progress: watchers[number].verify(progress: delivery.revision, history)
-        case .compacted(let revision): watchers[number].verify(compacted: revision, history)
-        }
-        return true
-    }
-}
-
-extension SimulatedHost: WatchSink {
-    func deliver(_ delivery: WatchDelivery) -> Bool { world.deliverToWatcher(delivery, from: self) }
-
-    func open(_ request: WatcherRequest, tag: UInt64) -> WatchHub.StreamNumber {
-        let stream = hub.open(tag: tag)
-        do throws(WatchError) { _ = try hub.create(request, on: stream, node!.state.kv) } catch { world.fail("cannot watch: \(error)") }
-        scheduleIteration()
-        return stream
-    }
-
-    func serve(_ stream: WatchHub.StreamNumber, ends: Bool) {
-        if ends { return hub.close(stream) }
-        guard isWatched(stream), let store = node?.state.kv else { return }
-        if world.random.chance(1, in: 2) { hub.progressRequest(stream, store, self) } else { hub.progressTick(stream, store, self) }
-    }
-
-    func resume(_ stream: WatchHub.StreamNumber) {
-        guard isWatched(stream) else { return }
-        hub.resume(stream)
-        scheduleIteration()
-    }
-
-    /// Calls may overtake each other, so the watcher may have moved in the meantime.
-    private func isWatched(_ stream: WatchHub.StreamNumber) -> Bool {
-        world.watchers.contains { $0.host == id && $0.life == incarnation && $0.stream == stream }
     }
 }

@@ -3,8 +3,9 @@
 
 import CLinux
 import Glibc
+import Primitives
 
-// Safe to share: every access to the fields happens with the mutex held.
+// Sendable: every access to the fields happens with the mutex held.
 @safe package final class BlockingQueue<Element: Sendable>: @unchecked Sendable {
     private let mutex: UnsafeMutablePointer<pthread_mutex_t>
     private let arrived: UnsafeMutablePointer<pthread_cond_t>
@@ -41,6 +42,7 @@ import Glibc
 
     package func push(_ element: consuming Element) {
         lock()
+        invariant(waiting.count < threadQueueMax, "a producer does not limit what it queues")
         waiting.append(element)
         let wake = consumerIsWaiting
         unlock()

@@ -16,6 +16,18 @@ package protocol EventHandler: AnyObject {
     func ready(readable: Bool, writable: Bool)
 }
 
+/// Replaces the operating system for a simulated loop.
+package protocol LoopSimulation: AnyObject {
+    func readClock() -> UInt64
+    func readWallClock() -> UInt64
+    func randomNumber() -> UInt64
+    /// Runs `task` later, after the worker's earlier tasks, and then iterates the loop.
+    func run(on worker: Worker, _ task: @escaping () -> Void)
+}
+
+/// The bound of every queue between threads. Producers limit their work in flight to far less, so reaching it is a bug.
+let threadQueueMax = 1 << 22
+
 package final class EventLoop {
     package struct Registration: Equatable, Sendable {
         fileprivate var slot: UInt32
@@ -35,6 +47,7 @@ package final class EventLoop {
     /// Lets other threads post work to the loop. It may outlive the loop.
     package let mailbox: EventLoopMailbox
 
+    let simulation: (any LoopSimulation)?
     private let epoll: Int32
     private var slots: [Slot] = []
     private var free: [UInt32] = []
@@ -57,6 +70,7 @@ package final class EventLoop {
     package private(set) var now: UInt64 = Clock.monotonic()
 
     package init() throws(SystemError) {
+        simulation = nil
         epoll = epoll_create1(Int32(EPOLL_CLOEXEC))
         guard epoll >= 0 else { throw SystemError("epoll_create1") }
         mailbox = try EventLoopMailbox()
@@ -64,7 +78,12 @@ package final class EventLoop {
         guard result == 0 else { throw SystemError("epoll_ctl") }
     }
 
-    deinit { close(epoll) }
+    /// A loop without descriptors. Its owner calls `iterate` whenever `nextIteration` is due.
+    package init(simulation: any LoopSimulation) {
+        (self.simulation, epoll, mailbox, now) = (simulation, -1, EventLoopMailbox(descriptor: -1), simulation.readClock())
+    }
+
+    deinit { if epoll >= 0 { close(epoll) } }
 
     /// Stops the process if the loop is running and the caller is on another thread. Entry points of the loop's objects call this.
     @inline(__always)
@@ -107,15 +126,14 @@ package final class EventLoop {
         _ = covey_epoll_control(epoll, EPOLL_CTL_MOD, slot.descriptor, bits, registration.data)
     }
 
-    /// Marks a descriptor whose events must be handled even during a long iteration.
+    /// Marks a descriptor that is served in every iteration, even if others have to wait.
     package func markUrgent(_ registration: Registration) {
         guard isCurrent(registration), !slots[Int(registration.slot)].isUrgent else { return }
         slots[Int(registration.slot)].isUrgent = true
         urgent.append(registration.slot)
     }
 
-    /// Handles only the urgent descriptors, in the middle of an iteration. Their handlers must tolerate being called during any other work.
-    package func serveUrgent() {
+    private func serveUrgent() {
         guard !urgent.isEmpty else { return }
         let slots = urgent
         var polled = slots.map { pollfd(fd: self.slots[Int($0)].descriptor, events: Int16(POLLIN), revents: 0) }
@@ -153,9 +171,22 @@ package final class EventLoop {
 
     // MARK: Time
 
+    /// The monotonic time, unlike `now` at this very moment. Code that is simulated takes time and randomness only from its loop.
+    package func readClock() -> UInt64 { simulation?.readClock() ?? Clock.monotonic() }
+    package func readWallClock() -> UInt64 { simulation?.readWallClock() ?? Clock.wall() }
+    package func randomNumber() -> UInt64 { simulation?.randomNumber() ?? .random(in: .min ... .max) }
+
+    /// Returns a function that reports whether this thread has waited for the disk since its previous call.
+    package func makeDiskStallCheck() -> () -> Bool {
+        if let simulation { return { simulation.randomNumber() % 3 == 0 } }
+        var detector = DiskStallDetector()
+        return { [self] in detector.hasStalled(turn: iterations) }
+    }
+
     @discardableResult
     package func schedule(after nanoseconds: UInt64, _ body: @escaping () -> Void) -> TimerID {
-        timers.add(deadline: Clock.monotonic() &+ nanoseconds, body)
+        assertOwner()
+        return timers.add(deadline: readClock() &+ nanoseconds, body)
     }
 
     package func cancel(_ timer: TimerID) { timers.cancel(timer) }
@@ -190,9 +221,31 @@ package final class EventLoop {
 
     private func runIteration(_ events: UnsafeMutablePointer<epoll_event>) {
         if reported.isEmpty { reported = unsafe 0..<Int(max(epoll_wait(epoll, events, Int32(Self.eventsMax), waitMilliseconds()), 0)) }
+        iterate { unsafe handle(events) }
+    }
+
+    /// Runs one iteration. `input` handles what has arrived, and returns whether other threads may have posted work.
+    package func iterate(_ input: () -> Bool) {
         again = false
         iterations &+= 1
-        now = Clock.monotonic()
+        now = readClock()
+        if input() { for body in mailbox.drain() { body() } }
+        while let body = timers.popDue(now: now) { body() }
+        for hook in hooks { hook() }
+        if !afterwards.isEmpty { runAfterwards() }
+        if let observeIteration { observeIteration(readClock() &- now) }
+    }
+
+    /// When the next iteration is due, unless input or posted work arrives first.
+    package var nextIteration: UInt64? { again ? 0 : timers.nextDeadline }
+
+    /// Drops all timers, hooks and posted work, which may refer back to the loop.
+    package func discardWork() {
+        (timers, hooks, afterwards, observeIteration) = (TimerHeap(), [], [], nil)
+        _ = mailbox.drain()
+    }
+
+    private func handle(_ events: UnsafeMutablePointer<epoll_event>) -> Bool {
         var posted = false
         while let i = reported.first {
             if i & 3 == 3, Clock.monotonic() &- now > Self.eventNanoseconds {
@@ -216,11 +269,7 @@ package final class EventLoop {
                 readable: broken || bits & (EPOLLIN.rawValue | EPOLLRDHUP.rawValue) != 0,
                 writable: broken || bits & EPOLLOUT.rawValue != 0)
         }
-        if posted { for body in mailbox.drain() { body() } }
-        while let body = timers.popDue(now: now) { body() }
-        for hook in hooks { hook() }
-        if !afterwards.isEmpty { runAfterwards() }
-        if let observeIteration { observeIteration(Clock.monotonic() &- now) }
+        return posted
     }
 
     private static let eventsMax = 512
@@ -235,8 +284,7 @@ package final class EventLoop {
     }
 
     private func waitMilliseconds() -> Int32 {
-        if again { return 0 }
-        guard let deadline = timers.nextDeadline else { return -1 }
+        guard let deadline = nextIteration else { return -1 }
         let now = Clock.monotonic()
         if deadline <= now { return 0 }
         return Int32(clamping: (deadline - now + 999_999) / 1_000_000)
@@ -253,19 +301,22 @@ package final class EventLoopMailbox: Sendable {
         guard descriptor >= 0 else { throw SystemError("eventfd") }
     }
 
-    deinit { close(descriptor) }
+    fileprivate init(descriptor: Int32) { self.descriptor = descriptor }
+
+    deinit { if descriptor >= 0 { close(descriptor) } }
 
     package func post(_ body: @escaping @Sendable () -> Void) {
         let first = waiting.withLock { queue in
+            invariant(queue.count < threadQueueMax, "a producer does not limit what it posts")
             queue.append(body)
             return queue.count == 1
         }
-        if first { _ = eventfd_write(descriptor, 1) }
+        if first, descriptor >= 0 { _ = eventfd_write(descriptor, 1) }
     }
 
     fileprivate func drain() -> [@Sendable () -> Void] {
         var value: UInt64 = 0
-        _ = unsafe eventfd_read(descriptor, &value)
+        if descriptor >= 0 { _ = unsafe eventfd_read(descriptor, &value) }
         return waiting.withLock { queue in
             let all = queue
             queue = []

@@ -4,7 +4,7 @@
 #if THREAD_SANITIZER
     import Glibc
 
-    /// Both pointers are allocated in init and freed in deinit. The value is only used under the lock.
+    // Sendable: both pointers live as long as the mutex, and the value is only used under the lock.
     @safe package struct Mutex<Value: ~Copyable>: ~Copyable, @unchecked Sendable {
         private let lock: UnsafeMutablePointer<pthread_mutex_t>
         private let value: UnsafeMutablePointer<Value>

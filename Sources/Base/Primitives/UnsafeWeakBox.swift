@@ -5,6 +5,7 @@
 // deallocated object.
 
 @safe package final class UnsafeWeakBox<Owner: AnyObject> {
+    // Unowned: the owner clears it in its `deinit`.
     private unowned(unsafe) var held: Owner?
 
     package init() {}

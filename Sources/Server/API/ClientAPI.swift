@@ -12,11 +12,11 @@ import Telemetry
 import Transport
 
 package final class ClientAPI {
-    package let member: ReplicaServer
+    package let member: Replica
     package let server: HTTPServer
     package let methods: MethodTable
     package let clientVersions = ClientVersionCounter()
-    package let longReads: LongReadScheduler
+    package let longReads: LongReads
     package let limiter: ClientLimiter
     package let tracing: CallTracing
 
@@ -35,14 +35,14 @@ package final class ClientAPI {
 
     /// These boxes replace weak references to this object and to the member, which would slow down retain and release on every call.
     package let weakSelf = UnsafeWeakBox<ClientAPI>()
-    private let weakMember = UnsafeWeakBox<ReplicaServer>()
+    private let weakMember = UnsafeWeakBox<Replica>()
     /// The streams that require a leader. The server owns their handlers, and releases each one when its call ends.
     private var leaderStreams: [GRPCOutlet] = []
     private var leaderlessChecks = 0
 
     /// `accessLog`: nil disables the access log. `tracer`: nil disables tracing.
     package init(
-        member: ReplicaServer, server: HTTPServer, hasher: any PasswordHasher, accessLog: AccessLog? = nil, tracer: Tracer? = nil,
+        member: Replica, server: HTTPServer, hasher: any PasswordHasher, accessLog: AccessLog? = nil, tracer: Tracer? = nil,
         limits: ClientLimitRules = ClientLimitRules()
     ) {
         self.member = member
@@ -51,7 +51,7 @@ package final class ClientAPI {
         let forwarder = LeaderForwarder(member: member)
         let scans = Worker(name: "scans")
         methods = MethodTable(member: member, waiters: waiters)
-        longReads = LongReadScheduler(member, server)
+        longReads = LongReads(member, server)
         limiter = ClientLimiter(limits, member: member, server: server, longReads: longReads)
         tracing = CallTracing(tracer: tracer, member: member, server: server)
 
@@ -83,22 +83,25 @@ package final class ClientAPI {
     deinit {
         weakSelf.clear()
         weakMember.clear()
-        member.watches = nil
-        member.sendLarge = { _, _, _ in }
+        member.applier.watches = nil
+        member.responder.sendLarge = { _, _, _ in }
     }
 
     package var state: StateMachine { member.state }
 
     private func connectMember() {
-        member.server = server
+        member.responder.server = server
         server.observeSliceExceeded = { [unowned member] peer, method, took in
-            member.iterationTimes.note("\(method) from \(peer.address)", took)
+            member.scheduler.times.note("\(method) from \(peer.address)", took)
         }
-        member.watches = watches
-        member.sendLarge = { [unowned longReads] reply, beginning, rest in longReads.send(reply, beginning, rest) }
-        member.onPermissionsChanged = { [unowned self] in
-            member.publishedViews.permissions += 1
-            watches.checkPermissions()
+        member.applier.watches = watches
+        member.responder.sendLarge = { [unowned longReads] reply, beginning, rest in longReads.send(reply, beginning, rest) }
+        member.scheduler.flush = { [server] in server.flush() }
+        member.observe { [weakSelf] event in
+            switch event {
+            case .effect(.permissionsChanged, _), .storeReplaced: weakSelf.owner?.watches.checkPermissions()
+            default: break
+            }
         }
     }
 
@@ -157,7 +160,7 @@ package final class ClientAPI {
         "/etcdserverpb.KV/Range", "/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot",
     ]
 
-    private var isRestricted: Bool { member.isLearner }
+    private var isRestricted: Bool { member.raft.isLearner }
 
     /// The error with which a learner rejects a call, or nil. A learner may lag behind, so it only serves requests for local data.
     private func refusal(_ caller: Caller, _ method: String, _ message: RawSpan, isForLearners: Bool) -> GRPCStatus? {

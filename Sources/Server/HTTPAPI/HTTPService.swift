@@ -24,6 +24,7 @@ package final class HTTPService {
         package init() {}
     }
 
+    // Unowned: the server's router leads here, and the API owns the server.
     private unowned let api: ClientAPI
     private unowned let server: HTTPServer
     package let gateway: JSONGateway
@@ -142,7 +143,7 @@ package final class HTTPService {
 
     private func collectInputs(linearizable: Bool, _ done: @escaping (HealthCheckInputs) -> Void) {
         guard linearizable else { return done(facts(nil)) }
-        api.member.linearizable { [unowned self] failure in done(facts(failure?.message)) }
+        api.member.reads.linearizable { [unowned self] failure in done(facts(failure?.message)) }
     }
 
     private func facts(_ linearizableRead: String?) -> HealthCheckInputs {
@@ -151,7 +152,7 @@ package final class HTTPService {
         }
         let stopped = api.member.isStopped ? EtcdError.stopped.message : nil
         return HealthCheckInputs(
-            alarms: alarms, hasLeader: api.member.hasLeader, isLearner: api.member.isLearner, serializableRead: stopped,
+            alarms: alarms, hasLeader: api.member.hasLeader, isLearner: api.member.raft.isLearner, serializableRead: stopped,
             linearizableRead: stopped ?? linearizableRead)
     }
 
@@ -172,18 +173,18 @@ package final class HTTPService {
         let arguments = String(decoding: writer.bytes, as: UTF8.self)
         let id = api.member.identity.member
         let role =
-            switch api.member.raftRole {
+            switch api.member.raft.role {
             case .follower: "StateFollower"
             case .preCandidate: "StatePreCandidate"
             case .candidate: "StateCandidate"
             case .leader: "StateLeader"
             }
-        let progress = api.member.peerStatus.map { peer in
+        let progress = api.member.raft.peerStatus.map { peer in
             "\"\(peer.id)\":{\"match\":\(peer.match),\"next\":\(peer.next),\"state\":\"\(peer.state)\"}"
         }
         let raft =
-            "{\"id\":\"\(id)\",\"term\":\(api.member.term),\"vote\":\"\(api.member.vote)\",\"commit\":\(api.member.committed),"
-            + "\"lead\":\"\(api.member.leader)\",\"raftState\":\"\(role)\",\"applied\":\(api.state.appliedIndex),"
+            "{\"id\":\"\(id)\",\"term\":\(api.member.raft.term),\"vote\":\"\(api.member.raft.vote)\",\"commit\":\(api.member.raft.commitIndex),"
+            + "\"lead\":\"\(api.member.raft.leader)\",\"raftState\":\"\(role)\",\"applied\":\(api.state.appliedIndex),"
             + "\"progress\":{\(progress.joined(separator: ","))}}"
         return PlainHTTPResponse(
             200, [("Content-Type", "application/json; charset=utf-8")],

@@ -81,3 +81,12 @@ package final class OperatorEndpoints: ClientCertificateObserver {
         }
     }
 }
+
+/// The format version of the member's data directory.
+package struct DataFormatVersions: Sendable, Equatable {
+    /// The current format, and the newest one that this release can write.
+    package var current: Int
+    package var newest: Int
+
+    package init(current: Int, newest: Int) { (self.current, self.newest) = (current, newest) }
+}

@@ -12,12 +12,12 @@ import Replica
 import StateMachine
 
 package final class PeerEndpoints {
-    private let member: ReplicaServer
+    private let member: Replica
     private let cluster: ClusterService
     private let maintenance: MaintenanceService
     private let leases: LeaseService
 
-    package init(member: ReplicaServer, cluster: ClusterService, maintenance: MaintenanceService, leases: LeaseService) {
+    package init(member: Replica, cluster: ClusterService, maintenance: MaintenanceService, leases: LeaseService) {
         self.member = member
         self.cluster = cluster
         self.maintenance = maintenance
@@ -31,7 +31,7 @@ package final class PeerEndpoints {
         case .members: response(members())
         case .version: response(.json(maintenance.versions))
         case .downgradeEnabled:
-            member.linearizable { [unowned self] failure in
+            member.reads.linearizable { [unowned self] failure in
                 if let failure { return response(.error(500, failure.message)) }
                 let text = state.membership.downgrade.isEnabled ? "true" : "false"
                 response(PeerEndpointResponse(contentType: "text/plain", body: Bytes(text.utf8)))
@@ -46,7 +46,7 @@ package final class PeerEndpoints {
         case .hashKV(let body): hashKV(body, response)
         case .leaseKeepAlive(let body): keepAlive(body, response)
         case .leaseTimeToLive(let body): timeToLive(body, response)
-        // `ReplicaServer` serves these endpoints itself.
+        // `Replica` serves these endpoints itself.
         case .ackWatermark, .revisions, .store: response(.error(404, "404 page not found"))
         }
     }
@@ -93,8 +93,8 @@ package final class PeerEndpoints {
 
     /// Runs `body` after a linearizable read on the leader.
     private func asLeader(_ response: @escaping (PeerEndpointResponse) -> Void, _ body: @escaping () -> Void) {
-        guard member.isLeader else { return response(Self.notLeader) }
-        member.linearizable { failure in
+        guard member.raft.isLeader else { return response(Self.notLeader) }
+        member.reads.linearizable { failure in
             if let failure { response(.error(408, failure.message)) } else { body() }
         }
     }
@@ -103,9 +103,9 @@ package final class PeerEndpoints {
         guard let request = try? LeaseKeepAliveRequest(decoding: body) else {
             return reply(.error(400, "error unmarshalling request"))
         }
-        member.extend(LeaseID(request.id))
+        member.leases.extend(LeaseID(request.id))
         asLeader(reply) { [unowned self] in
-            switch member.renew(LeaseID(request.id)) {
+            switch member.leases.renew(LeaseID(request.id)) {
             case .renewed(let ttl, _):
                 let response = LeaseKeepAliveResponse(id: request.id, ttl: ttl)
                 reply(PeerEndpointResponse(contentType: "application/protobuf", body: response.encoded()))
@@ -122,7 +122,9 @@ package final class PeerEndpoints {
         }
         asLeader(response) { [unowned self] in
             guard inner.keys else { return sendTimeToLive(inner, response) }
-            member.betweenEntries { [unowned self] in sendTimeToLive(inner, response) }
+            do throws(GRPCStatus) { try member.applier.betweenEntries { [unowned self] in sendTimeToLive(inner, response) } } catch {
+                response(.error(503, error.message))
+            }
         }
     }
 

@@ -144,11 +144,6 @@ final class Peer {
         messageWriter?.sendLinkHeartbeat()
     }
 
-    func flushStreams() {
-        appendWriter?.flush()
-        messageWriter?.flush()
-    }
-
     // MARK: Connectivity
 
     func readerChanged(_ reader: RaftStreamReader, problem: String?) {

@@ -221,16 +221,6 @@ package final class PeerTransport {
     /// Writes queued data now, before a sync that would delay it.
     package func flush() { if !isStopped { server.flush() } }
 
-    /// Writes the queued messages of the streams to members, but touches no other connection. So it can be called at any point of a
-    /// loop iteration.
-    package func flushStreams(withLinkHeartbeat: Bool) {
-        guard !isStopped else { return }
-        for peer in peers.values {
-            if withLinkHeartbeat { peer.heartbeat() }
-            peer.flushStreams()
-        }
-    }
-
     /// Sends a snapshot. `owner.snapshotSent` is always called afterwards, on success or failure.
     package func sendSnapshot(_ message: Message, database: any SnapshotDatabaseSource) {
         loop.assertOwner()

@@ -64,8 +64,6 @@ final class RaftStreamWriter: CallCancellationObserver {
         }
     }
 
-    func flush() { server.flush(call) }
-
     func close() { server.abort(call) }
 
     func cancelled(_ call: ServerCall) { closed(self) }

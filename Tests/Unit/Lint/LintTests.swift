@@ -40,7 +40,7 @@ private func files(_ directory: String) -> [SourceFile] {
 private let pureModules = [
     "Primitives": "Base/Primitives", "Protobuf": "Base/Protobuf", "JSON": "Base/JSON", "CLI": "Base/CLI", "HTTP1": "Net/HTTP1",
     "GRPC": "Net/GRPC", "Raft": "Store/Raft", "MVCC": "Store/MVCC", "StateMachine": "Store/StateMachine",
-    "Compatibility": "Store/Compatibility", "Formats": "Store/Formats", "ReplicaCore": "Server/ReplicaCore", "RaftWire": "Server/RaftWire",
+    "Compatibility": "Store/Compatibility", "Formats": "Store/Formats", "RaftWire": "Server/RaftWire",
     "Inventory": "Cluster/Inventory", "Planner": "Cluster/Planner", "Recovery": "Cluster/Recovery", "BackupModel": "Cluster/Backup/Model",
     "AgentProtocol": "Cluster/AgentProtocol", "AgentCore": "Cluster/AgentCore", "Operations": "Cluster/Operations",
 ]
@@ -196,10 +196,10 @@ private func imports(_ line: Substring) -> String? {
     }
 
     /// Private methods that a file adds to another file's type do not count, because no other code can see them.
-    @Test func `a control plane type has at most thirty methods`() {
+    @Test func `a type of the control plane or the replica has at most thirty methods`() {
         var homes: [Substring: String] = [:]
         var methods: [(type: Substring, file: String, isHidden: Bool)] = []
-        for file in controlPlane.flatMap(files) {
+        for file in (controlPlane + ["Sources/Server/Replica"]).flatMap(files) {
             var type: Substring = ""
             for line in file.lines {
                 let words = line.split { " :<{(".contains($0) }
@@ -215,6 +215,48 @@ private func imports(_ line: Substring) -> String? {
         #expect(known.count > 500)
         let found = Dictionary(grouping: known, by: \.type).mapValues(\.count).filter { $0.value > 30 }
         #expect(found == [:])
+    }
+
+    /// SwiftPM forbids cycles between modules. Within one, a directory depends on those whose top-level types it names.
+    @Test func `the server's directories have no cycles`() {
+        func path(_ file: SourceFile) -> [Substring] { file.path.split(separator: "/").dropFirst(2).dropLast() }
+        for module in Dictionary(grouping: files("Sources/Server"), by: { path($0)[0] }).values {
+            var homes: [Substring: [Substring]] = [:]
+            var names: [[Substring]: Set<Substring>] = [:]
+            for file in module {
+                for line in file.lines where !line.drop(while: { $0 == " " }).hasPrefix("//") {
+                    let code = line.split(separator: "\"", omittingEmptySubsequences: false).enumerated().filter { $0.offset % 2 == 0 }
+                    let words = code.flatMap { $0.element.split { !$0.isLetter && !$0.isNumber } }
+                    names[path(file), default: []].formUnion(words)
+                    guard line.first != " ", let kind = words.firstIndex(where: Self.kinds.contains), words[kind] != "extension" else {
+                        continue
+                    }
+                    homes[words[kind + 1]] = path(file)
+                }
+            }
+            var edges = names.mapValues { Set($0.compactMap { homes[$0] }) }
+            while let leaf = edges.first(where: { from, to in to.allSatisfy { $0 == from || edges[$0] == nil } }) { edges[leaf.key] = nil }
+            #expect(edges == [:])
+        }
+    }
+
+    /// One comment may cover adjacent declarations.
+    @Test(arguments: ["Sources/Base", "Sources/Net", "Sources/Store", "Sources/Server"])
+    func `unchecked sharing and unowned properties state their reason`(directory: String) {
+        for (words, reason) in [(["@unchecked Sendable"], "Sendable: "), (["unowned let", "unowned var", "unowned(unsafe)"], "Unowned: ")] {
+            for file in files(directory) where words.contains(where: file.text.contains) {
+                for (number, line) in file.lines.enumerated() where words.contains(where: { line.contains($0) }) {
+                    let above = file.lines[..<number].reversed().prefix { $0.contains("//") || $0.contains("unowned") }
+                    #expect(above.contains { $0.contains(reason) }, "\(file.path):\(number + 1) needs a comment with \"\(reason)\"")
+                }
+            }
+        }
+    }
+
+    @Test func `the replica reaches disks, clocks and randomness only through what is injected`() {
+        let words = ["import LMDB", "import WAL", "FileSystem.", " Clock.", "Linux.Clock", "SystemRandom", ".random("]
+        // That file only feeds histograms.
+        #expect(offenders("Sources/Server/Replica", having: words).filter { !$0.contains("ApplyDurationRecorder") } == [])
     }
 
     private static let kinds: Set<Substring> = ["class", "struct", "enum", "protocol", "extension", "actor"]

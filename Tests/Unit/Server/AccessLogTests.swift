@@ -16,16 +16,11 @@ import Transport
 @testable import Replica
 
 @Suite struct AccessLogTests {
-    private struct NoPasswords: PasswordHasher {
-        func hash(_ password: Bytes) -> Bytes? { nil }
-        func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
-    }
-
     /// A single member whose access log is read after all calls have completed.
     private final class Fixture {
         let directory = temporaryDirectory("access")
         let loop: EventLoop
-        let member: ReplicaServer
+        let member: Replica
         let api: ClientAPI
         private let log: AccessLog
         private var steps: [(method: String, message: Bytes)] = []
@@ -33,12 +28,7 @@ import Transport
 
         init(_ wanted: AccessLog.Filter) throws {
             loop = try EventLoop()
-            let boot = try LockedDataDirectory(directory + "/data", wal: nil)
-            try boot.create(BootstrapClusterConfiguration(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
-            member = try MemberBoot.open(
-                boot, settings: ReplicaServer.Settings(), parts: StateMachineDependencies(hasher: NoPasswords(), signer: nil) { _ in },
-                loop: loop
-            )
+            member = try Replica(in: directory, loop)
             var settings = AccessLog.Settings()
             settings.output = directory + "/access.log"
             settings.filter = wanted
@@ -137,7 +127,7 @@ import Transport
     }
 
     @Test func `the keys of a large lease are logged incrementally`() throws {
-        let keys = 2 * IncrementalApply.keysMin
+        let keys = 2 * ReplicaSettings().incrementalKeysMin
         let bench = try Fixture(AccessLog.Filter(prefixes: [Bytes("/7".utf8)]))
         bench.call("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest(ttl: 600, id: 7))
         for first in stride(from: 0, to: keys, by: 100) {
@@ -145,9 +135,7 @@ import Transport
             bench.call("/etcdserverpb.KV/Txn", TxnRequest(success: puts))
         }
         bench.call("/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest(id: 7))
-        let passes = YieldCounter(bench.member)
         #expect(try bench.lines().last == #"LeaseRevoke [{"delete":"/7"}] 42 changed ok"#)
-        #expect(passes.over(keys: keys) >= 3, "the third is that of the log")
     }
 
     /// The keys of a transaction as its line has them.

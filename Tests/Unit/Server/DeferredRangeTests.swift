@@ -16,7 +16,7 @@ import Testing
         one.then { member in
             for number in 0..<100 {
                 let message = PutRequest(key: [1, UInt8(number)], value: Bytes(repeating: 0x76, count: 8_000)).encoded()
-                member.propose(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
+                member.proposals.add(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
             }
         }
         one.call(RPC.KV.range, RangeRequest(key: [1]))

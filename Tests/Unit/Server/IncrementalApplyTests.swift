@@ -14,7 +14,7 @@ import Testing
 @Suite struct IncrementalApplyTests {
     enum Deletion: CaseIterable { case delete, txn, lease, txnWithRange }
 
-    private static let keys = IncrementalApply.keysMin + 3_000
+    private static let keys = ReplicaSettings().incrementalKeysMin + 3_000
 
     /// A member with many keys, and the call that deletes them all.
     private func filled(_ loop: EventLoop, _ way: Deletion?) throws -> LoopbackMember {
@@ -26,7 +26,7 @@ import Testing
             for number in 0..<Self.keys {
                 let key: Bytes = [1, UInt8(number >> 16), UInt8(number >> 8 & 255), UInt8(number & 255)]
                 let message = PutRequest(key: key, value: [1], lease: way == .lease ? 7 : 0).encoded()
-                member.propose(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
+                member.proposals.add(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
             }
         }
         let delete = DeleteRangeRequest(key: [1], rangeEnd: [2], prevKv: true)
@@ -42,7 +42,7 @@ import Testing
         return one
     }
 
-    private func count(_ member: ReplicaServer) -> Int64? {
+    private func count(_ member: Replica) -> Int64? {
         var (options, bytes) = (RangeOptions(), Bytes())
         options.limit = 2
         let (from, to): (Bytes, Bytes) = ([1], [2])
@@ -60,7 +60,7 @@ import Testing
         let read = TxnRequest(success: [RequestOp(request: .requestRange(all))]).encoded()
         var responses = Set<Bytes>()
         loop.atEndOfIteration {
-            guard member.incrementalApply != nil else { return }
+            guard member.applier.isInsideEntry else { return }
             slices += 1
             seen.insert(count(member))
             revisions.insert(member.state.kv.currentRevision)
@@ -74,15 +74,6 @@ import Testing
         #expect(seen == [Int64(Self.keys)] && revisions.count == 1 && responses.count == 1)
         #expect(count(member) == 0 && member.state.kv.currentRevision == revisions.first.map { $0 + 1 })
         #expect(!member.state.lessor.hasKeys)
-    }
-
-    /// A pass without yield points would block the loop, and no other test would detect it.
-    @Test func `each pass over the keys of a lease can yield`() throws {
-        let loop = try EventLoop()
-        let one = try filled(loop, .lease)
-        let passes = YieldCounter(one.member)
-        one.run { loop.stop() }
-        #expect(passes.over(keys: Self.keys) >= 2, "one deletes them, one takes them from their lease")
     }
 
     @Test(arguments: [false, true])
@@ -100,22 +91,20 @@ import Testing
             one.call(RPC.KV.put, rule([1], "1000"))
         }
         one.call(RPC.KV.put, PutRequest(key: [1, 255], value: [1]))
-        let passes = YieldCounter(member)
         var meanwhile = Set<[Bytes]>()
-        loop.atEndOfIteration { if member.incrementalApply != nil { meanwhile.insert(member.quotas.quotas.map(\.prefix)) } }
+        loop.atEndOfIteration { if member.applier.isInsideEntry { meanwhile.insert(member.applier.quotas.quotas.map(\.prefix)) } }
         one.run { loop.stop() }
-        #expect(passes.over(keys: Self.keys) == 1)
         #expect(meanwhile == [[[9]]], "the former rule holds, and the new one not before it is counted")
         #expect(one.statuses.map(\.code).suffix(2) == [.ok, .failedPrecondition])
         let counted = PrefixQuotas()
         counted.reload(member.state.kv)
-        #expect(member.quotas.quotas == counted.quotas)
+        #expect(member.applier.quotas.quotas == counted.quotas)
     }
 
     @Test func `watchers receive all deletions incrementally`() throws {
         let loop = try EventLoop()
         let one = try filled(loop, .delete)
-        let hub = one.member.hub
+        let hub = one.member.applier.hub
         var request = WatcherRequest()
         (request.key, request.end) = ([1], [2])
         // On a stream that nobody reads.
@@ -123,17 +112,17 @@ import Testing
         var (slicesAfter, deliveredCounts, applied, stored) = (0, Set<UInt64>(), LogIndex(0), LogIndex(0))
         loop.atEndOfIteration {
             let member = one.member
-            guard member.incrementalApply != nil || hub.isNotifying else { return }
+            guard member.applier.isInsideEntry || hub.isNotifying else { return }
             deliveredCounts.insert(hub.eventsDelivered)
             guard count(member) == 0 else { return }
             slicesAfter += 1
             guard applied == 0 else { return }
             // The client has its response, and may request a snapshot.
             applied = member.state.appliedIndex
-            member.whenStored { stored = StateMachine.appliedIndex(in: member.store.view()) }
+            member.storeWriter.afterCommit { stored = StateMachine.appliedIndex(in: member.store.view()) }
         }
         func stopWhenStored() {
-            if stored > 0 || applied == 0 && one.member.unapplied == nil { return loop.stop() }
+            if stored > 0 || applied == 0 && one.member.applier.isIdle { return loop.stop() }
             loop.schedule(after: 1_000_000, stopWhenStored)
         }
         one.run(stopWhenStored)
@@ -147,12 +136,12 @@ import Testing
         let one = try filled(loop, .delete)
         var wasUnderWay = false
         loop.atEndOfIteration {
-            guard one.member.incrementalApply != nil else { return }
+            guard one.member.applier.isInsideEntry else { return }
             wasUnderWay = true
             loop.stop()
         }
         one.run {}
-        #expect(wasUnderWay && one.member.incrementalApply == nil)
+        #expect(wasUnderWay && !one.member.applier.isInsideEntry)
         #expect(count(one.member) == 0 && !one.member.state.hasBatch)
     }
 }

@@ -18,7 +18,7 @@ import Testing
         one.then { member in
             for number in 0..<3_000 {
                 let message = PutRequest(key: [1, UInt8(number >> 8), UInt8(number & 255)], value: [1]).encoded()
-                member.propose(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
+                member.proposals.add(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
             }
         }
         var logged: [String] = []

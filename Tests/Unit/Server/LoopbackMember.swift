@@ -16,11 +16,6 @@ import Transport
 @testable import Replica
 
 final class LoopbackMember {
-    private struct NoPasswords: PasswordHasher {
-        func hash(_ password: Bytes) -> Bytes? { nil }
-        func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
-    }
-
     private final class StatusSink: CallResponseSink {
         let done: (GRPCStatus) -> Void
         init(_ done: @escaping (GRPCStatus) -> Void) { self.done = done }
@@ -45,7 +40,7 @@ final class LoopbackMember {
     static let anyPort = try! SocketAddress.resolve(host: "127.0.0.1", port: "0")[0]
 
     let loop: EventLoop
-    let member: ReplicaServer
+    let member: Replica
     private let api: ClientAPI
     private let listener: Listener
     private let client: ConnectionPool
@@ -58,11 +53,7 @@ final class LoopbackMember {
 
     init(_ loop: EventLoop, tracer: Tracer? = nil, limits rules: ClientLimitRules = ClientLimitRules()) throws {
         self.loop = loop
-        let boot = try LockedDataDirectory(temporaryDirectory("loopback") + "/data", wal: nil)
-        try boot.create(BootstrapClusterConfiguration(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
-        member = try MemberBoot.open(
-            boot, settings: ReplicaServer.Settings(), parts: StateMachineDependencies(hasher: NoPasswords(), signer: nil) { _ in },
-            loop: loop)
+        member = try Replica(in: temporaryDirectory("loopback"), loop)
         var limits = HTTPServer.Limits()
         limits.metadataRead = Caller.metadataRead + [Tracer.header]
         let server = HTTPServer(loop: loop, router: GRPCRouter(), limits: limits)
@@ -121,7 +112,7 @@ final class LoopbackMember {
     }
 
     /// Something to do between two calls.
-    func then(_ body: @escaping (ReplicaServer) throws -> Void) {
+    func then(_ body: @escaping (Replica) throws -> Void) {
         steps.append { [unowned self] done in
             do {
                 try body(member)

@@ -14,11 +14,6 @@ import Transport
 @testable import Replica
 
 @Suite struct QuotaServiceTests {
-    private struct NoPasswords: PasswordHasher {
-        func hash(_ password: Bytes) -> Bytes? { nil }
-        func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
-    }
-
     private func put(_ key: String, _ value: Bytes) -> (String, Bytes) {
         ("/etcdserverpb.KV/Put", PutRequest(key: Bytes(key.utf8), value: value).encoded())
     }
@@ -26,11 +21,7 @@ import Transport
     @Test func `what exceeds a quota is refused, also when it comes all at once`() throws {
         let directory = temporaryDirectory("quotas")
         let loop = try EventLoop()
-        let boot = try LockedDataDirectory(directory + "/data", wal: nil)
-        try boot.create(BootstrapClusterConfiguration(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
-        let member = try MemberBoot.open(
-            boot, settings: ReplicaServer.Settings(), parts: StateMachineDependencies(hasher: NoPasswords(), signer: nil) { _ in },
-            loop: loop)
+        let member = try Replica(in: directory, loop)
         let api = ClientAPI(member: member, server: HTTPServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
         member.start(nil)
 
@@ -58,7 +49,7 @@ import Transport
         #expect(responses.map { $0 == nil } == [true, true, true, true, false, false, false, false, true])
         let refusal = try #require(responses[4])
         #expect(refusal.code == .failedPrecondition && refusal.message.hasPrefix("covey: quota exceeded: keys below /a/ take "))
-        #expect(member.quotas.quotas[0].reserved == 0)
+        #expect(member.applier.quotas.quotas[0].reserved == 0)
 
         let delete = ("/etcdserverpb.KV/DeleteRange", DeleteRangeRequest(key: Bytes("/a/0".utf8)).encoded())
         #expect(ask([delete]) == [nil])
@@ -69,13 +60,13 @@ import Transport
         #expect(ask([put("/a/10", kilobyte)]) == [nil])
 
         // A deletion of very many keys is counted while it is applied in slices, and may take a rule with it.
-        let used = member.quotas.quotas[0].used
+        let used = member.applier.quotas.quotas[0].used
         for (end, rulesLeft) in [("/a0", 1), ("d", 0)] {
             #expect(ask([put("covey.io/quotas//a/", Bytes("900000".utf8))]) == [nil])
-            #expect(ask((0..<IncrementalApply.keysMin).map { put("/a/x\($0)", []) }).allSatisfy { $0 == nil })
+            #expect(ask((0..<ReplicaSettings().incrementalKeysMin).map { put("/a/x\($0)", []) }).allSatisfy { $0 == nil })
             let many = DeleteRangeRequest(key: Bytes("/a/x".utf8), rangeEnd: Bytes(end.utf8))
-            #expect(member.quotas.quotas[0].used > used && ask([(delete.0, many.encoded())]) == [nil])
-            #expect(member.quotas.quotas.map(\.used) == Array(repeating: used, count: rulesLeft))
+            #expect(member.applier.quotas.quotas[0].used > used && ask([(delete.0, many.encoded())]) == [nil])
+            #expect(member.applier.quotas.quotas.map(\.used) == Array(repeating: used, count: rulesLeft))
         }
         member.stop()
     }

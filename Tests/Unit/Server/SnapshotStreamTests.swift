@@ -10,14 +10,10 @@ import Testing
 import Transport
 
 @testable import API
+@testable import Daemon
 @testable import Replica
 
 @Suite struct SnapshotStreamTests {
-    private struct NoPasswords: PasswordHasher {
-        func hash(_ password: Bytes) -> Bytes? { nil }
-        func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
-    }
-
     /// A client that never reads.
     private final class StalledOutlet: StreamOutlet {
         var waiting = 0
@@ -44,12 +40,9 @@ import Transport
     @Test func `a client that stops reading is disconnected and its store view released`() throws {
         let directory = temporaryDirectory("snapshot-stream")
         let loop = try EventLoop()
-        let boot = try LockedDataDirectory(directory + "/data", wal: nil)
-        try boot.create(BootstrapClusterConfiguration(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
-        var settings = ReplicaServer.Settings()
+        var settings = ReplicaSettings()
         settings.snapshotTimeout = 1
-        let member = try MemberBoot.open(
-            boot, settings: settings, parts: StateMachineDependencies(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+        let member = try Replica(in: directory, loop, settings: settings)
         let api = ClientAPI(member: member, server: HTTPServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
         member.start(nil)
 
@@ -57,7 +50,7 @@ import Transport
         var status: GRPCStatus?
         // The scan thread releases the image asynchronously.
         func waitForStore() {
-            if member.store.openReads == 0 { loop.stop() } else { loop.schedule(after: 1_000_000, waitForStore) }
+            if member.store.lmdb.openReads == 0 { loop.stop() } else { loop.schedule(after: 1_000_000, waitForStore) }
         }
         outlet.ended = {
             status = $0
@@ -72,7 +65,7 @@ import Transport
             var put = PutRequest()
             (put.key, put.value) = ([UInt8(number)], Bytes(repeating: 7, count: 1_000_000))
             let message = put.encoded()
-            member.propose(
+            member.proposals.add(
                 try CheckedPut(message.rawSpan).checked, identity: .anonymous,
                 .body { _ in
                     left -= 1
@@ -83,7 +76,7 @@ import Transport
         loop.run()
         #expect(status?.code == .deadlineExceeded && outlet.asked == 1)
         #expect(outlet.waiting < 3_000_000, "no more was made than may wait, and a round")
-        #expect(member.store.openReads == 0)
+        #expect(member.store.lmdb.openReads == 0)
         member.stop()
     }
 }

@@ -6,7 +6,7 @@ import Glibc
 import Linux
 import Primitives
 
-// Sendable because the certificate is never modified after creation, and OpenSSL guards its reference count and cached values.
+// Sendable: the certificate is never modified after creation, and OpenSSL guards its reference count and cached values.
 @safe package final class Certificate: @unchecked Sendable {
     package let pointer: OpaquePointer
 

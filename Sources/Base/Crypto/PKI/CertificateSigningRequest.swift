@@ -3,7 +3,7 @@
 import COpenSSL
 import Primitives
 
-// Sendable because the request is never modified after creation.
+// Sendable: the request is never modified after creation.
 @safe package final class CertificateSigningRequest: @unchecked Sendable {
     let pointer: OpaquePointer
 

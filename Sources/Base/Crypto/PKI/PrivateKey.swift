@@ -4,7 +4,7 @@ import COpenSSL
 import Linux
 import Primitives
 
-// Sendable because the key is never modified, and OpenSSL's reference counting is thread-safe.
+// Sendable: the key is never modified, and OpenSSL's reference counting is thread-safe.
 @safe package final class PrivateKey: @unchecked Sendable {
     package enum Kind: Sendable, Equatable {
         case p256, p384, p521, ed25519

@@ -94,7 +94,7 @@ package struct HTTP1ClientRequest {
     package var inactivityTimeout: UInt64 = 0
     /// Whether the request may use a pooled connection. It is retried on a new one if the server has closed that connection.
     package var usesPool = true
-    /// The response is read even during long loop iterations; see `EventLoop.serveUrgent`.
+    /// The response is read in every loop iteration, however busy; see `EventLoop.markUrgent`.
     package var isUrgent = false
 
     package init(_ method: String, _ target: String, fields: HTTPFields = [], body: Body = .none) {

@@ -186,9 +186,6 @@ package final class HTTPServer {
         loops?.send()
     }
 
-    /// Writes what is queued on the connection of an HTTP/1.1 call.
-    package func flush(_ call: ServerCall) { if http1(call) != nil { connections.local(call.connection)?.flush() } }
-
     // MARK: Finding a call
 
     // Every function that takes a call begins with `http2` or `http1`, which check the thread.

@@ -52,7 +52,8 @@ package final class AccessLog: AccessRecorder {
 
     let filter: Filter
     /// The replica that is being logged. It resolves credentials to users and provides the store's revision.
-    unowned var member: ReplicaServer?
+    // Unowned: its responder owns this log.
+    unowned var member: Replica?
     private let loop: EventLoop
     private let writer: AccessLogWriter
     private var inFlight: InFlightAccessRecords
@@ -86,7 +87,7 @@ package final class AccessLog: AccessRecorder {
         guard let note = inFlight.open(isEarly: isEarly, read) else { return nil }
         let call = reply.call ?? caller.call
         // The peer's identity is resolved once per connection.
-        if let call, inFlight.isUnregistered(call) { inFlight.register(call, member?.server?.peer(of: call)) }
+        if let call, inFlight.isUnregistered(call) { inFlight.register(call, member?.responder.server?.peer(of: call)) }
         inFlight.begin(note, method, caller, call, started: loop.now, byteCount: byteCount)
         return note
     }
@@ -130,7 +131,7 @@ package final class AccessLog: AccessRecorder {
 
     /// Whether a failed call was rejected, and so certainly had no effect. A timeout of an authenticated user's call does not count,
     /// because the write may have been applied.
-    private func isRefusal(_ failure: GRPCStatus, of caller: Caller?, _ member: ReplicaServer) -> Bool {
+    private func isRefusal(_ failure: GRPCStatus, of caller: Caller?, _ member: Replica) -> Bool {
         guard [.unavailable, .deadlineExceeded, .cancelled, .unknown].contains(failure.code) else { return true }
         if failure == EtcdError.tooManyRequests { return true }
         do throws(GRPCStatus) { try member.state.auth.checkUser(try member.state.identify(caller ?? .plain)) } catch { return true }

@@ -9,10 +9,10 @@ import Telemetry
 import Transport
 
 struct AccessLogInterceptor {
-    private let member: ReplicaServer
+    private let member: Replica
     private let methods: MethodTable
 
-    init(member: ReplicaServer, methods: MethodTable) {
+    init(member: Replica, methods: MethodTable) {
         self.member = member
         self.methods = methods
     }
@@ -20,7 +20,7 @@ struct AccessLogInterceptor {
     /// Must run before the methods are registered with the transports.
     func install(_ log: AccessLog) {
         log.member = member
-        member.accessLog = log
+        member.responder.accessLog = log
         wrap(RPC.KV.range.path, .range, log, isRead: true) { $0.range($1) }
         wrap(RPC.KV.put.path, .put, log) { $0.put($1) }
         wrap(RPC.KV.deleteRange.path, .deleteRange, log) { $0.deleteRange($1) }
@@ -72,7 +72,7 @@ struct AccessLogInterceptor {
             guard let note = log.beginRecord(.leaseRevoke, caller, reply, isEarly: true) else { return serve(caller, message, reply) }
             serve(caller, message, .intercepted(AccessLoggedCall(log, note, reply)))
         }
-        member.makeLeaseExpiryReply = {
+        member.leases.makeExpiryReply = {
             log.beginRecord(.leaseExpired, .internalCaller, .discard, isEarly: true).map {
                 .intercepted(AccessLoggedCall(log, $0, .discard))
             } ?? .discard

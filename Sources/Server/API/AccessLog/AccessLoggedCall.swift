@@ -8,6 +8,7 @@ import Replica
 
 final class AccessLoggedCall: CallInterceptor {
     let reply: Reply
+    // Unowned: the replica owns both the log and the calls that wait.
     private unowned let log: AccessLog
     private let note: AccessLogHandle
     private var hasChanges = false

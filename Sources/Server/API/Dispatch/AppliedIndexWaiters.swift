@@ -9,11 +9,11 @@ import StateMachine
 import Transport
 
 final class AppliedIndexWaiters {
-    private let member: ReplicaServer
+    private let member: Replica
     /// The total size of the requests that wait here. Deferred ranges, compares and lease lists are charged to it too.
-    var waitingBytes = 0
+    private(set) var waitingBytes = 0
 
-    init(member: ReplicaServer) {
+    init(member: Replica) {
         self.member = member
     }
 
@@ -22,16 +22,25 @@ final class AppliedIndexWaiters {
     /// The limit for the total size of waiting requests. Further requests are rejected, and clients retry them.
     static let waitingBytesMax = 64 << 20
 
+    /// Returns false if the bytes do not fit.
+    func reserve(_ bytes: Int) -> Bool {
+        guard waitingBytes + bytes <= Self.waitingBytesMax else { return false }
+        waitingBytes += bytes
+        return true
+    }
+
+    func release(_ bytes: Int) {
+        invariant(bytes <= waitingBytes, "\(bytes) bytes were released, but only \(waitingBytes) reserved")
+        waitingBytes -= bytes
+    }
+
     /// Calls `serve` with the message once this member has applied every write that any member acknowledged before this call.
     func afterReadIndex(_ message: RawSpan, _ reply: Reply, _ serve: @escaping (RawSpan) -> Void) {
         let bytes = message.byteCount
-        guard waitingBytes + bytes <= Self.waitingBytesMax else {
-            return member.respond(reply, .failure(EtcdError.tooManyRequests))
-        }
-        waitingBytes += bytes
+        guard reserve(bytes) else { return member.respond(reply, .failure(EtcdError.tooManyRequests)) }
         let copy = Bytes(message)
-        member.linearizable { [unowned self] failure in
-            waitingBytes -= bytes
+        member.reads.linearizable { [unowned self] failure in
+            release(bytes)
             if let failure { return member.respond(reply, .failure(failure)) }
             serve(copy.rawSpan)
         }
@@ -48,7 +57,7 @@ final class AppliedIndexWaiters {
 
     /// Fails the call. If the error may result from stale state, this member catches up and calls `again` instead.
     func failOrRetry(_ error: GRPCStatus, _ message: RawSpan, _ reply: Reply, _ isSettled: Bool, again: @escaping (RawSpan) -> Void) {
-        guard !isSettled, !member.canReadLocally, Self.mayBeStale(error) else { return member.respond(reply, .failure(error)) }
+        guard !isSettled, !member.reads.areLocal, Self.mayBeStale(error) else { return member.respond(reply, .failure(error)) }
         afterReadIndex(message, reply, again)
     }
 
@@ -72,9 +81,9 @@ final class TokenAwaitingStream: StreamHandler {
     private var hasEnded = false
     private var isOver = false
 
-    init(_ member: ReplicaServer, _ caller: Caller, _ outlet: any StreamOutlet, _ open: @escaping MethodTable.StreamFactory) {
+    init(_ member: Replica, _ caller: Caller, _ outlet: any StreamOutlet, _ open: @escaping MethodTable.StreamFactory) {
         self.outlet = outlet
-        member.linearizable { [weak self] _ in
+        member.reads.linearizable { [weak self] _ in
             guard let self, !isOver else { return }
             // If the read failed, the token is checked against the local state.
             let stream = open(caller, outlet)

@@ -11,9 +11,9 @@ import StateMachine
 import Transport
 
 final class LeaderForwarder {
-    private let member: ReplicaServer
+    private let member: Replica
 
-    init(member: ReplicaServer) {
+    init(member: Replica) {
         self.member = member
     }
 
@@ -27,7 +27,7 @@ final class LeaderForwarder {
     ) {
         let deadline = deadline ?? member.loop.now + member.settings.requestTimeout
         guard !member.isStopped else { return done(.failure(EtcdError.stopped)) }
-        if member.isLeader { return ifElected() }
+        if member.raft.isLeader { return ifElected() }
         let now = member.loop.now
         guard now < deadline else {
             return done(.failure(member.hasLeader ? EtcdError.timeout : EtcdError.noLeader))
@@ -37,7 +37,7 @@ final class LeaderForwarder {
                 self?.forward(path, body: body, token: token, until: deadline, ifElected: ifElected, done)
             }
         }
-        guard let transport = member.transport, let leader = state.membership[member.leader] else { return again() }
+        guard let transport = member.transport, let leader = state.membership[member.raft.leader] else { return again() }
         var request = PeerRequest(
             leader.peerURLs, path, method: "POST", body: body, contentType: "application/protobuf",
             timeout: min(deadline - now, 1_000_000_000))

@@ -14,12 +14,12 @@ package final class MethodTable {
     package typealias UnaryHandler = (Caller, RawSpan, Reply) -> Void
     package typealias StreamFactory = (Caller, any StreamOutlet) -> any StreamHandler
 
-    private let member: ReplicaServer
+    private let member: Replica
     private let waiters: AppliedIndexWaiters
     package private(set) var unary: [String: UnaryHandler] = [:]
     package private(set) var streams: [String: StreamFactory] = [:]
 
-    init(member: ReplicaServer, waiters: AppliedIndexWaiters) {
+    init(member: Replica, waiters: AppliedIndexWaiters) {
         self.member = member
         self.waiters = waiters
     }
@@ -102,7 +102,7 @@ package final class MethodTable {
             case .administrator: try state.auth.checkAdmin(identity)
             }
             let request = try decodeRequest(Message.self, bytes)
-            if method.freshness == .linearizable, !isSettled, !member.canReadLocally { return waiters.afterReadIndex(bytes, reply, again) }
+            if method.freshness == .linearizable, !isSettled, !member.reads.areLocal { return waiters.afterReadIndex(bytes, reply, again) }
             try method.serve(caller, identity, request, reply)
         } catch { waiters.failOrRetry(error, bytes, reply, isSettled, again: again) }
     }

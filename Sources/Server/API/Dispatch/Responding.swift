@@ -24,18 +24,11 @@ extension StateMachine {
     }
 }
 
-extension ReplicaServer {
+extension Replica {
     func respond(_ reply: Reply, with message: some WireMessage) { respond(reply, .success(message.encoded())) }
 
     /// Runs `body`, and fails the call if it throws.
     func respondingOnError(_ reply: Reply, _ body: () throws(GRPCStatus) -> Void) {
         do throws(GRPCStatus) { try body() } catch { respond(reply, .failure(error)) }
-    }
-
-    /// Refuses a write that would exceed the quota. The first refusal raises the alarm.
-    func checkSpace(_ cost: Int) throws(GRPCStatus) {
-        guard cost > 0, !fitsQuota(for: cost) else { return }
-        raiseNoSpace()
-        throw EtcdError.noSpace
     }
 }

@@ -27,11 +27,12 @@ package protocol StreamOutlet: AnyObject {
 }
 
 extension StreamOutlet {
-    package var chunkBytes: Int { ReplicaServer.largeChunkWeight }
+    package var chunkBytes: Int { 256 << 10 }
 }
 
 /// The transport side of a gRPC stream.
 final class GRPCOutlet: StreamOutlet {
+    // Unowned: it owns the call's handler, which owns this outlet.
     private unowned let server: HTTPServer
     let call: ServerCall
     /// Observes the status with which the server ends the stream.

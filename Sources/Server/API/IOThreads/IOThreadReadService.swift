@@ -23,6 +23,7 @@ final class IOThreadReadService: IOThreadRequestHandler {
 
     let method = "/etcdserverpb.KV/Range"
 
+    // Unowned: it owns this service.
     private unowned let loop: IOLoop
     private let server: HTTPServer
     private let member: MainThreadChannel
@@ -40,11 +41,11 @@ final class IOThreadReadService: IOThreadRequestHandler {
     private var waitingCount = 0
 
     /// Called on the main thread.
-    init(_ replica: ReplicaServer, _ tether: UnsafeWeakBox<ReplicaServer>, times: DurationSampler, _ loop: IOLoop) {
+    init(_ replica: Replica, _ tether: UnsafeWeakBox<Replica>, times: DurationSampler, _ loop: IOLoop) {
         self.loop = loop
         server = loop.server
         member = MainThreadChannel(tether, on: replica.loop.mailbox, from: loop.server.loop)
-        publishedView = replica.publishedViews.add()
+        publishedView = replica.views.add()
         permissionCache = ReadPermissionCache(member)
         header = replica.state.header
         durations = replica.families?.server.rangeDurationSeconds("true")
@@ -73,7 +74,7 @@ final class IOThreadReadService: IOThreadRequestHandler {
         waiting = ([], [])
         member.request { (replica, response: @escaping (GRPCStatus?) -> Void) in
             // Respond after the iteration, when the main thread has published a view with the newly applied entries.
-            replica.linearizable { [loop = replica.loop] failure in loop.afterIteration { response(failure) } }
+            replica.reads.linearizable { [loop = replica.loop] failure in loop.afterIteration { response(failure) } }
         } then: { [unowned self] failure in
             waitingCount -= reads.count
             for (context, message) in reads where server.isOpen(context.call) {

@@ -4,15 +4,15 @@ import Linux
 import Primitives
 import Replica
 
-// Safe: the weak reference is only used on the main thread, and the mutable state only on the I/O thread.
+// Sendable: the weak reference is only used on the main thread, and the mutable state only on the I/O thread.
 final class MainThreadChannel: @unchecked Sendable {
-    private let member: UnsafeWeakBox<ReplicaServer>
+    private let member: UnsafeWeakBox<Replica>
     private let main: EventLoopMailbox
     private let ioThreadMailbox: EventLoopMailbox
     private var completions: [UInt64: (any Sendable) -> Void] = [:]
     private var lastRequestID: UInt64 = 0
 
-    init(_ member: UnsafeWeakBox<ReplicaServer>, on main: EventLoopMailbox, from loop: EventLoop) {
+    init(_ member: UnsafeWeakBox<Replica>, on main: EventLoopMailbox, from loop: EventLoop) {
         self.member = member
         self.main = main
         ioThreadMailbox = loop.mailbox
@@ -20,7 +20,7 @@ final class MainThreadChannel: @unchecked Sendable {
 
     /// Runs `query` on the main thread. It must call its completion exactly once.
     func request<Response: Sendable>(
-        _ query: @escaping @Sendable (ReplicaServer, _ response: @escaping (Response) -> Void) -> Void,
+        _ query: @escaping @Sendable (Replica, _ response: @escaping (Response) -> Void) -> Void,
         then done: @escaping (Response) -> Void
     ) {
         lastRequestID += 1

@@ -51,7 +51,7 @@ final class ReadPermissionCache {
             member.setClock()
             // Errors are ignored here: the client's call was also forwarded to the main thread, which returns the error to it.
             let keys = (try? member.state.identify(caller)).flatMap { member.state.auth.readableKeys($0) }
-            response((CacheEpoch(permissions: member.publishedViews.permissions, second: member.state.clock.unixTime), keys))
+            response((CacheEpoch(permissions: member.views.permissions, second: member.state.clock.unixTime), keys))
         } then: { [unowned self] response in
             if response.0 == validity { readable[credentials] = response.1 }
         }

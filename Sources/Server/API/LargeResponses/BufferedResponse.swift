@@ -7,7 +7,8 @@ import Primitives
 import Replica
 
 final class BufferedResponse: LongRead {
-    private unowned let longReads: LongReadScheduler
+    // Unowned: it owns this read until the read ends.
+    private unowned let longReads: LongReads
     private let reply: Reply
     /// Nil once the response is complete.
     private var chunks: ChunkReader?
@@ -19,7 +20,7 @@ final class BufferedResponse: LongRead {
     var revision: Int64? { chunks?.cursor.revision }
 
     /// `beginning`: the part of the response that is already encoded.
-    init(_ longReads: LongReadScheduler, _ reply: Reply, _ beginning: Bytes, _ rest: ResponseCursor) {
+    init(_ longReads: LongReads, _ reply: Reply, _ beginning: Bytes, _ rest: ResponseCursor) {
         self.longReads = longReads
         self.reply = reply
         bytes = beginning

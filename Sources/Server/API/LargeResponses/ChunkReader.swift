@@ -1,5 +1,5 @@
 // Produces the chunks of a large response in order. The main thread only locates the pairs in the index. Reading them from the store is the
-// dominant cost and may block on the disk, so reader threads (`LongReadScheduler`) do it a few chunks ahead.
+// dominant cost and may block on the disk, so reader threads (`LongReads`) do it a few chunks ahead.
 //
 //     main thread        find 1 | find 2 | find 3, take 1 | find 4, take 2 | ...
 //     "ranges"                read 1   read 3           read 5
@@ -13,7 +13,8 @@ import StateMachine
 
 package final class ChunkReader {
     package let cursor: ResponseCursor
-    private unowned let longReads: LongReadScheduler
+    // Unowned: it owns the read that owns this reader.
+    private unowned let longReads: LongReads
     private weak var owner: (any LongRead)?
     private let aheadMax: Int
     /// Prefetched chunks. A reader thread may still be filling some of them.
@@ -22,14 +23,14 @@ package final class ChunkReader {
     private var spare: Bytes = []
     private var isAwaited = false
 
+    // Sendable: the reader thread owns it until `isRead` is set, and then the main thread.
     private final class Chunk: @unchecked Sendable {
-        // Owned by the reader thread until `isRead` is set, then by the main thread.
         var bytes: Bytes = []
         var isRead = false
     }
 
     /// Compaction preserves the response's revision until `owner` releases this object.
-    package init(_ longReads: LongReadScheduler, _ rest: ResponseCursor, for owner: any LongRead, aheadMax: Int = 3) {
+    package init(_ longReads: LongReads, _ rest: ResponseCursor, for owner: any LongRead, aheadMax: Int = 3) {
         self.longReads = longReads
         self.cursor = rest
         self.owner = owner

@@ -8,7 +8,8 @@ import StateMachine
 import Transport
 
 final class ChunkedResponse: LongRead, LargeResponseSource {
-    private unowned let longReads: LongReadScheduler
+    // Unowned: it owns this read until the read ends.
+    private unowned let longReads: LongReads
     private let call: ServerCall
     /// Nil once the response is complete.
     private var chunks: ChunkReader?
@@ -16,7 +17,7 @@ final class ChunkedResponse: LongRead, LargeResponseSource {
     /// The client has consumed most of what was sent.
     private var isWritable = false
 
-    init(_ longReads: LongReadScheduler, _ call: ServerCall, _ rest: ResponseCursor) {
+    init(_ longReads: LongReads, _ call: ServerCall, _ rest: ResponseCursor) {
         self.longReads = longReads
         self.call = call
         chunks = ChunkReader(longReads, rest, for: self)

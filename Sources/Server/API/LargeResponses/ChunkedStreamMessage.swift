@@ -10,7 +10,8 @@ final class ChunkedStreamMessage: LongRead {
     /// Sending pauses while more than this many bytes are queued for the client.
     private static let queuedMax = 64 << 10
 
-    private unowned let longReads: LongReadScheduler
+    // Unowned: it owns this read until the read ends.
+    private unowned let longReads: LongReads
     private let outlet: any StreamOutlet
     /// The already encoded start of the response; nil once it is sent.
     private var beginning: Bytes?
@@ -20,7 +21,7 @@ final class ChunkedStreamMessage: LongRead {
     private let done: (GRPCStatus) -> Void
 
     init(
-        _ longReads: LongReadScheduler, _ outlet: any StreamOutlet, _ beginning: Bytes, _ rest: ResponseCursor,
+        _ longReads: LongReads, _ outlet: any StreamOutlet, _ beginning: Bytes, _ rest: ResponseCursor,
         _ done: @escaping (GRPCStatus) -> Void
     ) {
         self.longReads = longReads

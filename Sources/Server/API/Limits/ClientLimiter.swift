@@ -10,14 +10,14 @@ import StateMachine
 import Transport
 
 package final class ClientLimiter {
-    private let member: ReplicaServer
+    private let member: Replica
     private let server: HTTPServer
-    private let longReads: LongReadScheduler
+    private let longReads: LongReads
     private var limits: ClientRateBuckets?
     /// Whether any limit is configured.
     let isEnabled: Bool
 
-    init(_ rules: ClientLimitRules, member: ReplicaServer, server: HTTPServer, longReads: LongReadScheduler) {
+    init(_ rules: ClientLimitRules, member: Replica, server: HTTPServer, longReads: LongReads) {
         self.member = member
         self.server = server
         self.longReads = longReads

@@ -11,11 +11,11 @@ import StateMachine
 import Transport
 
 final class AuthService {
-    private let member: ReplicaServer
+    private let member: Replica
     private let hasher: any PasswordHasher
     private let passwords: PasswordQueue
 
-    init(member: ReplicaServer, server: HTTPServer, hasher: any PasswordHasher) {
+    init(member: Replica, server: HTTPServer, hasher: any PasswordHasher) {
         self.member = member
         self.hasher = hasher
         passwords = PasswordQueue(member, server)
@@ -38,11 +38,11 @@ final class AuthService {
         // Any user may read their own record. The permission is checked when the entry is applied.
         methods.add(service + "UserGet", for: .user, AuthUserGetRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
-            member.propose(request, identity: identity, reply)
+            member.proposals.add(request, identity: identity, reply)
         }
         methods.add(service + "RoleGet", for: .user, AuthRoleGetRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
-            member.propose(request, identity: identity, reply)
+            member.proposals.add(request, identity: identity, reply)
         }
         methods.add(service + "AuthStatus", for: .anyone, AuthStatusRequest.self, freshness: .linearizable) {
             [unowned self] (_, _, reply) throws(GRPCStatus) in
@@ -53,13 +53,13 @@ final class AuthService {
         methods.add(service + "RoleGrantPermission", for: .administrator, AuthRoleGrantPermissionRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             try RequestChecks.roleGrantPermission(request)
-            member.propose(request, identity: identity, reply)
+            member.proposals.add(request, identity: identity, reply)
         }
         addPasswordChanges(service, in: methods)
         methods.add(service + "Authenticate", AuthenticateRequest.self) {
             [unowned self] (caller, request, reply) throws(GRPCStatus) in
             // Catch up first, because the user may just have been added, or authentication enabled, through another member.
-            member.linearizable { [unowned self] failure in
+            member.reads.linearizable { [unowned self] failure in
                 if let failure { return member.respond(reply, .failure(failure)) }
                 guard state.auth.isEnabled else { return member.respond(reply, .failure(EtcdError.authNotEnabled)) }
                 authenticate(request, caller, reply, attempt: 0)
@@ -70,7 +70,7 @@ final class AuthService {
     /// Registers an administrator's request that only has to be replicated.
     private func addReplicated<Request: ProposableRequest>(_ method: String, _ type: Request.Type, in methods: MethodTable) {
         methods.add(method, for: .administrator, type) { [unowned self] (identity, request, reply) throws(GRPCStatus) in
-            member.propose(request, identity: identity, reply)
+            member.proposals.add(request, identity: identity, reply)
         }
     }
 
@@ -81,14 +81,14 @@ final class AuthService {
             var request = request
             if request.options?.noPassword == true || request.name.isEmpty {
                 request.password = ""
-                return member.propose(request, identity: identity, reply)
+                return member.proposals.add(request, identity: identity, reply)
             }
             try RequestChecks.password(request.password)
-            guard membersAcceptHashedPasswords else { return member.propose(request, identity: identity, reply) }
+            guard membersAcceptHashedPasswords else { return member.proposals.add(request, identity: identity, reply) }
             withHash(of: request.password, caller, reply) { [unowned self] hashed in
                 request.hashedPassword = hashed
                 request.password = ""
-                member.propose(request, identity: identity, reply)
+                member.proposals.add(request, identity: identity, reply)
             }
         }
         methods.add(service + "UserChangePassword", AuthUserChangePasswordRequest.self) {
@@ -96,14 +96,14 @@ final class AuthService {
             let identity = try state.requireAdmin(caller)
             var request = request
             if request.password.isEmpty && !request.hashedPassword.isEmpty {
-                return member.propose(request, identity: identity, reply)
+                return member.proposals.add(request, identity: identity, reply)
             }
             try RequestChecks.password(request.password)
-            guard membersAcceptHashedPasswords else { return member.propose(request, identity: identity, reply) }
+            guard membersAcceptHashedPasswords else { return member.proposals.add(request, identity: identity, reply) }
             withHash(of: request.password, caller, reply) { [unowned self] hashed in
                 request.hashedPassword = hashed
                 request.password = ""
-                member.propose(request, identity: identity, reply)
+                member.proposals.add(request, identity: identity, reply)
             }
         }
     }
@@ -135,7 +135,7 @@ final class AuthService {
             }
             var random = SystemRandomNumberGenerator()
             let prefix = SimpleTokens.makePrefix(using: &random)
-            member.propose(InternalAuthenticateRequest(name: request.name, simpleToken: prefix), reply)
+            member.proposals.add(InternalAuthenticateRequest(name: request.name, simpleToken: prefix), reply)
         }
     }
 }

@@ -2,7 +2,6 @@
 // cost the main thread no more than one watch event.
 
 import GRPC
-import LMDB
 import Linux
 import MVCC
 import Primitives
@@ -11,10 +10,10 @@ import Replica
 import StateMachine
 
 final class ChangeFeedService {
-    private let member: ReplicaServer
+    private let member: Replica
     private let scans: Worker
 
-    init(member: ReplicaServer, scans: Worker) {
+    init(member: Replica, scans: Worker) {
         self.member = member
         self.scans = scans
     }
@@ -38,11 +37,13 @@ final class ChangeFeedService {
             }
         }
         methods.add(RPC.Changes.readState.path, for: .administrator, CoveyPB.StateRequest.self) { [unowned self] (_, _, reply) in
-            member.linearizable { [weak self] failure in
+            member.reads.linearizable { [weak self] failure in
                 guard let self else { return }
                 if let failure { return member.respond(reply, .failure(failure)) }
                 let (revision, index, term) = (state.kv.currentRevision, state.appliedIndex, state.appliedTerm)
-                member.whenStored { [weak self] in self?.sendState(reply, atLeast: revision, index: index, term: term) }
+                member.respondingOnError(reply) { () throws(GRPCStatus) in
+                    try member.storeWriter.whenStored { [weak self] in self?.sendState(reply, atLeast: revision, index: index, term: term) }
+                }
             }
         }
     }
@@ -57,7 +58,8 @@ final class ChangeFeedService {
         scans.run(member.loop, read) { [weak self] body in self?.member.respond(reply, .success(body)) }
     }
 
-    private static func changes(_ request: CoveyPB.ChangesRequest, _ store: LMDBStore, _ current: Int64, _ cluster: UInt64) -> Bytes {
+    private static func changes(_ request: CoveyPB.ChangesRequest, _ store: any ReplicaStore, _ current: Int64, _ cluster: UInt64) -> Bytes
+    {
         let found = ChangeHistoryChunk(from: request.firstRevision, store.view(), bytesMax: changesBytesMax)
         return CoveyPB.ChangesResponse(
             lastRevision: found.last, more: found.isMore, compactRevision: found.compacted, currentRevision: current,

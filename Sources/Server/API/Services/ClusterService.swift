@@ -11,11 +11,11 @@ import StateMachine
 import Transport
 
 package final class ClusterService {
-    private let member: ReplicaServer
+    private let member: Replica
     private let waiters: AppliedIndexWaiters
     private let forwarder: LeaderForwarder
 
-    init(member: ReplicaServer, waiters: AppliedIndexWaiters, forwarder: LeaderForwarder) {
+    init(member: Replica, waiters: AppliedIndexWaiters, forwarder: LeaderForwarder) {
         self.member = member
         self.waiters = waiters
         self.forwarder = forwarder
@@ -25,7 +25,7 @@ package final class ClusterService {
 
     func register(in methods: MethodTable) {
         methods.add("/etcdserverpb.Cluster/MemberList") { [unowned self] caller, message, reply in
-            listMembers(caller, message, reply, isSettled: member.canReadLocally)
+            listMembers(caller, message, reply, isSettled: member.reads.areLocal)
         }
         methods.add("/etcdserverpb.Cluster/MemberAdd", for: .administrator, MemberAddRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
@@ -114,7 +114,7 @@ package final class ClusterService {
     /// Only the leader knows a learner's progress, so other members forward the promotion to it. An etcd leader authorizes the caller
     /// again, and needs `token` for that.
     package func promote(_ id: MemberID, token: String? = nil, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
-        guard member.isLeader else {
+        guard member.raft.isLeader else {
             let locally = { [unowned self] in promote(id, done) }
             return forwarder.forward("/members/promote/\(id.rawValue)", body: [], token: token, ifElected: locally) { response in
                 switch response {
@@ -127,7 +127,7 @@ package final class ClusterService {
         do throws(GRPCStatus) {
             let change = Membership.Change.promote(id)
             try state.membership.check(change)
-            guard member.isInSync(id) == true else {
+            guard member.leadership.isInSync(id) else {
                 member.families?.server.learnerPromoteFailures("LearnerNotReady").increment()
                 throw EtcdError.learnerNotReady
             }
@@ -155,22 +155,16 @@ package final class ClusterService {
     private func check(_ change: Membership.Change) throws(GRPCStatus) {
         try state.membership.check(change)
         if member.settings.strictReconfiguration {
-            try state.membership.checkReconfiguration(change) { member.connectivity($0) }
+            try state.membership.checkReconfiguration(change) { member.leadership.connectivity($0) }
         }
     }
 
     /// Transfers leadership away from a member that is about to be removed. Peers ignore a removed member, so otherwise proposals would be
     /// lost and writes would stall for an election timeout.
     private func transferLeadershipAway(_ id: MemberID, _ then: @escaping () -> Void) {
-        guard member.leader == id, let successor = member.successor(of: id) else { return then() }
-        member.transferLeadership(to: successor)
-        let deadline = member.loop.now + member.settings.electionTimeout
-        func poll() {
-            let isHandedOver = member.leader != id && member.leadershipIsSettled
-            guard !isHandedOver, member.loop.now < deadline, !member.isStopped else { return then() }
-            member.loop.schedule(after: 5_000_000, poll)
-        }
-        poll()
+        guard member.raft.leader == id, let successor = member.leadership.successor(of: id) else { return then() }
+        let isHandedOver = { [member] in member.raft.leader != id && member.leadership.isSettled }
+        member.leadership.transfer(to: successor, timeout: member.settings.electionTimeout, until: isHandedOver) { _ in then() }
     }
 
     private func propose(
@@ -178,17 +172,14 @@ package final class ClusterService {
     ) throws(GRPCStatus) {
         try check(change)
         let entry = change.entry(isLearner: state.membership[change.id]?.isLearner ?? false)
-        var message = RaftPB.ConfChange()
         let removesSelf = change == .remove(member.identity.member)
-        message.id = member.registerID(
-            .body { [unowned self] result in
-                // This member may learn of its removal from its peers before it applies the entry. The request has then succeeded.
-                let result = removesSelf && member.isRemovedFromCluster ? .success([]) : result
-                member.respond(reply, result.map { _ in done() })
-            })
-        message.type = .init(rawValue: entry.kind)
-        message.nodeId = change.id.rawValue
-        message.context = entry.context
-        member.propose(message)
+        let applied = Reply.body { [unowned self] result in
+            // This member may learn of its removal from its peers before it applies the entry. The request has then succeeded.
+            let result = removesSelf && member.isRemovedFromCluster ? .success([]) : result
+            member.respond(reply, result.map { _ in done() })
+        }
+        member.proposals.add(.confChange, applied) {
+            RaftPB.ConfChange(id: $0, type: .init(rawValue: entry.kind), nodeId: change.id.rawValue, context: entry.context).encoded()
+        }
     }
 }

@@ -9,11 +9,11 @@ import StateMachine
 import Transport
 
 final class ElectionService {
-    let member: ReplicaServer
+    let member: Replica
     let server: HTTPServer
     let client: InProcessClient
 
-    init(member: ReplicaServer, server: HTTPServer, client: InProcessClient) {
+    init(member: Replica, server: HTTPServer, client: InProcessClient) {
         self.member = member
         self.server = server
         self.client = client

@@ -8,11 +8,11 @@ import StateMachine
 import Transport
 
 package final class HealthCheckService {
-    private let member: ReplicaServer
+    private let member: Replica
     private(set) var isServing = true
     fileprivate var streams: [HealthWatchStream] = []
 
-    init(member: ReplicaServer) {
+    init(member: Replica) {
         self.member = member
     }
 

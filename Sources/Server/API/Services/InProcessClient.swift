@@ -8,12 +8,12 @@ import Replica
 import StateMachine
 
 final class InProcessClient {
-    let member: ReplicaServer
+    let member: Replica
     let watches: WatchService
     private let methods: MethodTable
     private let leases: LeaseService
 
-    init(member: ReplicaServer, watches: WatchService, methods: MethodTable, leases: LeaseService) {
+    init(member: Replica, watches: WatchService, methods: MethodTable, leases: LeaseService) {
         self.member = member
         self.watches = watches
         self.methods = methods

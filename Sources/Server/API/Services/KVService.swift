@@ -12,9 +12,9 @@ import Telemetry
 import Transport
 
 package final class KVService {
-    let member: ReplicaServer
+    let member: Replica
     let waiters: AppliedIndexWaiters
-    let longReads: LongReadScheduler
+    let longReads: LongReads
     let limiter: ClientLimiter
     private let server: HTTPServer
     private let quotas: QuotaService
@@ -22,7 +22,7 @@ package final class KVService {
     package var rangeTimes = DurationSampler()
 
     init(
-        member: ReplicaServer, waiters: AppliedIndexWaiters, longReads: LongReadScheduler, limiter: ClientLimiter, server: HTTPServer,
+        member: Replica, waiters: AppliedIndexWaiters, longReads: LongReads, limiter: ClientLimiter, server: HTTPServer,
         quotas: QuotaService
     ) {
         self.member = member
@@ -42,17 +42,27 @@ package final class KVService {
         methods.add("/etcdserverpb.KV/Txn") { [unowned self] caller, message, reply in txn(caller, message, reply) }
         methods.add("/etcdserverpb.KV/Compact", for: .administrator, CompactionRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
-            member.propose(request, identity: identity, compactsTo: request.physical ? request.revision : 0, reply)
+            member.proposals.add(request, identity: identity, request.physical ? afterCompaction(reply) : reply)
         }
         methods.add(stream: "/etcdserverpb.KV/RangeStream") { [unowned self] caller, outlet in
             RangeStream(member, longReads, limiter, caller, outlet)
         }
     }
 
+    /// A physical compaction responds only after its deletions have been committed to the store.
+    private func afterCompaction(_ reply: Reply) -> Reply {
+        .body { [member] result in
+            member.respondingOnError(reply) { () throws(GRPCStatus) in
+                let response = try result.get()
+                try member.maintenance.whenCompacted { [unowned member] in member.respond(reply, .success(response)) }
+            }
+        }
+    }
+
     private func undecodable(_ error: WireError) -> GRPCStatus { EtcdError.undecodableRequest("\(error)") }
 
     private func range(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
-        if member.canReadLocally { return rangeNow(caller, message, reply) }
+        if member.reads.areLocal { return rangeNow(caller, message, reply) }
         member.respondingOnError(reply) { () throws(GRPCStatus) in
             let isSerializable: Bool
             do {
@@ -69,9 +79,18 @@ package final class KVService {
         }
     }
 
+    /// A large range is postponed if this loop iteration has used up its budget for them. A put therefore waits for at most one, however
+    /// many clients send them. Small ranges are cheaper to serve than to postpone.
     private func rangeNow(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
-        if longReads.isBudgetExhausted, let page = DeferredRange(self, caller, message, reply) { return longReads.resume(page) }
-        serveRangeNow(caller, message, reply)
+        guard longReads.isBudgetExhausted, let call = reply.call, state.keysVisited(byRange: message) >= 64,
+            waiters.reserve(message.byteCount)
+        else { return serveRangeNow(caller, message, reply) }
+        let copy = Bytes(message)
+        member.scheduler.resume(connection: call.connection) { [unowned self] in
+            waiters.release(copy.count)
+            serveRangeNow(caller, copy.rawSpan, reply)
+            return false
+        }
     }
 
     func serveRangeNow(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
@@ -90,7 +109,7 @@ package final class KVService {
                 var output: Bytes = []
                 guard let rest = try make(&output) else { return member.respond(reply, .success(output)) }
                 try limiter.admitLargeRead(caller)
-                reply.began(member.accessLog, responseBytes: output.count, nil)
+                reply.began(member.responder.accessLog, responseBytes: output.count, nil)
                 longReads.send(reply, output, rest)
             }
         }
@@ -112,7 +131,7 @@ package final class KVService {
         if isLarge { longReads.countServed(bytes) }
         if let rest { longReads.begin(ChunkedResponse(longReads, call, rest)) }
         if case .call = reply { return }
-        reply.began(member.accessLog, responseBytes: bytes, isWanted ? failure : GRPCStatus(.cancelled, "context canceled"))
+        reply.began(member.responder.accessLog, responseBytes: bytes, isWanted ? failure : GRPCStatus(.cancelled, "context canceled"))
     }
 
     /// Whether an encoded RangeRequest has a `range_end`. A cheap heuristic: it returns false unless that field directly follows a short
@@ -160,11 +179,13 @@ package final class KVService {
             let put = try CheckedPut(message)
             let identity = try state.identify(caller)
             try state.auth.check(identity, .write, key: put.request.key, rangeEnd: message.extracting(first: 0))
-            try member.checkSpace(QuotaCost.put(keyBytes: put.request.key.byteCount, valueBytes: put.request.value.byteCount))
-            if !member.quotas.isEmpty, let reservedReply = try quotas.reserve(member.quotas.growth(ofPut: put.request, state.kv), reply) {
-                return member.propose(put.checked, identity: identity, reservedReply)
+            try member.space.check(QuotaCost.put(keyBytes: put.request.key.byteCount, valueBytes: put.request.value.byteCount))
+            if !member.applier.quotas.isEmpty,
+                let reservedReply = try quotas.reserve(member.applier.quotas.growth(ofPut: put.request, state.kv), reply)
+            {
+                return member.proposals.add(put.checked, identity: identity, reservedReply)
             }
-            member.propose(put.checked, identity: identity, reply)
+            member.proposals.add(put.checked, identity: identity, reply)
         } catch {
             waiters.failOrRetry(error, message, reply, isSettled) { [unowned self] in put(caller, $0, reply, isSettled: true) }
         }
@@ -175,7 +196,7 @@ package final class KVService {
             let delete = try CheckedDelete(message)
             let identity = try state.identify(caller)
             try state.authoriseDeleteRange(delete.request, identity)
-            member.propose(delete.checked, identity: identity, reply)
+            member.proposals.add(delete.checked, identity: identity, reply)
         } catch {
             waiters.failOrRetry(error, message, reply, isSettled) { [unowned self] in deleteRange(caller, $0, reply, isSettled: true) }
         }
@@ -192,19 +213,22 @@ package final class KVService {
             }
             let identity = try state.identify(caller)
             let facts = read.facts
-            if facts.isReadOnly, !isSettled, !member.canReadLocally, !facts.isSerializable {
+            if facts.isReadOnly, !isSettled, !member.reads.areLocal, !facts.isSerializable {
                 try state.authoriseTxn(message, identity, atApply: false)
                 return waiters.afterReadIndex(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
             }
             if facts.comparesRanges, facts.isReadOnly || facts.readsHistory, compares == nil,
-                state.keysVisited(byTxn: message) >= IncrementalApply.keysMin
+                state.keysVisited(byTxn: message) >= member.settings.incrementalKeysMin
             {
                 try state.authoriseTxn(message, identity, atApply: false)
-                let work = try TxnCompareJob(member, waiters, reply.call ?? caller.call, message) {
-                    [unowned self] message, compares in
-                    txn(caller, message, reply, isSettled: isSettled, compares: compares)
+                guard waiters.reserve(message.byteCount) else { throw EtcdError.tooManyRequests }
+                let copy = Bytes(message), compares = IncrementalCompareEvaluator(copy)
+                return member.scheduler.resume(connection: (reply.call ?? caller.call)?.connection ?? -1) { [unowned self] in
+                    guard compares.step(state.kv, budget: member.settings.keysPerStep) else { return true }
+                    waiters.release(copy.count)
+                    txn(caller, copy.rawSpan, reply, isSettled: isSettled, compares: compares)
+                    return false
                 }
-                return longReads.resume(work)
             }
             if facts.isReadOnly {
                 return self.read(caller, reply, isLarge: false) { (output) throws(GRPCStatus) in
@@ -212,18 +236,20 @@ package final class KVService {
                 }
             }
             try state.checkTxnProposal(message, identity, facts, compares: compares)
-            try member.checkSpace(read.facts.cost)
+            try member.space.check(read.facts.cost)
             // Under a NOSPACE alarm, do not propose a txn that puts. etcd before 3.5.33, 3.6.14 and 3.7.1 would apply a nested put that all
             // other members reject.
             if facts.cost > 0, state.alarms.isOutOfSpace, !state.alarms.isCorrupt {
-                if isSettled || member.canReadLocally { throw EtcdError.noSpace }
+                if isSettled || member.reads.areLocal { throw EtcdError.noSpace }
                 // Catch up and retry, because the alarm may have been disarmed through another member.
                 return waiters.afterReadIndex(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
             }
-            if !member.quotas.isEmpty, let reservedReply = try quotas.reserve(member.quotas.growth(ofTxn: message, state.kv), reply) {
-                return member.propose(read.checked, identity: identity, reservedReply)
+            if !member.applier.quotas.isEmpty,
+                let reservedReply = try quotas.reserve(member.applier.quotas.growth(ofTxn: message, state.kv), reply)
+            {
+                return member.proposals.add(read.checked, identity: identity, reservedReply)
             }
-            member.propose(read.checked, identity: identity, reply)
+            member.proposals.add(read.checked, identity: identity, reply)
         } catch {
             waiters.failOrRetry(error, message, reply, isSettled) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
         }

@@ -12,15 +12,15 @@ import StateMachine
 import Transport
 
 package final class LeaseService {
-    let member: ReplicaServer
+    let member: Replica
     let forwarder: LeaderForwarder
-    let longReads: LongReadScheduler
+    let longReads: LongReads
     let limiter: ClientLimiter
     private let waiters: AppliedIndexWaiters
     private let scans: Worker
 
     init(
-        member: ReplicaServer, forwarder: LeaderForwarder, longReads: LongReadScheduler, limiter: ClientLimiter,
+        member: Replica, forwarder: LeaderForwarder, longReads: LongReads, limiter: ClientLimiter,
         waiters: AppliedIndexWaiters,
         scans: Worker
     ) {
@@ -37,15 +37,15 @@ package final class LeaseService {
     func register(in methods: MethodTable) {
         methods.add("/etcdserverpb.Lease/LeaseGrant", for: .user, LeaseGrantRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
-            try member.checkSpace(QuotaCost.leaseGrant)
+            try member.space.check(QuotaCost.leaseGrant)
             var request = request
             if request.id == 0 { request.id = freshLeaseID() }
-            member.propose(request, identity: identity, reply)
+            member.proposals.add(request, identity: identity, reply)
         }
         methods.add("/etcdserverpb.Lease/LeaseRevoke", for: .user, LeaseRevokeRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             try state.authoriseLeaseRevoke(LeaseID(request.id), identity)
-            member.propose(request, identity: identity, reply)
+            member.proposals.add(request, identity: identity, reply)
         }
         methods.add("/etcdserverpb.Lease/LeaseTimeToLive") { [unowned self] caller, message, reply in
             member.respondingOnError(reply) { () throws(GRPCStatus) in
@@ -58,7 +58,7 @@ package final class LeaseService {
         methods.add("/etcdserverpb.Lease/LeaseLeases", for: .user, LeaseLeasesRequest.self, freshness: .linearizable) {
             [unowned self] (identity, _, reply) throws(GRPCStatus) in
             let readable = try state.auth.restriction(identity, .read)
-            member.betweenEntries { [unowned self] in
+            try member.applier.betweenEntries { [unowned self] in
                 let (header, listing) = (state.responseHeader, state.lessor.listing)
                 list(state.lessor.count) { () throws(GRPCStatus) in
                     let leases = try listing.ids(forReaderOf: readable).map { LeaseStatus(id: $0.rawValue) }
@@ -92,11 +92,12 @@ package final class LeaseService {
     ) {
         guard count > Self.listedAtOnceMax else { return done(Result(catching: make)) }
         // Lists may use only half of the budget; the remainder is reserved for waiting reads.
-        guard waiters.waitingBytes < AppliedIndexWaiters.waitingBytesMax / 2 else { return done(.failure(EtcdError.tooManyRequests)) }
         let bytes = min(16 * count, AppliedIndexWaiters.waitingBytesMax / 4)
-        waiters.waitingBytes += bytes
+        guard waiters.waitingBytes < AppliedIndexWaiters.waitingBytesMax / 2, waiters.reserve(bytes) else {
+            return done(.failure(EtcdError.tooManyRequests))
+        }
         scans.run(member.loop, { Result(catching: make) }) { [waiters] response in
-            waiters.waitingBytes -= bytes
+            waiters.release(bytes)
             done(response)
         }
     }
@@ -119,14 +120,13 @@ package final class LeaseService {
     func renewIfPermitted(_ lease: LeaseID, _ identity: AuthIdentity) {
         guard lease != .none else { return }
         do throws(GRPCStatus) { try state.authoriseLeaseRenewal(lease, identity) } catch { return }
-        if member.isLeader { _ = member.renew(lease) } else { forwardRenewal(lease, ifElected: {}) { _ in } }
+        if member.raft.isLeader { _ = member.leases.renew(lease) } else { forwardRenewal(lease, ifElected: {}) { _ in } }
     }
 
     /// Returns a positive id that is not in use.
     func freshLeaseID() -> Int64 {
-        var random = SystemRandomNumberGenerator()
         while true {
-            let id = Int64(random.next() >> 1)
+            let id = Int64(member.loop.randomNumber() >> 1)
             if id != 0 && !state.lessor.contains(LeaseID(id)) { return id }
         }
     }
@@ -162,11 +162,11 @@ final class LeaseKeepAliveStream: StreamHandler {
             if service.member.state.auth.isEnabled {
                 try service.member.state.authoriseLeaseRenewal(id, try service.member.state.identify(caller))
             }
-            if waiting.isEmpty, service.member.canReadLocally, case .renewed(let ttl, _) = service.member.renew(id) {
+            if waiting.isEmpty, service.member.reads.areLocal, case .renewed(let ttl, _) = service.member.leases.renew(id) {
                 return respond(id, ttl)
             }
             guard waiting.count < Self.waitingMax else { throw EtcdError.tooManyRequests }
-            service.member.extend(id)
+            service.member.leases.extend(id)
             waiting.append(id)
             if !isBusy { resume() }
         } catch let error as GRPCStatus { end(error) } catch { end(EtcdError.undecodableRequest("\(error)")) }
@@ -175,17 +175,19 @@ final class LeaseKeepAliveStream: StreamHandler {
     private func resume() {
         isBusy = !waiting.isEmpty
         guard !isOver, let first = waiting.first else { return hasEnded ? end(.ok) : () }
-        guard service.member.isLeader else { return forward(first) }
+        guard service.member.raft.isLeader else { return forward(first) }
         let count = waiting.count
-        service.member.linearizableAcrossElections { [weak self] failure in
+        if service.member.settings.plantedDefect == .renewsWithoutRead { return renewAsLeader(count) }
+        service.member.reads.linearizableAcrossElections { [weak self] failure in
             if let failure { self?.end(failure) } else { self?.renewAsLeader(count) }
         }
     }
 
     /// Renews the first `count` waiting leases: those requested before the linearizable read began.
     private func renewAsLeader(_ count: Int) {
+        invariant(isBusy && count <= waiting.count, "renewals were answered while their read was pending")
         for id in Array(waiting.prefix(count)) where !isOver {
-            switch service.member.renew(id) {
+            switch service.member.leases.renew(id) {
             case .renewed(let ttl, _): respond(id, ttl)
             case .unknown: respond(id, 0)
             case .notLeader, .expiring:

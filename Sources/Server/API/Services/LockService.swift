@@ -8,11 +8,11 @@ import StateMachine
 import Transport
 
 final class LockService {
-    private let member: ReplicaServer
+    private let member: Replica
     private let server: HTTPServer
     private let client: InProcessClient
 
-    init(member: ReplicaServer, server: HTTPServer, client: InProcessClient) {
+    init(member: Replica, server: HTTPServer, client: InProcessClient) {
         self.member = member
         self.server = server
         self.client = client

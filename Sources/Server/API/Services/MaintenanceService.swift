@@ -2,7 +2,6 @@
 
 import Compatibility
 import GRPC
-import LMDB
 import Linux
 import MVCC
 import Primitives
@@ -13,10 +12,12 @@ import Telemetry
 import Transport
 
 package final class MaintenanceService {
-    private let member: ReplicaServer
+    private let member: Replica
     private let scans: Worker
+    private var hashCount = 0
+    private static let hashesMax = 1_000
 
-    init(member: ReplicaServer, scans: Worker) {
+    init(member: Replica, scans: Worker) {
         self.member = member
         self.scans = scans
     }
@@ -29,7 +30,7 @@ package final class MaintenanceService {
             if request.action != .get { try state.auth.checkAdmin(identity) }
             // An alarm request without a member and a type has no effect in any release, and would crash a 3.4 member.
             guard request.isValidOperation else { return member.respond(reply, with: AlarmResponse(header: state.responseHeader)) }
-            member.propose(request, identity: identity, reply)
+            member.proposals.add(request, identity: identity, reply)
         }
         methods.add("/etcdserverpb.Maintenance/Status", for: .user, StatusRequest.self) {
             [unowned self] (_, _, reply) throws(GRPCStatus) in
@@ -37,7 +38,7 @@ package final class MaintenanceService {
         }
         methods.add("/etcdserverpb.Maintenance/Defragment", for: .administrator, DefragmentRequest.self) {
             [unowned self] (_, _, reply) throws(GRPCStatus) in
-            member.defragment { [unowned self] error in
+            member.maintenance.defragment { [unowned self] error in
                 member.respond(reply, error.map { .failure(GRPCStatus(.unknown, "\($0)")) } ?? .success(DefragmentResponse().encoded()))
             }
         }
@@ -60,12 +61,14 @@ package final class MaintenanceService {
         }
         methods.add("/etcdserverpb.Maintenance/MoveLeader", for: .administrator, MoveLeaderRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
-            guard member.isLeader else { throw EtcdError.notLeader }
+            guard member.raft.isLeader else { throw EtcdError.notLeader }
             guard let target = state.membership[MemberID(request.targetID)], !target.isLearner else {
                 throw EtcdError.badLeaderTransferee
             }
-            moveLeader(to: target.id) { [unowned self] result in
-                member.respond(reply, result.map { MoveLeaderResponse().encoded() })
+            guard target.id != member.identity.member else { return member.respond(reply, with: MoveLeaderResponse()) }
+            let member = member
+            member.leadership.transfer(to: target.id, timeout: member.settings.requestTimeout, until: { member.raft.leader == target.id }) {
+                member.respond(reply, $0 ? .success(MoveLeaderResponse().encoded()) : .failure(EtcdError.timeoutLeaderTransfer))
             }
         }
         methods.add("/etcdserverpb.Maintenance/Downgrade", for: .administrator, DowngradeRequest.self, freshness: .linearizable) {
@@ -93,10 +96,10 @@ package final class MaintenanceService {
         response.version = member.serverVersion
         response.dbSize = Int64(member.store.allocatedBytes)
         response.dbSizeInUse = Int64(member.store.usedBytes)
-        response.leader = member.leader.rawValue
-        response.isLearner = member.isLearner
-        response.raftIndex = member.committed
-        response.raftTerm = member.term
+        response.leader = member.raft.leader.rawValue
+        response.isLearner = member.raft.isLearner
+        response.raftIndex = member.raft.commitIndex
+        response.raftTerm = member.raft.term
         response.raftAppliedIndex = state.appliedIndex
         response.errors =
             (member.hasLeader ? [] : [EtcdError.noLeader.message])
@@ -112,19 +115,6 @@ package final class MaintenanceService {
         return response
     }
 
-    /// Transfers leadership, and waits until `target` is the leader.
-    private func moveLeader(to target: MemberID, _ done: @escaping (Result<Void, GRPCStatus>) -> Void) {
-        guard target != member.identity.member else { return done(.success(())) }
-        let deadline = member.loop.now + member.settings.requestTimeout
-        member.transferLeadership(to: target)
-        func poll() {
-            if member.leader == target { return done(.success(())) }
-            guard member.loop.now < deadline, !member.isStopped else { return done(.failure(EtcdError.timeoutLeaderTransfer)) }
-            member.loop.schedule(after: member.settings.heartbeat / 2, poll)
-        }
-        poll()
-    }
-
     /// Hashes the store incrementally, so that a large store does not block other calls.
     private func hash(_ revision: Int64, _ times: Histogram?, _ reply: Reply, _ done: @escaping (StoreHash) -> Bytes) {
         let began = Linux.Clock.monotonic()
@@ -137,25 +127,23 @@ package final class MaintenanceService {
     package func hash(_ revision: Int64, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void) {
         // A hash computed by a compaction remains valid for its revision, even after later compactions.
         if let remembered = state.kv.compactionHash(revision) { return done(.success(remembered)) }
-        do throws(KeyValueError) {
-            continueHash(try state.kv.beginHash(revision), state.kv, done)
-        } catch { done(.failure(GRPCStatus(error))) }
-    }
-
-    private func continueHash(
-        _ job: HashKVJob, _ kv: KeyValueStore, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void
-    ) {
-        // A snapshot may have replaced the store in the meantime.
-        guard kv === state.kv else { return done(.failure(EtcdError.timeout)) }
-        var job = job
-        do throws(KeyValueError) {
-            if let result = try kv.hashStep(&job, budget: 2_000) {
-                done(.success(result))
-            } else {
-                let next = job
-                member.loop.schedule(after: 0) { [weak self] in self?.continueHash(next, kv, done) }
-            }
-        } catch { done(.failure(GRPCStatus(error))) }
+        guard hashCount < Self.hashesMax else { return done(.failure(EtcdError.tooManyRequests)) }
+        let kv = state.kv
+        var job: HashKVJob
+        do throws(KeyValueError) { job = try kv.beginHash(revision) } catch { return done(.failure(GRPCStatus(error))) }
+        hashCount += 1
+        member.scheduler.resume(connection: -1) { [unowned self] in
+            do throws(KeyValueError) {
+                // A snapshot may have replaced the store in the meantime.
+                guard
+                    let result = kv === state.kv
+                        ? try kv.hashStep(&job, budget: member.settings.keysPerStep).map(Result.success) : .failure(EtcdError.timeout)
+                else { return true }
+                done(result)
+            } catch { done(.failure(GRPCStatus(error))) }
+            hashCount -= 1
+            return false
+        }
     }
 
     private func downgrade(_ request: DowngradeRequest, _ reply: Reply) throws(GRPCStatus) {
@@ -186,6 +174,6 @@ package final class MaintenanceService {
         var request = MembershipPB.DowngradeInfoSetRequest()
         request.enabled = enabled
         request.ver = target
-        member.propose(request, .body { [unowned self] result in member.respond(reply, result.map { _ in response.encoded() }) })
+        member.proposals.add(request, .body { [unowned self] result in member.respond(reply, result.map { _ in response.encoded() }) })
     }
 }

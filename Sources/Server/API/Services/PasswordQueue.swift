@@ -18,13 +18,13 @@ final class PasswordQueue {
     /// The queue's capacity. A single client may fill it as long as no other client has a job queued.
     private static let waitingMax = 1_000
 
-    private unowned let member: ReplicaServer
-    private unowned let server: HTTPServer
+    private let member: Replica
+    private let server: HTTPServer
     private let worker = Worker(name: "passwords")
     private var waiting = FairQueue<Job>(countMax: PasswordQueue.waitingMax)
     private var isBusy = false
 
-    init(_ member: ReplicaServer, _ server: HTTPServer) {
+    init(_ member: Replica, _ server: HTTPServer) {
         self.member = member
         self.server = server
     }

@@ -9,9 +9,9 @@ import StateMachine
 import Telemetry
 
 final class QuotaService {
-    private let member: ReplicaServer
+    private let member: Replica
 
-    init(member: ReplicaServer) {
+    init(member: Replica) {
         self.member = member
     }
 
@@ -21,7 +21,7 @@ final class QuotaService {
         methods.add(RPC.Quotas.list.path, for: .user, CoveyPB.QuotasRequest.self, freshness: .linearizable) {
             [unowned self] (identity, _, reply) throws(GRPCStatus) in
             // A user only sees the quotas of prefixes that they may read.
-            let seen = member.quotas.quotas.filter { quota in
+            let seen = member.applier.quotas.quotas.filter { quota in
                 do throws(GRPCStatus) {
                     try state.auth.check(identity, .read, key: quota.prefix, rangeEnd: rangeEnd(ofPrefix: quota.prefix))
                 } catch { return false }
@@ -31,7 +31,7 @@ final class QuotaService {
                 reply,
                 with: CoveyPB.QuotasResponse(
                     quotas: seen.map { CoveyPB.Quota(prefix: $0.prefix, limit: Int64($0.limit), used: Int64($0.used)) },
-                    ignored: state.auth.allowsEverything(identity, .read) ? member.quotas.ignored : []))
+                    ignored: state.auth.allowsEverything(identity, .read) ? member.applier.quotas.ignored : []))
         }
     }
 
@@ -39,15 +39,15 @@ final class QuotaService {
     /// quota.
     func reserve(_ growth: PrefixQuotas.UsageIncrease, _ reply: Reply) throws(GRPCStatus) -> Reply? {
         if growth.isEmpty { return nil }
-        if let full = member.quotas.exceededQuota(growth) {
+        if let full = member.applier.quotas.exceededQuota(growth) {
             // Uses a status code that clients do not retry.
             throw GRPCStatus(
                 .failedPrecondition,
                 "covey: quota exceeded: keys below \(AccessLogKeyEscaping.text(full.prefix)) take \(full.used) of \(full.limit) bytes; "
                     + "delete some, or see: covey quota set")
         }
-        member.quotas.reserve(growth)
-        return .intercepted(QuotaReservation(member.quotas, growth, reply))
+        member.applier.quotas.reserve(growth)
+        return .intercepted(QuotaReservation(member.applier.quotas, growth, reply))
     }
 }
 

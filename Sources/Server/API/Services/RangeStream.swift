@@ -9,8 +9,8 @@ import StateMachine
 import Transport
 
 final class RangeStream: StreamHandler, LongRead {
-    private let member: ReplicaServer
-    private let longReads: LongReadScheduler
+    private let member: Replica
+    private let longReads: LongReads
     private let limiter: ClientLimiter
     private let caller: Caller
     private let outlet: any StreamOutlet
@@ -27,7 +27,7 @@ final class RangeStream: StreamHandler, LongRead {
 
     private static let queuedMax = 256 << 10
 
-    init(_ member: ReplicaServer, _ longReads: LongReadScheduler, _ limiter: ClientLimiter, _ caller: Caller, _ outlet: any StreamOutlet) {
+    init(_ member: Replica, _ longReads: LongReads, _ limiter: ClientLimiter, _ caller: Caller, _ outlet: any StreamOutlet) {
         self.member = member
         self.longReads = longReads
         self.limiter = limiter
@@ -56,11 +56,11 @@ final class RangeStream: StreamHandler, LongRead {
             {
                 throw GRPCStatus(.unimplemented, "RangeStream does not support revision filters")
             }
-            if request.serializable || member.canReadLocally { return try begin(request, options) }
+            if request.serializable || member.reads.areLocal { return try begin(request, options) }
             // An unauthenticated caller must not be able to trigger a ReadIndex request.
             if member.state.auth.isEnabled, try member.state.identify(caller) == .anonymous { throw EtcdError.userEmpty }
             let copy = Bytes(message)
-            member.linearizable { [weak self] failure in
+            member.reads.linearizable { [weak self] failure in
                 guard let self, !isOver else { return }
                 if let failure { return end(failure) }
                 do { try begin(try RangeRequestView(decoding: copy.rawSpan), options) } catch { self.failed(error) }

@@ -19,7 +19,7 @@ struct TimeToLiveCall {
     private var id: LeaseID { LeaseID(request.id) }
 
     func start() {
-        service.member.linearizableAcrossElections { failure in
+        service.member.reads.linearizableAcrossElections { failure in
             if let failure { return service.member.respond(reply, .failure(failure)) }
             if let response = service.timeToLive(id) { finish(response) } else { queryLeader() }
         }
@@ -47,7 +47,8 @@ struct TimeToLiveCall {
 
     private func finish(_ response: LeaseTimeToLiveResponse) {
         guard request.keys, response.ttl >= 0 else { return send(response) }
-        service.member.betweenEntries { service.member.respondingOnError(reply) { () throws(GRPCStatus) in try sendWithKeys(response) } }
+        let read = { service.member.respondingOnError(reply) { () throws(GRPCStatus) in try sendWithKeys(response) } }
+        do { try service.member.applier.betweenEntries(read) } catch { service.member.respond(reply, .failure(error)) }
     }
 
     private func sendWithKeys(_ response: LeaseTimeToLiveResponse) throws(GRPCStatus) {
@@ -62,7 +63,7 @@ struct TimeToLiveCall {
         if let call = reply.call ?? caller.call { try service.limiter.admitLargeRead(from: call.connection) }
         response.header = service.member.state.responseHeader
         let beginning = response.encoded()
-        reply.began(service.member.accessLog, responseBytes: beginning.count, nil)
+        reply.began(service.member.responder.accessLog, responseBytes: beginning.count, nil)
         service.longReads.send(reply, beginning, ResponseCursor(keys: keys.parts, field: 0x2a))
     }
 

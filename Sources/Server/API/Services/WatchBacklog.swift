@@ -23,7 +23,8 @@ final class WatchBacklog: LongRead {
     /// The estimated memory overhead of a queued item, excluding its events.
     private static let itemBytes = 256
 
-    private unowned let longReads: LongReadScheduler
+    // Unowned: it owns this read until the read ends.
+    private unowned let longReads: LongReads
     private let outlet: any StreamOutlet
     private var items = Deque<(head: Bytes, events: Events, bytes: Int)>()
     /// The number of bytes of memory that the queued items retain.
@@ -37,7 +38,7 @@ final class WatchBacklog: LongRead {
     /// Called with nil when the queue has been sent, or with the error that prevented it.
     private var done: ((GRPCStatus?) -> Void)?
 
-    init(_ longReads: LongReadScheduler, _ outlet: any StreamOutlet, _ done: @escaping (GRPCStatus?) -> Void) {
+    init(_ longReads: LongReads, _ outlet: any StreamOutlet, _ done: @escaping (GRPCStatus?) -> Void) {
         self.longReads = longReads
         self.outlet = outlet
         self.done = done

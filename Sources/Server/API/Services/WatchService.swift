@@ -15,8 +15,8 @@ package final class WatchService: WatchSink {
     /// How many bytes may wait on a stream before its watchers are paused.
     static let queueBytesMax = 4 << 20
 
-    let member: ReplicaServer
-    fileprivate let longReads: LongReadScheduler
+    let member: Replica
+    fileprivate let longReads: LongReads
     /// The open streams, indexed by their tag in the `WatchHub`. Tag 0 marks a closed stream there, so freed tags can be reused safely.
     private var streams: [WatchStream?] = [nil]
     private var freeTags: [UInt64] = []
@@ -26,7 +26,7 @@ package final class WatchService: WatchSink {
     /// The event bytes copied to streams in the current loop iteration.
     private var copied = (iteration: UInt64(0), bytes: 0)
 
-    init(member: ReplicaServer, longReads: LongReadScheduler) {
+    init(member: Replica, longReads: LongReads) {
         self.member = member
         self.longReads = longReads
     }
@@ -55,6 +55,7 @@ package final class WatchService: WatchSink {
     }
 
     func remove(_ tag: UInt64) {
+        invariant(streams[Int(tag)] != nil, "watch stream \(tag) was closed twice")
         streams[Int(tag)] = nil
         freeTags.append(tag)
     }
@@ -87,7 +88,7 @@ package final class WatchService: WatchSink {
 
 final class WatchStream: StreamHandler {
     private let service: WatchService
-    private let member: ReplicaServer
+    private let member: Replica
     private let caller: Caller
     private let outlet: any StreamOutlet
     private var number: WatchHub.StreamNumber
@@ -109,7 +110,7 @@ final class WatchStream: StreamHandler {
         chunkBytes = outlet.chunkBytes
         number = 0
         tag = service.add(self)
-        number = member.hub.open(tag: tag)
+        number = member.applier.hub.open(tag: tag)
         scheduleProgress()
     }
 
@@ -127,12 +128,12 @@ final class WatchStream: StreamHandler {
         switch request.requestUnion {
         case .createRequest(let create): self.create(create)
         case .cancelRequest(let cancel):
-            if member.hub.cancel(cancel.watchId, on: number) {
+            if member.applier.hub.cancel(cancel.watchId, on: number) {
                 respond {
                     $0.watchId = cancel.watchId; $0.canceled = true
                 }
             }
-        case .progressRequest: member.hub.progressRequest(number, member.state.kv, service)
+        case .progressRequest: member.applier.hub.progressRequest(number, member.state.kv, service)
         case nil: break
         }
     }
@@ -143,11 +144,11 @@ final class WatchStream: StreamHandler {
             try authorise(key: key, rangeEnd: create.rangeEnd)
         } catch { return refuse("\(error)") }
         do throws(WatchError) {
-            let id = try member.hub.create(WatcherRequest(create), on: number, member.state.kv)
+            let id = try member.applier.hub.create(WatcherRequest(create), on: number, member.state.kv)
             respond {
                 $0.watchId = id; $0.created = true
             }
-            if member.hub.hasLagging { member.loop.iterateAgain() }
+            if member.applier.hub.hasLagging { member.loop.iterateAgain() }
         } catch {
             switch error {
             case .duplicateID: refuse(WatchCancelReason.duplicateID)
@@ -170,9 +171,9 @@ final class WatchStream: StreamHandler {
 
     func checkPermissions() {
         guard !isOver else { return }
-        for watch in member.hub.ranges(number) {
+        for watch in member.applier.hub.ranges(number) {
             do throws(GRPCStatus) { try authorise(key: watch.key, rangeEnd: watch.end) } catch {
-                _ = member.hub.cancel(watch.id, on: number)
+                _ = member.applier.hub.cancel(watch.id, on: number)
                 respond {
                     $0.watchId = watch.id
                     $0.canceled = true
@@ -283,8 +284,8 @@ final class WatchStream: StreamHandler {
         guard !isOver else { return }
         if let backlog { return backlog.resume() }
         queued = 0
-        if member.hub.isBlocked(number) {
-            member.hub.resume(number)
+        if member.applier.hub.isBlocked(number) {
+            member.applier.hub.resume(number)
             member.loop.iterateAgain()
         }
     }
@@ -292,13 +293,12 @@ final class WatchStream: StreamHandler {
     // MARK: Progress and the end
 
     private func scheduleProgress() {
-        var random = SystemRandomNumberGenerator()
         let interval = member.settings.progressInterval
-        let delay = interval + UInt64.random(in: 0...(interval / 10), using: &random)
+        let delay = interval + member.loop.randomNumber() % (interval / 10 + 1)
         progressTimer = member.loop.schedule(after: delay) { [weak self] in
             guard let self, !isOver else { return }
             service.measured(\.serverWatchProgressSeconds) {
-                member.hub.progressTick(number, member.state.kv, service)
+                member.applier.hub.progressTick(number, member.state.kv, service)
             }
             scheduleProgress()
         }
@@ -312,7 +312,7 @@ final class WatchStream: StreamHandler {
         isOver = true
         backlog.take()?.cancel()
         if let progressTimer { member.loop.cancel(progressTimer) }
-        member.hub.close(number)
+        member.applier.hub.close(number)
         service.remove(tag)
     }
 

@@ -8,10 +8,10 @@ import Transport
 
 package struct CallTracing {
     let tracer: Tracer?
-    private let member: ReplicaServer
+    private let member: Replica
     private let server: HTTPServer
 
-    init(tracer: Tracer?, member: ReplicaServer, server: HTTPServer) {
+    init(tracer: Tracer?, member: Replica, server: HTTPServer) {
         self.tracer = tracer
         self.member = member
         self.server = server

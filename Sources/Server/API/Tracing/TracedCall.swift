@@ -9,12 +9,12 @@ import Replica
 final class TracedCall: CallInterceptor {
     let reply: Reply
     private let tracer: Tracer
-    private unowned let member: ReplicaServer
+    private let member: Replica
     private var span: TraceSpan
     private var work: TraceSpan?
     private let isLinearizableRead: Bool
 
-    init(_ tracer: Tracer, _ member: ReplicaServer, _ span: TraceSpan, _ work: TracedOperation?, _ reply: Reply) {
+    init(_ tracer: Tracer, _ member: Replica, _ span: TraceSpan, _ work: TracedOperation?, _ reply: Reply) {
         self.tracer = tracer
         self.member = member
         self.span = span
@@ -31,12 +31,12 @@ final class TracedCall: CallInterceptor {
         tracer.finish(tracer.childSpan(name, of: work ?? span, from: start, to: end))
     }
 
-    func willRead() { if isLinearizableRead, !member.canReadLocally { addPhaseSpan("agreement", span.start, Linux.Clock.monotonic()) } }
+    func willRead() { if isLinearizableRead, !member.reads.areLocal { addPhaseSpan("agreement", span.start, Linux.Clock.monotonic()) } }
 
     func applied(hasChanges: Bool) {
         let now = Linux.Clock.monotonic()
-        let committed = max(member.loop.now, span.start, member.lastSync.ended)
-        if let disk = member.syncInterval(since: span.start) {
+        let committed = max(member.loop.now, span.start, member.wal.lastSync.ended)
+        if let disk = member.wal.syncInterval(since: span.start) {
             addPhaseSpan("queue", span.start, disk.begin)
             addPhaseSpan("log", disk.begin, disk.end)
             addPhaseSpan("majority", disk.end, committed)

@@ -18,14 +18,14 @@ package final class AutoCompactor {
     private static let hour: UInt64 = 3_600_000_000_000
     private static let revisionInterval: UInt64 = 300_000_000_000
 
-    private unowned let member: ReplicaServer
+    private let member: Replica
     private let rule: RetentionRule
     /// In periodic mode, the revision sampled at each interval, oldest first.
     private var samples: [Int64] = []
     private var sinceCompaction = 0
     private var lastCompacted: Int64 = 0
 
-    package init(_ member: ReplicaServer, _ rule: RetentionRule) {
+    package init(_ member: Replica, _ rule: RetentionRule) {
         self.member = member
         self.rule = rule
         schedule()
@@ -64,13 +64,13 @@ package final class AutoCompactor {
     }
 
     private func compact(to revision: Int64) {
-        guard member.isLeader, revision > 0, revision > lastCompacted else { return }
+        guard member.raft.isLeader, revision > 0, revision > lastCompacted else { return }
         sinceCompaction = 0
         var request = CompactionRequest()
         request.revision = revision
         member.report("starting auto compaction", [("revision", "\(revision)")])
-        member.propose(
-            request, identity: member.rootIdentity,
+        member.proposals.add(
+            request, identity: member.state.rootIdentity,
             .body { [weak self] result in
                 switch result {
                 case .success:

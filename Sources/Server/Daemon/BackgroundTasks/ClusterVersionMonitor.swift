@@ -13,13 +13,13 @@ package final class ClusterVersionMonitor {
     private static let timeout: UInt64 = 2_000_000_000
     private static let pause: UInt64 = 100_000_000
 
-    private unowned let member: ReplicaServer
+    private let member: Replica
     private let versions: MemberVersionFetcher
     private let downgradeInterval: UInt64
     private var isPolling = false
 
     /// `downgradeInterval`: how often members are checked while the cluster is being downgraded; 0 for never.
-    package init(_ member: ReplicaServer, downgradeInterval: UInt64) {
+    package init(_ member: Replica, downgradeInterval: UInt64) {
         self.member = member
         self.downgradeInterval = downgradeInterval
         versions = MemberVersionFetcher(member, report: member.warn)
@@ -36,18 +36,18 @@ package final class ClusterVersionMonitor {
     }
 
     package func poll() {
-        guard member.isEstablishedLeader, !isPolling else { return }
+        guard member.leadership.isEstablished, !isPolling else { return }
         isPolling = true
         versions.fetch { [weak self] versions in
             guard let self else { return }
             isPolling = false
-            if member.isEstablishedLeader, !member.isStopped { decide(versions) }
+            if member.leadership.isEstablished, !member.isStopped { decide(versions) }
         }
     }
 
     private func decide(_ versions: [ClusterVersion?]) {
         let membership = member.state.membership
-        if membership.version == nil, versions.contains(nil), member.loop.now &- member.leaderSince < ClusterVersionMonitor.timeout {
+        if membership.version == nil, versions.contains(nil), member.loop.now &- member.leadership.since < ClusterVersionMonitor.timeout {
             member.loop.schedule(after: ClusterVersionMonitor.pause) { [weak self] in self?.poll() }
             return
         }
@@ -61,28 +61,28 @@ package final class ClusterVersionMonitor {
                 "setting up initial cluster version using \(member.compatibilityVersion.initialVersionAPI)",
                 [("cluster-version", version.short)])
         }
-        member.propose(version, MembershipRequestEncoding.needed(cluster: membership.version, members: versions) ?? .requests)
+        member.proposeVersion(version, MembershipRequestEncoding.needed(cluster: membership.version, members: versions) ?? .requests)
     }
 
     private func pollDowngrade() {
-        guard member.isEstablishedLeader, member.state.membership.downgrade.isEnabled else { return }
+        guard member.leadership.isEstablished, member.state.membership.downgrade.isEnabled else { return }
         versions.fetch { [weak self] versions in
-            guard let self, member.isEstablishedLeader, !member.isStopped else { return }
+            guard let self, member.leadership.isEstablished, !member.isStopped else { return }
             let downgrade = member.state.membership.downgrade
             guard downgrade.isEnabled, let target = ClusterVersion(downgrade.target),
                 ClusterVersion.isDowngraded(to: target, members: versions)
             else { return }
             member.report("the cluster has been downgraded", [("cluster-version", downgrade.target)])
-            member.propose(MembershipPB.DowngradeInfoSetRequest(), .discard)
+            member.proposals.add(MembershipPB.DowngradeInfoSetRequest(), .discard)
         }
     }
 }
 
-extension ReplicaServer {
-    fileprivate func propose(_ version: ClusterVersion, _ form: MembershipRequestEncoding) {
+extension Replica {
+    fileprivate func proposeVersion(_ version: ClusterVersion, _ form: MembershipRequestEncoding) {
         switch form {
-        case .legacy: propose(V2RequestEntry.clusterVersion(requestID: registerID(.body { _ in }), version))
-        case .requests: propose(MembershipPB.ClusterVersionSetRequest(ver: "\(version)"), .discard)
+        case .legacy: proposals.add(.normal, .discard) { V2RequestEntry.clusterVersion(requestID: $0, version).data }
+        case .requests: proposals.add(MembershipPB.ClusterVersionSetRequest(ver: "\(version)"), .discard)
         }
     }
 }

@@ -36,8 +36,8 @@ package final class CorruptionCheck {
     static let unchecked = "initial corruption check cannot compare with a majority yet; it continues in the background"
     private static let inconsistent = "found data inconsistency with peers"
 
-    private unowned let member: ReplicaServer
-    private unowned let maintenance: MaintenanceService
+    private let member: Replica
+    private let maintenance: MaintenanceService
     private var runningChecks: Set<CheckKind> = []
     /// The last compaction at which all members had the same hash. Older ones need no check.
     private var checkedRevision: Int64 = 0
@@ -45,7 +45,7 @@ package final class CorruptionCheck {
     private var servesUnchecked = false
     private var hasSeenMismatch = false
 
-    init(_ member: ReplicaServer, _ maintenance: MaintenanceService) {
+    init(_ member: Replica, _ maintenance: MaintenanceService) {
         self.member = member
         self.maintenance = maintenance
     }
@@ -56,7 +56,7 @@ package final class CorruptionCheck {
     private func schedule(_ interval: UInt64, _ occasion: CheckKind) {
         member.loop.schedule(after: interval) { [weak self] in
             guard let self, !member.isStopped else { return }
-            if member.isLeader, runningChecks.insert(occasion).inserted {
+            if member.raft.isLeader, runningChecks.insert(occasion).inserted {
                 switch occasion {
                 case .stores: checkCurrentRevision()
                 case .compactions: checkCompactions()
@@ -135,13 +135,13 @@ package final class CorruptionCheck {
     // MARK: While leading, at the current revision
 
     private func checkCurrentRevision() {
-        member.linearizable { [self] failure in
+        member.reads.linearizable { [self] failure in
             guard failure == nil else { return end(.stores) }
             maintenance.hash(0) { [self] own in
                 guard case .success(let own) = own else { return end(.stores) }
                 let revision = member.state.kv.currentRevision
                 fetchHashes(at: own.revision) { responses in
-                    self.member.linearizable { failure in
+                    self.member.reads.linearizable { failure in
                         if failure == nil { self.compare(own, revision, responses) }
                         self.end(.stores)
                     }
@@ -189,7 +189,7 @@ package final class CorruptionCheck {
         guard let own = hashes.first, !others.isEmpty else { return finish(asked) }
         fetchHashes(at: own.revision) { [self] responses in
             // A member that no longer leads leaves this to the next leader.
-            guard member.isLeader, !member.isStopped else { return end(.compactions) }
+            guard member.raft.isLeader, !member.isStopped else { return end(.compactions) }
             if evaluateCompactionHashes(own, responses) { finish(asked + 1) } else { compareNext(hashes.dropFirst(), asked: asked + 1) }
         }
     }
@@ -236,7 +236,7 @@ package final class CorruptionCheck {
         request.action = .activate
         request.memberID = id.rawValue
         request.alarm = .corrupt
-        member.propose(request, identity: member.rootIdentity, .discard)
+        member.proposals.add(request, identity: member.state.rootIdentity, .discard)
     }
 
     // MARK: Fetching hashes

@@ -29,21 +29,21 @@ final class KeyIndexSaver {
         var walk: KeyIndexSaveCursor
         let began: UInt64
 
-        init(_ member: ReplicaServer) throws(StoreError) {
-            (store, state, began) = (member.store, member.state, member.loop.now)
+        init(_ member: Replica) throws(StoreError) {
+            (store, state, began) = (member.store.lmdb, member.state, member.loop.now)
             file = try store.beginIndex()
             walk = state.kv.beginIndexSave()
         }
     }
 
-    private unowned let member: ReplicaServer
+    private let member: Replica
     private let revisionsMin: Int
     private let bytesMin: Int
     private let report: (String, [(String, String)]) -> Void
     private let worker = Worker(name: "index", isLowPriority: true)
 
     init(
-        _ member: ReplicaServer, revisionsMin: Int = revisionsMin, bytesMin: Int = bytesMin,
+        _ member: Replica, revisionsMin: Int = revisionsMin, bytesMin: Int = bytesMin,
         _ report: @escaping (String, [(String, String)]) -> Void
     ) {
         self.member = member
@@ -59,10 +59,10 @@ final class KeyIndexSaver {
         guard !member.isStopped else { return }
         let kv = member.state.kv
         // Require one new revision per four keys, so that saving the index costs less disk I/O than writing those revisions did.
-        guard kv.indexUsedBytes >= bytesMin, kv.unsavedRevisions >= max(revisionsMin, kv.keyCount / 4) else {
+        guard !member.isInstalling, kv.indexUsedBytes >= bytesMin, kv.unsavedRevisions >= max(revisionsMin, kv.keyCount / 4) else {
             return schedule(Self.pollInterval)
         }
-        guard let free = DiskSpace.freeBytes(member.store.path), free >= 2 * UInt64(kv.indexAllocatedBytes) else {
+        guard let free = DiskSpace.freeBytes(member.store.lmdb.path), free >= 2 * UInt64(kv.indexAllocatedBytes) else {
             return schedule(Self.retryDelay)
         }
         do throws(StoreError) { step(try Job(member)) } catch { failed(error) }
@@ -75,7 +75,7 @@ final class KeyIndexSaver {
 
     /// Returns false, and abandons the job, if the member has stopped or a snapshot has replaced the store.
     private func isStillValid(_ job: Job) -> Bool {
-        if !member.isStopped, member.store === job.store { return true }
+        if !member.isStopped, !member.isInstalling, member.store === job.store { return true }
         job.file.discard()
         if !member.isStopped { schedule(Self.pollInterval) }
         return false
@@ -103,14 +103,14 @@ final class KeyIndexSaver {
     /// Activates the saved index, after committing the changes that were made to the store while it was being written.
     private func activate(_ job: Job) {
         guard isStillValid(job) else { return }
-        guard member.incrementalApply == nil else {
+        guard !member.storeWriter.isSuspended else {
             member.loop.schedule(after: Self.pause) { [weak self] in self?.activate(job) }
             return
         }
-        member.submitBatch(force: true)
-        let mailbox = member.loop.mailbox
-        let box = EventLoopBound<(StoreError?) -> Void> { [weak self] error in self?.end(job, error) }
-        job.store.use(job.file) { error in mailbox.post { box.value(error) } }
+        member.storeWriter.submit(force: true)
+        let ended = LoopCallback<StoreError?>(member.loop)
+        ended.handler = { [weak self] in self?.end(job, $0) }
+        job.store.use(job.file) { ended($0, isLast: true) }
     }
 
     private func end(_ job: Job, _ error: StoreError?) {

@@ -19,7 +19,7 @@ package final class MemberAttributesPublisher {
     /// Only one in this many polls fetches the members' versions. The others check whether the cluster version has been set.
     private static let pollsPerFetch = 4
 
-    private let member: ReplicaServer
+    private let member: Replica
     private let name: String
     private let clientURLs: [String]
     private let versions: MemberVersionFetcher
@@ -28,7 +28,7 @@ package final class MemberAttributesPublisher {
     private var encoding: MembershipRequestEncoding?
     private var isDone = false
 
-    package init(_ member: ReplicaServer, name: String, clientURLs: [String], done: @escaping () -> Void) {
+    package init(_ member: Replica, name: String, clientURLs: [String], done: @escaping () -> Void) {
         self.member = member
         self.name = name
         self.clientURLs = clientURLs
@@ -50,11 +50,11 @@ package final class MemberAttributesPublisher {
             var wanted = own
             wanted.name = name
             wanted.clientURLs = clientURLs
-            member.propose(V2RequestEntry.publish(requestID: member.registerID(published), wanted))
+            member.proposals.add(.normal, published) { V2RequestEntry.publish(requestID: $0, wanted).data }
         case .requests:
             let request = MembershipPB.ClusterMemberAttrSetRequest(
                 memberID: own.id.rawValue, memberAttributes: .init(name: name, clientUrls: clientURLs))
-            member.propose(request, published)
+            member.proposals.add(request, published)
         }
         // The proposal may get lost while there is no leader. Repeating it does no harm.
         retry(MemberAttributesPublisher.pause)

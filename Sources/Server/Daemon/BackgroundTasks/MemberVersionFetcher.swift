@@ -9,11 +9,11 @@ import StateMachine
 package final class MemberVersionFetcher {
     private static let timeout: UInt64 = 5_000_000_000
 
-    private unowned let member: ReplicaServer
+    private let member: Replica
     /// Logs members that cannot be reached.
     private let report: (String, [(String, String)]) -> Void
 
-    package init(_ member: ReplicaServer, report: @escaping (String, [(String, String)]) -> Void) {
+    package init(_ member: Replica, report: @escaping (String, [(String, String)]) -> Void) {
         self.member = member
         self.report = report
     }

@@ -14,11 +14,11 @@ final class MemoryTrimmer {
     /// Trimming the heap locks the allocator, so it runs only once in this many intervals.
     private static let intervalsPerTrim = 3
 
-    private unowned let member: ReplicaServer
+    private let member: Replica
     private var intervals = 0
 
     /// Created when the member begins to serve.
-    init(_ member: ReplicaServer) {
+    init(_ member: Replica) {
         self.member = member
         Self.releaseCodePages()
         // Release code pages again after the first interval, when peers and clients have connected.
@@ -32,7 +32,7 @@ final class MemoryTrimmer {
         member.loop.schedule(after: Self.interval) { [weak self] in
             guard let self, !member.isStopped else { return }
             once()
-            if CurrentProcess.bytes(.files) ?? 0 > Self.residentBytesMax { member.store.releaseMappedPages() }
+            if CurrentProcess.bytes(.files) ?? 0 > Self.residentBytesMax { member.store.lmdb.releaseMappedPages() }
             intervals += 1
             if intervals % Self.intervalsPerTrim == 0 { member.transfers.run(member.loop, CurrentProcess.releaseFreeHeap) {} }
             schedule()

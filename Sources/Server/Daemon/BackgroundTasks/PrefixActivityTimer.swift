@@ -7,9 +7,9 @@ import Replica
 final class PrefixActivityTimer {
     private static let length = 3_600_000_000_000 / UInt64(PrefixWriteStatistics.periods)
 
-    private unowned let member: ReplicaServer
+    private let member: Replica
 
-    init(_ member: ReplicaServer) {
+    init(_ member: Replica) {
         self.member = member
         schedule()
     }

@@ -14,7 +14,7 @@ final class StoreScrubber {
     /// The duration of the first pass, if the records were not all read at startup.
     private static let firstInterval: UInt64 = 3_600_000_000_000
 
-    private unowned let member: ReplicaServer
+    private let member: Replica
     private let interval: UInt64
     private var isReadOnce: Bool
     private let report: (String, [(String, String)]) -> Void
@@ -24,7 +24,7 @@ final class StoreScrubber {
     private var records = 0
 
     init(
-        _ member: ReplicaServer, every interval: UInt64, _ report: @escaping (String, [(String, String)]) -> Void,
+        _ member: Replica, every interval: UInt64, _ report: @escaping (String, [(String, String)]) -> Void,
         onDamage: @escaping (StoreDamage) -> Void
     ) {
         self.member = member
@@ -45,17 +45,19 @@ final class StoreScrubber {
     private func step() {
         guard !member.isStopped else { return }
         // A snapshot may replace the store between two steps.
-        let (store, start) = (member.store, progress)
+        let (store, start) = (member.store.lmdb, progress)
         worker.run(
             member.loop,
             { () -> Result<ScrubProgress, any Error> in
                 Result { try store.scrub().step(start, bytesMax: Self.stepBytes) }
             }
-        ) { [weak self] in self?.read($0) }
+        ) { [weak self] in self?.read($0, from: store) }
     }
 
-    private func read(_ result: Result<ScrubProgress, any Error>) {
+    private func read(_ result: Result<ScrubProgress, any Error>, from store: LMDBStore) {
         guard !member.isStopped else { return }
+        // The step opens the file by its path, where it may have found the store that replaces this one.
+        guard !member.isInstalling, member.store === store else { return schedule() }
         var again = false
         switch result {
         case .failure(let damage as StoreDamage): return onDamage(damage)

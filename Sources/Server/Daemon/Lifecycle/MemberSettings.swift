@@ -8,8 +8,8 @@ import StateMachine
 
 extension ServerConfiguration {
     /// `joinedAt`: the cluster version, if the member has just joined an existing cluster; otherwise nil.
-    func memberSettings(joinedAt version: ClusterVersion?) -> ReplicaServer.Settings {
-        var settings = ReplicaServer.Settings()
+    func memberSettings(joinedAt version: ClusterVersion?) -> ReplicaSettings {
+        var settings = ReplicaSettings()
         settings.name = name
         settings.dataDirectory = dataDirectory
         settings.snapshotCount = max(1, snapshotCount)
@@ -24,14 +24,25 @@ extension ServerConfiguration {
         if watchProgressInterval > 0 { settings.progressInterval = UInt64(watchProgressInterval) }
         settings.slowRequest = UInt64(max(0, warningUnaryRequestDuration))
         settings.slowApply = UInt64(max(0, warningApplyDuration))
-        settings.preVote = preVote
+        settings.raft.preVote = preVote
         settings.strictReconfiguration = strictReconfigCheck
         settings.advancesFirstElection = initialElectionTickAdvance
         settings.leaseCheckpoints = gates["LeaseCheckpoint"]
         settings.compatibilityVersion = compatibilityVersion
         settings.joinedAt = version
-        settings.ackWatermarkFile = ackWatermarkFile
         return settings
+    }
+
+    func configure(_ state: inout StateMachine.Settings, _ settings: ReplicaSettings) {
+        state.serverVersion = (settings.compatibilityVersion ?? .newest).version
+        state.lease.electionTimeout = Nanoseconds(settings.electionTimeout)
+        state.lease.minimumTTL = Lessor.Settings.minimumTTL(
+            electionTicks: settings.electionTicks, heartbeat: Nanoseconds(settings.heartbeat))
+        state.lease.checkpoints = settings.leaseCheckpoints
+        state.lease.persistCheckpoints = gates["LeaseCheckpointPersist"]
+        state.tokenTimeToLive = Nanoseconds(authTokenTTLSeconds) * .second
+        state.learnersMax = Int(learnersMax)
+        state.remembersCompactionHashes = gates["CompactHashCheck"]
     }
 
     /// The member to which the data directory must belong.

@@ -59,7 +59,7 @@ final class MetricsCollector {
             handled.child([code.name] + labels[Int(method)]).increment()
         }
         observeDurations(logger)
-        api.member.families = metrics
+        api.member.recordDiskDurations(in: metrics)
         if configuration.extensiveMetrics { api.kv.rangeTimes = DurationSampler(every: 1) }
         // Report this member here; the transport reports the other members.
         let own = "\(api.member.identity.member)"
@@ -141,19 +141,19 @@ final class MetricsCollector {
         let member = api.member, state = member.state
         let server = metrics.server
         server.hasLeader.set(member.hasLeader)
-        server.isLeader.set(member.isLeader)
-        server.isLearner.set(member.isLearner)
+        server.isLeader.set(member.raft.isLeader)
+        server.isLearner.set(member.raft.isLearner)
         advance(server.leaderChangesSeenTotal, to: member.metrics.leaderChanges)
         server.proposalsAppliedTotal.set(state.appliedIndex)
-        server.proposalsCommittedTotal.set(member.committed)
-        server.proposalsPending.set(member.waitingProposals)
+        server.proposalsCommittedTotal.set(member.raft.commitIndex)
+        server.proposalsPending.set(member.proposals.count)
         advance(server.proposalsFailedTotal, to: member.metrics.proposalsFailed)
         advance(server.slowApplyTotal, to: member.metrics.slowApplies)
         advance(server.readIndexesFailedTotal, to: member.metrics.readIndexesFailed)
         advance(server.slowReadIndexesTotal, to: member.metrics.slowReadIndexes)
         advance(server.heartbeatSendFailuresTotal, to: member.metrics.lateHeartbeats)
         server.snapshotApplyInProgressTotal.set(member.isInstalling)
-        let elsewhere = member.publishedViews.servedReads
+        let elsewhere = member.views.servedReads
         let loopReads = elsewhere.reduce(0) { $0 + $1.unary }
         advance(metrics.covey.loopReadsTotal, to: loopReads)
         metrics.covey.loopConnections.set(self.server.offloadedConnections)
@@ -162,7 +162,7 @@ final class MetricsCollector {
             if client.unary > 0 { advance(server.clientRequestsTotal("unary", version), to: client.unary) }
             if client.streams > 0 { advance(server.clientRequestsTotal("stream", version), to: client.streams) }
         }
-        metrics.disk.walWriteBytesTotal.set(member.writtenLogBytes)
+        metrics.disk.walWriteBytesTotal.set(member.wal.log.writtenBytes)
         if let version = state.membership.version {
             ServerMetrics.setInfoLabel(metrics.clusterVersion, "\(version.major).\(version.minor)")
         }
@@ -176,7 +176,7 @@ final class MetricsCollector {
         let health = healthChecks()
         advance(server.healthSuccess, to: health.successes)
         advance(server.healthFailures, to: health.failures)
-        metrics.mvcc.dbOpenReadTransactions.set(member.store.openReads)
+        metrics.mvcc.dbOpenReadTransactions.set(member.store.lmdb.openReads)
         metrics.mvcc.dbTotalSizeInBytes.set(member.store.allocatedBytes)
         metrics.mvcc.dbTotalSizeInUseInBytes.set(member.store.usedBytes)
         metrics.disk.defragInflight.set(member.metrics.defragmentsUnderWay > 0 ? 1 : 0)
@@ -185,14 +185,14 @@ final class MetricsCollector {
         debugging.mvccCurrentRevision.set(state.kv.currentRevision)
         debugging.mvccCompactRevision.set(state.kv.compactedRevision)
         debugging.mvccKeysTotal.set(state.kv.keyCount)
-        debugging.mvccWatcherTotal.set(member.hub.watcherCount)
-        debugging.mvccSlowWatcherTotal.set(member.hub.slowWatcherCount)
-        debugging.mvccWatchStreamTotal.set(member.hub.streamCount)
+        debugging.mvccWatcherTotal.set(member.applier.hub.watcherCount)
+        debugging.mvccSlowWatcherTotal.set(member.applier.hub.slowWatcherCount)
+        debugging.mvccWatchStreamTotal.set(member.applier.hub.streamCount)
         advance(debugging.mvccRangeTotal, to: operations.ranges + loopReads)
         advance(debugging.mvccDBCompactionKeysTotal, to: operations.compacted)
         debugging.mvccDBCompactionLast.set(member.metrics.lastCompaction)
         debugging.mvccTotalPutSizeInBytes.set(operations.putBytes)
-        advance(debugging.mvccEventsTotal, to: member.hub.eventsDelivered)
+        advance(debugging.mvccEventsTotal, to: member.applier.hub.eventsDelivered)
         advance(debugging.leaseGrantedTotal, to: state.lessor.counts.granted)
         debugging.leaseTtlTotal.set(state.lessor.counts.timesToLive, sum: Double(state.lessor.counts.timesToLiveSum))
         advance(debugging.leaseRevokedTotal, to: state.lessor.counts.revoked)
@@ -206,9 +206,9 @@ final class MetricsCollector {
         }
     }
 
-    private func refreshOwn(_ member: ReplicaServer) {
+    private func refreshOwn(_ member: Replica) {
         let own = metrics.covey
-        own.loopIterationDurationSeconds.set(member.iterationTimes.counts, sum: Double(member.iterationTimes.sum) / 1e9)
+        own.loopIterationDurationSeconds.set(member.scheduler.times.counts, sum: Double(member.scheduler.times.sum) / 1e9)
         for (backlog, count) in member.metrics.refusedWrites { advance(own.refusedWritesTotal(backlog.rawValue), to: count) }
         advance(own.refusedAppendsTotal, to: member.metrics.refusedAppends)
         own.storeWaitingBytes.set(member.store.waitingBytes)
@@ -219,7 +219,7 @@ final class MetricsCollector {
         advance(own.accessLogLostTotal, to: UInt64(lostAccesses()))
         advance(own.accessLogOmittedRefusalsTotal, to: UInt64(omittedRefusals()))
         own.authEnabled.set(member.state.auth.isEnabled)
-        let quotas = Dictionary(member.quotas.quotas.map { (AccessLogKeyEscaping.text($0.prefix), $0) }) { first, _ in first }
+        let quotas = Dictionary(member.applier.quotas.quotas.map { (AccessLogKeyEscaping.text($0.prefix), $0) }) { first, _ in first }
         for family in [own.quotaBytes, own.quotaUsedBytes] { family.remove { quotas[$0[0]] == nil } }
         for (prefix, quota) in quotas {
             own.quotaBytes(prefix).set(quota.limit)

@@ -42,7 +42,7 @@ final class RunningServer {
     private var joinedMembers: [MemberRecord] = []
     private var joinedVersion: ClusterVersion?
     private var discovery: Task<Void, Never>?
-    private var member: ReplicaServer?
+    private var member: Replica?
     private var accessLog: AccessLog?
     private var tracer: Tracer?
     private var transport: PeerTransport?
@@ -143,24 +143,24 @@ final class RunningServer {
             logOptions.bypassesCache = configuration.walDirectIO
             directory = try LockedDataDirectory(
                 configuration.dataDirectory, wal: configuration.walDirectory.isEmpty ? nil : configuration.walDirectory,
-                logOptions: logOptions)
+                logOptions: logOptions, ackWatermarkFile: configuration.ackWatermarkFile, warn: { logger.warn("\($0)") })
         } catch let error as ServerTLS.Failure where error.concernsClientTLS {
             logger.log(.fatal, "listener failed", list: [("error", .text(GoErrorText.asGo(error.description)))])
             SystemdReporter.failed(error.description)
             exitCode = 1
             return false
-        } catch let error as BootError {
-            if case .directory(.disk(let error)) = error, error.call == "mkdir" {
+        } catch let error as DataDirectoryError {
+            if case .disk(let error) = error, error.call == "mkdir" {
                 return refuse("cannot access data directory: \(error)")
             }
-            if case .directory(.newerFormat) = error {
+            if case .newerFormat = error {
                 return refuse(forGood: "\(error)", "the data directory was written by a newer release")
             }
-            if case .directory(.writtenByEtcd) = error { return refuse(forGood: "\(error)", "the data directory was written by etcd") }
+            if case .writtenByEtcd = error { return refuse(forGood: "\(error)", "the data directory was written by etcd") }
             return refuse("\(error)")
         } catch { return refuse("\(error)") }
         guard let directory else { return false }
-        if let warning = directory.permissionWarning { logger.warn("\(warning)") }
+        if let warning = directory.directory.permissionWarning { logger.warn("\(warning)") }
         if !configuration.accessLog.output.isEmpty {
             // If an access log is configured, the server must not serve without it.
             do throws(SystemError) { accessLog = try AccessLog(configuration.accessLog, loop) } catch {
@@ -208,20 +208,23 @@ final class RunningServer {
         let joining = JoinValidator(loop, probe, configuration, cluster) { [weak self] in self?.log($0, $1, level: .warn) }
         self.joinValidator = joining
         if configuration.initialClusterState == .new {
-            let new = BootstrapClusterConfiguration(
-                token: configuration.initialClusterToken,
-                members: cluster.members.map { ($0.name, $0.urls.map(\.description)) }, ownName: configuration.name)
-            guard let own = new.members.firstIndex(where: { $0.name == new.ownName }) else { return refuse("no local name") }
+            let founders = cluster.members.map { member in
+                let urls = member.urls.map(\.description)
+                return MemberRecord(
+                    id: .atBootstrap(peerURLs: urls, token: configuration.initialClusterToken), peerURLs: urls, name: member.name)
+            }
+            guard let own = founders.first(where: { $0.name == configuration.name }) else { return refuse("no local name") }
+            let identity = WALMemberIdentity(member: own.id, cluster: ClusterID(bootstrapMembers: founders.map(\.id)))
             let level = configuration.compatibilityVersion ?? .standard
-            joining.checkNew(own: new.ids[own]) { [weak self] failure in
-                self?.created(failure?.description) { () throws(BootError) in try directory.create(new, level: level) }
+            joining.checkNew(own: own.id) { [weak self] failure in
+                self?.created(failure?.description) { try directory.create(identity, founders: founders, level: level) }
             }
         } else {
             joining.join { [weak self] result in
                 switch result {
                 case .failure(let failure): self?.created(failure.description) {}
                 case .success(let identity):
-                    self?.created(nil) { () throws(BootError) in try directory.create(joining: identity) }
+                    self?.created(nil) { try directory.create(identity) }
                 }
             }
         }
@@ -233,14 +236,13 @@ final class RunningServer {
         var configuration = configuration
         // The ids of the cluster and its members are derived from the token.
         configuration.initialClusterToken = configuration.discovery.token
-        let own = BootstrapClusterConfiguration(
-            token: configuration.initialClusterToken,
-            members: [(configuration.name, configuration.advertisePeerURLs.map(\.description))], ownName: configuration.name)
+        let own = MemberID.atBootstrap(
+            peerURLs: configuration.advertisePeerURLs.map(\.description), token: configuration.initialClusterToken)
         let (logger, mailbox, found) = (logger, loop.mailbox, configuration)
         let meeting: ClusterDiscovery
         do throws(ClusterDiscovery.Failure) {
             meeting = try ClusterDiscovery(
-                found.discovery, member: own.ids[0], name: found.name, urls: found.advertisePeerURLs
+                found.discovery, member: own, name: found.name, urls: found.advertisePeerURLs
             ) { message, fields, isProblem in
                 logger.log(isProblem ? .warn : .info, message, list: fields.map { ($0.0, .text($0.1)) })
             }
@@ -276,7 +278,7 @@ final class RunningServer {
             ], level: finding.error == nil ? .info : .warn)
     }
 
-    private func created(_ failure: String?, _ create: @escaping () throws(BootError) -> Void) {
+    private func created(_ failure: String?, _ create: @escaping () throws -> Void) {
         // Deferred to the next loop iteration, because this may be called from the bootstrap transport, which is stopped below.
         loop.schedule(after: 0) { [weak self] in
             guard let self, !isStopping else { return }
@@ -287,7 +289,7 @@ final class RunningServer {
             joinValidator = nil
             var created = failure.map { refuse($0) } ?? true
             if created {
-                do throws(BootError) { try create() } catch { created = refuse("\(error)") }
+                do { try create() } catch { created = refuse("\(error)") }
             }
             if !created || !open() { shutDown() }
         }
@@ -295,59 +297,41 @@ final class RunningServer {
 
     private func open() -> Bool {
         guard let directory else { return false }
-        let damage: DamageReporter
-        do throws(BootError) {
-            if try repairStore(directory) { return true }
-            damage = try storeIntegrity.watch(directory)
-        } catch { return refuse("\(error)") }
-        let hasher = Bcrypt(cost: configuration.bcryptCost)
-        if signer == nil { logger.warn("simple token is not cryptographically signed") }
-        let settings = configuration.memberSettings(joinedAt: joinedVersion)
-        let configuration = configuration
-        let member: ReplicaServer
-        do throws(BootError) {
-            member = try MemberBoot.open(
-                directory, settings: settings,
-                parts: StateMachineDependencies(hasher: hasher, signer: signer) { state in
-                    state.serverVersion = (settings.compatibilityVersion ?? .newest).version
-                    state.lease.electionTimeout = Nanoseconds(settings.electionTimeout)
-                    state.lease.minimumTTL = Lessor.Settings.minimumTTL(
-                        electionTicks: settings.electionTicks, heartbeat: Nanoseconds(settings.heartbeat))
-                    state.lease.checkpoints = settings.leaseCheckpoints
-                    state.lease.persistCheckpoints = configuration.gates["LeaseCheckpointPersist"]
-                    state.tokenTimeToLive = Nanoseconds(configuration.authTokenTTLSeconds) * .second
-                    state.learnersMax = Int(configuration.learnersMax)
-                    state.remembersCompactionHashes = configuration.gates["CompactHashCheck"]
-                },
-                owner: configuration.dataOwner, forceNewCluster: configuration.forceNewCluster, damage: damage,
-                loop: loop, note: { log($0, [], level: .warn) })
-        } catch .wrongMember(let reason) {
+        let (hasher, settings) = (Bcrypt(cost: configuration.bcryptCost), configuration.memberSettings(joinedAt: joinedVersion))
+        let member: Replica
+        do {
+            if try repairStore(directory, settings) { return true }
+            if signer == nil { logger.warn("simple token is not cryptographically signed") }
+            try storeIntegrity.watch(directory)
+            try directory.prepare()
+            var storage = try RecoveredStorage(directory, loop: loop, hasher: hasher, signer: signer, owner: configuration.dataOwner) {
+                configuration.configure(&$0, settings)
+            }
+            if configuration.forceNewCluster { try storage.forceNewCluster() }
+            member = Replica(storage, settings: settings, loop: loop)
+        } catch BootError.wrongMember(let reason) {
             return refuse(forGood: reason, .foreignData)
-        } catch .dataLoss(let reason) { return refuse(forGood: reason, .fenced) } catch {
+        } catch BootError.dataLoss(let reason) { return refuse(forGood: reason, .fenced) } catch {
             storeIntegrity.restartIfUnexamined(after: error)
             return refuse("\(error)")
         }
-        if let loss = member.unrecoverableLoss { return refuse(forGood: loss, .fenced) }
+        if member.raft.isOnlyVoter, let term = member.raft.fencedAfter {
+            let loss =
+                "\(settings.dataDirectory) is older than what this member has acknowledged in term \(term); it ends at entry "
+                + "\(member.raft.lastIndex). It is the only voter, so no other member has the missing data. Restore the newest data or, to "
+                + "accept the loss of the later writes: rm -f \(configuration.ackWatermarkFile) \(directory.directory.fencingFile)"
+            return refuse(forGood: loss, .fenced)
+        }
         self.member = member
-        logger.info(
-            "opened the write-ahead log", ["path": .text(member.log.directory), "direct-io": .bool(member.log.bypassesCache)])
-        member.report = { [weak self] in self?.log($0, $1) }
-        member.warn = { [weak self] in self?.log($0, $1, level: .warn) }
-        member.journal = { [weak self] in self?.journal($0, $1, $2) }
-        member.onHalt = { [weak self, unowned member] reason in
-            self?.fail("the member stops: \(reason)", exitCode: member.needsOperator ? ExitCode.configuration : 1)
-        }
-        member.onRemoved = { [weak self] reason in
-            self?.logger.warn("server error", ["error": .text(reason)])
-            self?.journal(.warn, .memberRemoved, [("data-dir", configuration.dataDirectory)])
-            self?.shutDown()
-        }
+        let wal = member.wal.log.disk
+        logger.info("opened the write-ahead log", ["path": .text(wal.directory), "direct-io": .bool(wal.bypassesCache)])
+        member.observe { [weak self] in self?.handle($0) }
         serve(member, hasher)
         let transport = PeerTransport(
             loop: loop, identity: member.identity, settings: transportSettings(), tlsServer: tls?.peers,
-            tlsClient: tls?.toPeers, owner: member)
+            tlsClient: tls?.toPeers, owner: member.peers)
         self.transport = transport
-        transport.journal = member.journal
+        transport.journal = { [weak self] in self?.journal($0, $1, $2) }
         transport.otherServers = { [weak self] in [self?.server, self?.metricsServer].compactMap { $0 } }
         for other in joinedMembers { transport.addRemote(other.id, listedAt: other.peerURLs) }
         // Log problems with peers. The transport reports each one at most every 30 seconds.
@@ -370,31 +354,41 @@ final class RunningServer {
         return true
     }
 
+    private func handle(_ event: ReplicaEvent) {
+        switch event {
+        case .log(let level, let message, let fields): log(message, fields, level: level)
+        case .journal(let level, let message, let fields): journal(level, message, fields)
+        case .effect(.compactionScheduled, _):
+            log("finished scheduled compaction", [("compact-revision", "\(member?.state.kv.compactedRevision ?? 0)")])
+        case .halted(let reason, let needsOperator):
+            fail("the member stops: \(reason)", exitCode: needsOperator ? ExitCode.configuration : 1)
+        case .removed(let reason):
+            logger.warn("server error", ["error": .text(reason)])
+            journal(.warn, .memberRemoved, [("data-dir", configuration.dataDirectory)])
+            shutDown()
+        default: break
+        }
+    }
+
     /// True when the store must be repaired first. The member is opened afterwards.
-    private func repairStore(_ directory: LockedDataDirectory) throws(BootError) -> Bool {
-        guard
-            try storeIntegrity.repair(
-                directory,
-                transport: { identity, owner in
-                    let transport = PeerTransport(
-                        loop: loop, identity: identity, settings: transportSettings(), tlsServer: tls?.peers, tlsClient: tls?.toPeers,
-                        owner: owner)
-                    bootstrapTransport = transport
-                    return transport
-                },
-                done: { [weak self] (refusal: String?) in
-                    guard let self, !isStopping else { return }
-                    bootstrapTransport?.stop()
-                    bootstrapTransport = nil
-                    if let refusal { _ = refuse(forGood: refusal, "the store is damaged") }
-                    if refusal != nil || !openRepaired() { shutDown() }
-                })
-        else { return false }
+    private func repairStore(_ directory: LockedDataDirectory, _ settings: ReplicaSettings) throws -> Bool {
+        let repair = try storeIntegrity.examine(directory, settings) { [weak self] refusal in
+            guard let self, !isStopping else { return }
+            bootstrapTransport.take()?.stop()
+            if let refusal { _ = refuse(forGood: refusal, "the store is damaged") }
+            if refusal != nil || !openRepaired() { shutDown() }
+        }
+        guard let repair else { return false }
+        let transport = PeerTransport(
+            loop: loop, identity: repair.identity, settings: transportSettings(), tlsServer: tls?.peers, tlsClient: tls?.toPeers,
+            owner: repair)
+        bootstrapTransport = transport
+        repair.start(transport)
         // Close the client listeners, because the repair may take indefinitely. Clients then fail over instead of hanging in the backlog.
         for listener in clientListeners { listener.stop() }
         clientListeners = []
         do throws(SystemError) { for url in configuration.listenPeerURLs { try bootstrapTransport?.listen("\(url)") } } catch {
-            throw .refused(error.etcdDescription)
+            throw BootError.refused(error.etcdDescription)
         }
         return true
     }
@@ -408,8 +402,8 @@ final class RunningServer {
         var settings = PeerTransport.Settings()
         settings.serverVersion = member?.serverVersion ?? "\((configuration.compatibilityVersion ?? .standard).release)"
         settings.peerURLs = configuration.advertisePeerURLs.map(\.description)
-        settings.snapshotDirectory = directory?.snapshotDirectory ?? ""
-        settings.storePath = directory?.storePath
+        settings.snapshotDirectory = directory?.directory.snap.path ?? ""
+        settings.storePath = directory?.directory.store
         settings.storeHasChecksums = directory?.directory.storeHasChecksums ?? true
         settings.electionTimeout = configuration.electionMilliseconds * 1_000_000
         settings.metrics = metricsCollector?.metrics.network
@@ -420,7 +414,7 @@ final class RunningServer {
 
     // MARK: Clients
 
-    private func serve(_ member: ReplicaServer, _ hasher: any PasswordHasher) {
+    private func serve(_ member: Replica, _ hasher: any PasswordHasher) {
         tracer = configuration.traces.map { Tracer($0, loop) { [weak self] in self?.log($0, $1) } }
         let server = HTTPServer(forClients: configuration, loop) { [logger] in logger.warn("\($0)") }
         self.server = server
@@ -435,7 +429,7 @@ final class RunningServer {
         self.api = api
         let peers = PeerEndpoints(member: member, cluster: api.cluster, maintenance: api.maintenance, leases: api.leases)
         peerEndpoints = peers
-        member.servePeerEndpoint = { [unowned peers] page, response in peers.serve(page, response) }
+        member.peers.endpoints = { [unowned peers] page, response in peers.serve(page, response) }
         var settings = HTTPService.Settings()
         settings.origins = configuration.corsOrigins
         settings.hosts = configuration.hostWhitelist
@@ -448,8 +442,9 @@ final class RunningServer {
         operators.load = { [unowned server] in server.clientLoads() }
         operators.format = { [weak self] wanted in
             do throws(DataDirectoryError) {
-                guard let directory = self?.directory else { return .failure(.init(description: "the member has no data yet")) }
-                return .success(try directory.format(raisedTo: wanted))
+                guard let directory = self?.directory?.directory else { return .failure(.init(description: "the member has no data yet")) }
+                if let wanted { try directory.raiseFormat(to: wanted, by: ReleaseVersion.covey) }
+                return .success(DataFormatVersions(current: try directory.format(), newest: directory.newest))
             } catch { return .failure(.init(description: "\(error)")) }
         }
         http.gateway.refusesNamedCertificates = configuration.clientTLS.requiresClientCertificate
@@ -463,14 +458,11 @@ final class RunningServer {
         feed.healthChecks = { [unowned http] in (http.healthSuccesses, http.healthFailures) }
         let version = ClusterVersionMonitor(member, downgradeInterval: UInt64(max(0, configuration.downgradeCheckInterval)))
         backgroundTasks.append(version)
-        member.onLeaderChanged = { [unowned version, unowned member] in if member.isEstablishedLeader { version.poll() } }
+        member.observe { [unowned version] in if case .leadershipEstablished = $0 { version.poll() } }
         if let retention = try? configuration.retention(), retention > 0 {
             let rule: AutoCompactor.RetentionRule =
                 configuration.autoCompaction.mode == .periodic ? .periodic(UInt64(retention)) : .revisions(retention)
             backgroundTasks.append(AutoCompactor(member, rule))
-        }
-        member.onCompacted = { [weak self] revision in
-            self?.log("finished scheduled compaction", [("compact-revision", "\(revision)")])
         }
     }
 
@@ -580,7 +572,7 @@ final class RunningServer {
         }
     }
 
-    private func defragmentAtStart(_ member: ReplicaServer) {
+    private func defragmentAtStart(_ member: Replica) {
         let threshold = configuration.bootstrapDefragThresholdMegabytes
         guard threshold > 0 else { return }
         let free = member.store.allocatedBytes - member.store.usedBytes
@@ -593,7 +585,7 @@ final class RunningServer {
                     "experimental-bootstrap-defrag-threshold-bytes": .unsigned(threshold << 20),
                 ])
         }
-        member.defragment { _ in }
+        member.maintenance.defragment { _ in }
     }
 
     private func serveClients() {
@@ -649,7 +641,7 @@ final class RunningServer {
         api?.servingStatus.setServing(false)
         if isServing { log("grpc service status changed", [("service", ""), ("status", "NOT_SERVING")]) }
         guard let member, !member.isStopped else { return drain() }
-        member.transferLeadershipBeforeStop { [weak self] in self?.drain() }
+        member.leadership.resign { [weak self] in self?.drain() }
     }
 
     private func drain() {
@@ -661,7 +653,8 @@ final class RunningServer {
         let timer = loop.schedule(after: 5_000_000_000) { [weak self] in self?.finish() }
         server.drain { [weak self] in
             self?.loop.cancel(timer)
-            self?.finish()
+            // Not at once, because the replica may just be sending the last response.
+            self?.loop.schedule(after: 0) { self?.finish() }
         }
     }
 

@@ -1,13 +1,15 @@
 // Coordinates the store's integrity checks: examination and repair before it is opened, checksum failures on reads, and the daily scrub.
 // See adr/0019.
 
-import Formats
+import Crypto
 import LMDB
 import Linux
+import MVCC
 import Primitives
-import RaftTransport
 import Replica
+import Systemd
 import Telemetry
+import WAL
 
 final class StoreIntegrityMonitor {
     /// After running this long, a crash is no longer attributed to store damage.
@@ -15,9 +17,8 @@ final class StoreIntegrityMonitor {
 
     private let loop: EventLoop
     private let logger: Logger
-    private var directory: LockedDataDirectory?
+    private var directory: DataDirectory?
     private var repairing: StoreRepair?
-    private var isExamined = false
     private var neededExamination = false
     private var isOpen = false
     private var scrubbing: StoreScrubber?
@@ -36,69 +37,72 @@ final class StoreIntegrityMonitor {
 
     // MARK: Before the member is opened
 
-    /// True when the store has to be repaired. Afterwards `done` is called, with a reason when the member cannot be opened.
-    /// - Parameter transport: creates the peer transport for the repair.
-    func repair(
-        _ directory: LockedDataDirectory, transport: (WALMemberIdentity, any PeerTransportDelegate) -> PeerTransport,
-        done: @escaping (_ refusal: String?) -> Void
-    ) throws(BootError) -> Bool {
+    /// Examines the store if the previous process recorded damage, or ran for less than a minute. Returns the repair if one is needed.
+    /// When that has ended, `done` is called, with a reason if the member cannot be opened.
+    func examine(
+        _ locked: LockedDataDirectory, _ settings: ReplicaSettings, done: @escaping (_ refusal: String?) -> Void
+    ) throws -> StoreRepair? {
+        guard directory == nil else { return nil }
+        let directory = locked.directory
         self.directory = directory
-        guard !isExamined else { return false }
-        isExamined = true
-        neededExamination = directory.needsExamination
-        repairing = try StoreRepair(
-            directory, transport: transport, log: { [weak self] in self?.log(.warn, $0, $1) },
-            done: { [weak self] outcome in
-                // Deferred to the next loop iteration, because this may run inside a callback of the transport.
-                self?.loop.schedule(after: 0) { [weak self] in
-                    if let self { done(ended(outcome, directory)) }
-                }
-            })
-        repairing?.start()
-        return repairing != nil
-    }
-
-    private func ended(_ outcome: StoreRepair.Outcome, _ directory: LockedDataDirectory) -> String? {
-        repairing = nil
-        switch outcome {
-        case .repaired(let by): log(.warn, "the store was repaired", [("by", by)])
-        case .unrepairable(let what): return "\(directory.storePath) is damaged: \(what)"
+        neededExamination =
+            locked.hasStore
+            && (FileSystem.mayExist(directory.damageFile) || FileSystem.mayExist(directory.startupMarkerFile)
+                || ProcessControl.variable(StoreDamageHandler.variable) != nil)
+        guard neededExamination else { return nil }
+        // The page cache may hold data that never reached the disk, and the saved index may be damaged too.
+        if try directory.evictPageCache().isEmpty { locked.lock.notePageCacheEvicted() }
+        LMDBStore.removeSavedIndex(directory.store)
+        let systemd = SystemdNotifier()
+        let findings = StoreVerifier.run(directory.store) { try? systemd.watchdog() }
+        guard !findings.isGood else {
+            guard let noted = try FileSystem.readIfExists(directory.damageFile) else { return nil }
+            let what = String(decoding: noted.prefix { $0 != 0x0a }, as: UTF8.self)
+            log(.warn, "the previously recorded store damage is no longer present", [("what", what)])
+            return nil
         }
-        return nil
+        // For the host's agent and the next start. A write error is ignored, because the damage is also logged.
+        bestEffort { try FileSystem.replace(directory.damageFile, with: Bytes((findings.summary + "\n").utf8)) }
+        repairing = try StoreRepair(
+            DamagedLMDBStore(directory: directory, findings: findings), locked, loop: loop, settings: settings, hasher: Bcrypt(),
+            log: { [weak self] in self?.log(.warn, $0, $1) }
+        ) { [weak self] outcome in
+            if case .repaired(let by) = outcome { self?.log(.warn, "the store was repaired", [("by", by)]) }
+            if case .unrepairable(let what) = outcome { done("\(directory.store) is damaged: \(what)") } else { done(nil) }
+            self?.repairing = nil
+        }
+        return repairing
     }
 
     // MARK: While the member runs
 
-    /// Returns the handler to which store reads on any thread report damage. Also sets the marker that detects a crash caused by damage.
-    func watch(_ directory: LockedDataDirectory) throws(BootError) -> DamageReporter {
-        try directory.setCrashMarker()
+    /// Makes store reads on any thread report damage. Also sets the marker that detects a crash caused by damage; it need not be synced.
+    func watch(_ locked: LockedDataDirectory) throws {
+        if neededExamination { try FileSystem.remove(locked.directory.damageFile) }
+        try UnsyncedNumberFile(locked.directory.startupMarkerFile).write([[1]])
         isOpen = true
-        let store = StoreDamageHandler(directory.directory, logger)
-        return DamageReporter { store.found($0) }
+        locked.damage = DamageReporter { [handler = StoreDamageHandler(locked.directory, logger)] in handler.found($0) }
     }
 
     /// Damage may be why an existing store cannot be opened or loaded. Unless this process has examined the store, it re-executes itself to
     /// do so, and this call does not return.
-    func restartIfUnexamined(after error: BootError) {
-        switch error {
-        case .store, .restore: break
-        default: return
-        }
-        guard !neededExamination, let directory, FileSystem.mayExist(directory.storePath) else { return }
+    func restartIfUnexamined(after error: any Error) {
+        guard error is StoreError || error is StoreLoadError else { return }
+        guard !neededExamination, let directory, FileSystem.mayExist(directory.store) else { return }
         log(.warn, "the store cannot be loaded; restarting to examine it", [("error", "\(error)")])
         logger.finish()
         StoreDamageHandler.reexecute()
     }
 
     /// Called when the member starts serving. `stop` transfers leadership and ends the loop.
-    func begin(_ member: ReplicaServer, scrubInterval: UInt64, stop: @escaping () -> Void) {
+    func begin(_ member: Replica, scrubInterval: UInt64, stop: @escaping () -> Void) {
         loop.schedule(after: Self.crashMarkerLifetime) { [weak self] in self?.end() }
         saving = KeyIndexSaver(member) { [weak self] in self?.log(.info, $0, $1) }
         guard scrubInterval > 0 else { return }
         scrubbing = StoreScrubber(member, every: scrubInterval, { [weak self] in self?.log(.info, $0, $1) }) { [weak self] damage in
             guard let self, let directory else { return }
             // No client has read the damaged data, so the member can stop gracefully.
-            StoreDamageHandler(directory.directory, logger).record(damage)
+            StoreDamageHandler(directory, logger).record(damage)
             needsReexec = true
             stop()
         }
@@ -107,6 +111,6 @@ final class StoreIntegrityMonitor {
     /// Removes the crash marker: the process has run long enough, or is stopping cleanly.
     func end() {
         // If the marker stays, the next start examines the store once more.
-        if isOpen { try? directory?.clearCrashMarker() }
+        if isOpen, let directory { FileSystem.removeBestEffort(directory.startupMarkerFile) }
     }
 }

@@ -8,11 +8,11 @@ import TLS
 
 final class SystemdReporter {
     private let manager = SystemdNotifier()
-    private unowned let member: ReplicaServer
+    private let member: Replica
     private let certificates: [TLSContext]
     private var lastStatus = ""
 
-    init(_ member: ReplicaServer, _ certificates: [TLSContext]) {
+    init(_ member: Replica, _ certificates: [TLSContext]) {
         self.member = member
         self.certificates = certificates
     }
@@ -48,12 +48,12 @@ final class SystemdReporter {
     }
 
     private func line() -> String {
-        let role = member.isLearner ? "learner" : member.isLeader ? "leader" : member.hasLeader ? "follower" : "NO LEADER"
+        let role = member.raft.isLearner ? "learner" : member.raft.isLeader ? "leader" : member.hasLeader ? "follower" : "NO LEADER"
         var parts = [role]
-        if member.isFenced { parts.append("FENCED: lost acknowledged data and does not vote") }
-        if let leader = member.state.membership[member.leader], !member.isLeader { parts.append("leader \(leader.name)") }
+        if member.raft.fencedAfter != nil { parts.append("FENCED: lost acknowledged data and does not vote") }
+        if let leader = member.state.membership[member.raft.leader], !member.raft.isLeader { parts.append("leader \(leader.name)") }
         parts.append("\(member.state.membership.voters.count) voters")
-        parts.append("lag \(member.committed - min(member.committed, member.state.appliedIndex))")
+        parts.append("lag \(member.raft.commitIndex - min(member.raft.commitIndex, member.state.appliedIndex))")
         parts.append("db \(member.store.usedBytes / 1_048_576) MiB")
         let now = Int64(Clock.wall() / 1_000_000_000)
         if let seconds = certificates.compactMap({ $0.certificate?.secondsLeft(now: now) }).min() {

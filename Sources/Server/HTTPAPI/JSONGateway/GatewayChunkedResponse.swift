@@ -21,6 +21,7 @@ final class GatewayChunkedResponse: LongRead, CallCancellationObserver {
     private static let queuedMax = 512 << 10
     private static let pollInterval: UInt64 = 5_000_000
 
+    // Unowned: its long reads own this response.
     private unowned let api: ClientAPI
     private let call: ServerCall
     private let callMetrics: GatewayCallMetrics

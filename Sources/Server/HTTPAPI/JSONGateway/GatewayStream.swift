@@ -24,6 +24,7 @@ extension GatewayResponseWriter {
 
 /// Sends lines as the chunks of one HTTP response.
 final class GatewayHTTPResponseWriter: GatewayResponseWriter {
+    // Unowned: it owns the calls.
     private unowned let server: HTTPServer
     private let call: ServerCall
     private let common: [(name: String, value: String)]

@@ -12,6 +12,7 @@ import Replica
 import Transport
 
 package final class JSONGateway {
+    // Unowned: the server's router leads here, and the API owns the server.
     private unowned let api: ClientAPI
     private unowned let server: HTTPServer
     private let methods: [String: MethodDescriptor]

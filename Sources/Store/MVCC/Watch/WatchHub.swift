@@ -109,6 +109,8 @@ package final class WatchHub {
     /// The work done in one step, as an estimated cost in bytes (see `weight`): about a millisecond. The events of a revision that costs
     /// more are not encoded at once, but streamed from the store.
     package var sliceWeight = 1 << 20
+    /// Plants the defect of etcd issue 20221. Only the simulator sets this, to prove that it finds the defect.
+    package var plantsProgressBelowStart = false
 
     /// The cost of visiting a stored change, in copied bytes. Finding the change costs as much as copying a few hundred bytes.
     static func weight(_ storedBytes: Int) -> Int { 256 + storedBytes / 2 }
@@ -287,7 +289,7 @@ package final class WatchHub {
     /// Whether a progress notification at `revision` is safe. Clients resume from that revision, so it must not be below the watcher's
     /// start revision, which may come from a member that is ahead of this one (etcd issue 20221).
     private func mayReportProgress(_ revision: Int64, to number: Number) -> Bool {
-        watchers[Int(number)].state == .synced && watchers[Int(number)].start <= revision
+        watchers[Int(number)].state == .synced && (watchers[Int(number)].start <= revision || plantsProgressBelowStart)
     }
 
     /// Sends a delivery that may be dropped, because the next progress notification supersedes it.

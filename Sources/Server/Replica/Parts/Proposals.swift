@@ -1,0 +1,192 @@
+// Takes requests from their callers to Raft, and keeps the callers until their entries are applied. Proposals are held until the end of the
+// loop iteration, so that many share one write, or until there is a leader.
+//
+// Pending work takes memory, so it is bounded. Above a limit, writes are rejected as in etcd ("too many requests"), and a follower drops
+// new entries until it has caught up; its leader then resends them.
+
+import GRPC
+import Linux
+import Primitives
+import Protobuf
+import Raft
+import StateMachine
+
+package final class Proposals: ReplicaPart {
+    struct Waiter {
+        var reply: Reply
+        var started: UInt64
+    }
+
+    private struct Proposal {
+        var kind = Entry.Kind.normal
+        var data: Bytes
+        var started: UInt64
+        /// The only term in which the proposal is valid; 0 if it is valid in any term.
+        var term: Term = 0
+    }
+
+    private static let countMax = 50_000
+    private static let unappliedMax: LogIndex = 5_000
+
+    private let responder: Responder
+    private let leadership: Leadership
+    private let log: any ReplicaLog
+    private var waiters: PendingProposals<Waiter>
+    private var queue: [Proposal] = []
+    private var queuedBytes = 0
+    /// Proposals that began before this time were sent to former leaders.
+    private var formerLeaderCutoff: UInt64 = 0
+    private var backlogLog = LogInterval(10_000_000_000)
+
+    init(_ context: ReplicaContext, _ responder: Responder, _ leadership: Leadership, _ log: any ReplicaLog) {
+        (self.responder, self.leadership, self.log) = (responder, leadership, log)
+        let milliseconds = context.loop.readWallClock() / 1_000_000
+        waiters = PendingProposals(ids: RequestIDGenerator(member: context.identity.member, startMilliseconds: milliseconds))
+        super.init(context)
+    }
+
+    /// The number of callers that wait for a result.
+    package var count: Int { waiters.count }
+
+    // MARK: Proposing
+
+    /// Proposes a request. The reply receives the encoded response or an error.
+    /// - Parameter asLeader: the request is a decision that only the current leader can make, for example that a lease has expired. It is
+    ///   dropped when the leadership changes, because the next leader may already have confirmed a renewal.
+    package func add(_ request: some ProposableRequest, identity: AuthIdentity = .anonymous, asLeader: Bool = false, _ reply: Reply) {
+        add(type(of: request).requestKind, request.encoded().rawSpan, identity, reply, term: asLeader ? raft.term : 0)
+    }
+
+    /// Proposes an encoded request that has already been validated.
+    package func add(_ request: borrowing CheckedRequest, identity: AuthIdentity, _ reply: Reply) {
+        request.withBody { add(request.kind, $0, identity, reply, term: 0) }
+    }
+
+    /// Proposes an entry that the caller encodes itself, with the given request ID.
+    package func add(_ kind: Entry.Kind, _ reply: Reply, encode: (UInt64) -> Bytes) {
+        // Membership changes are rare, and may be the way out of a backlog.
+        guard let id = register(reply, backlog: waiters.count > 2 * Self.countMax ? .proposals : nil) else { return }
+        enqueue(Proposal(kind: kind, data: encode(id), started: loop.now))
+    }
+
+    private func add(_ kindField: UInt32, _ body: RawSpan, _ identity: AuthIdentity, _ reply: Reply, term: Term) {
+        if case .fail = Failpoint.memberPropose.hit() { return responder.respond(reply, .failure(EtcdError.timeout)) }
+        guard let id = register(reply, backlog: backlog) else { return }
+        var header = RequestHeader()
+        header.id = id
+        if !identity.user.isEmpty { (header.username, header.authRevision) = (ByteString(identity.user), identity.authRevision) }
+        var data: Bytes = []
+        data.reserveCapacity(body.byteCount + 32)
+        InternalRaftRequest.append(to: &data, header: header, kindField: kindField, body: body)
+        guard data.count <= settings.maxRequestBytes else {
+            _ = waiters.take(id)
+            return responder.respond(reply, .failure(EtcdError.requestTooLarge))
+        }
+        enqueue(Proposal(data: data, started: loop.now, term: term))
+    }
+
+    /// Returns a request ID, or nil if the request was rejected.
+    private func register(_ reply: Reply, backlog: WriteBacklogKind?) -> UInt64? {
+        loop.assertOwner()
+        if isStopped || isRemovedFromCluster {
+            responder.respond(reply, .failure(EtcdError.stopped))
+            return nil
+        }
+        if let backlog {
+            metrics.refusedWrites[backlog, default: 0] += 1
+            warn(about: backlog)
+            responder.respond(reply, .failure(EtcdError.tooManyRequests))
+            return nil
+        }
+        if case .discard = reply { return waiters.anonymousID() }
+        return waiters.add(Waiter(reply: reply, started: loop.now), deadline: loop.now &+ settings.requestTimeout)
+    }
+
+    private func enqueue(_ proposal: Proposal) {
+        invariant(!proposal.data.isEmpty, "an empty entry would mark the beginning of a term")
+        queuedBytes += proposal.data.count
+        queue.append(proposal)
+    }
+
+    /// Passes the queued proposals to Raft, as far as it accepts them.
+    func offer() {
+        dequeue { proposal in
+            if proposal.term != 0, !raft.isLeader || raft.term != proposal.term { return true }
+            switch proposal.kind == .normal ? raft.propose(proposal.data) : raft.proposeConfChange(proposal.data, kind: proposal.kind) {
+            case .appended, .forwarded, .removed: return true
+            case .noLeader, .transferring, .tooMuchUncommitted: return false
+            }
+        }
+    }
+
+    private func dequeue(while isTaken: (Proposal) -> Bool) {
+        var count = 0
+        for proposal in queue {
+            guard isTaken(proposal) else { break }
+            queuedBytes -= proposal.data.count
+            count += 1
+        }
+        queue.removeFirst(count)
+        invariant(queue.isEmpty == (queuedBytes == 0), "\(queue.count) queued proposals have \(queuedBytes) bytes")
+    }
+
+    // MARK: Results
+
+    func takeWaiter(_ id: UInt64) -> Waiter? { waiters.take(id) }
+
+    func leaderChanged() { formerLeaderCutoff = queue.first?.started ?? loop.now + 1 }
+
+    /// Fails the proposals that were sent to former leaders, so that their callers need not wait for the whole timeout. It waits half an
+    /// election timeout first, for proposals that are still in transit.
+    func termBegan() {
+        guard formerLeaderCutoff > 0, waiters.count > 0 else { return }
+        let deadline = formerLeaderCutoff - 1 + settings.requestTimeout
+        after(settings.electionTimeout / 2) { [unowned self] in
+            for waiter in waiters.expire(now: deadline) { fail(waiter, EtcdError.timeoutDueToLeaderFail) }
+        }
+    }
+
+    func expire() {
+        dequeue { $0.started + settings.requestTimeout <= loop.now }
+        for waiter in waiters.expire(now: loop.now) { fail(waiter, leadership.timeoutReason(started: waiter.started)) }
+    }
+
+    func failAll() {
+        for waiter in waiters.takeAll() { fail(waiter, EtcdError.stopped) }
+        invariant(waiters.count == 0, "a closed replica accepted a proposal")
+    }
+
+    private func fail(_ waiter: Waiter, _ status: GRPCStatus) {
+        metrics.proposalsFailed += 1
+        responder.respond(waiter.reply, .failure(status))
+    }
+
+    // MARK: Backpressure
+
+    private var backlog: WriteBacklogKind? {
+        if waiters.count > Self.countMax || queuedBytes > settings.entryBytesMax { return .proposals }
+        if log.isBacklogged { return .log }
+        if store.isBacklogged { return .store }
+        let isBehind = raft.log.committed > state.appliedIndex + Self.unappliedMax || raft.log.waitingBytes > settings.entryBytesMax
+        return isBehind ? .entries : nil
+    }
+
+    /// Whether to ignore entries from the leader for now.
+    func shouldDrop(_ message: Message) -> Bool {
+        guard message.kind == .append, !message.entries.isEmpty, raft.waitingBytes > settings.entryBytesMax else { return false }
+        metrics.refusedAppends += 1
+        warn(about: store.isBacklogged ? .store : .entries)
+        return true
+    }
+
+    private func warn(about backlog: WriteBacklogKind) {
+        guard backlogLog.admits(at: loop.now) else { return }
+        warn(
+            "rejecting writes because a backlog is full",
+            [
+                ("backlog", backlog.rawValue), ("reason", backlog.explanation), ("proposals", "\(waiters.count)"),
+                ("store-bytes", "\(store.waitingBytes)"), ("entry-bytes", "\(raft.waitingBytes)"),
+                ("refused-total", "\(metrics.refusedWrites.values.reduce(0, +))"),
+            ])
+    }
+}

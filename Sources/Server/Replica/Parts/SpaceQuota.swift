@@ -1,0 +1,51 @@
+// Enforces the store's size limit, and raises the NOSPACE alarm.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+import StateMachine
+import Telemetry
+
+package final class SpaceQuota: ReplicaPart {
+    private let proposals: Proposals
+    private var isAlarmProposed = false
+
+    init(_ context: ReplicaContext, _ proposals: Proposals) {
+        self.proposals = proposals
+        super.init(context)
+    }
+
+    /// Refuses a write that would exceed the quota. The first refusal raises the alarm.
+    package func check(_ cost: Int) throws(GRPCStatus) {
+        guard cost > 0, !fits(cost) else { return }
+        raiseAlarm()
+        throw EtcdError.noSpace
+    }
+
+    /// Several writes that fit on their own may together have exceeded the quota. Only writes raise the alarm, so after it was disarmed it
+    /// stays off until the next one.
+    func checkAfterWrite() { if !state.alarms.isOutOfSpace, !fits(1) { raiseAlarm() } }
+
+    /// Freed pages count as free space without a defragmentation. Pages pinned by an open read do not, because the file grows by that much.
+    private func fits(_ cost: Int) -> Bool {
+        let store = store
+        return QuotaCost.fits(cost: cost, allocatedBytes: store.usedBytes + store.pinnedBytes, quota: settings.quotaBytes)
+    }
+
+    private func raiseAlarm() {
+        let own = identity.member.rawValue
+        guard !isAlarmProposed, !state.alarms.list(.nospace).contains(where: { $0.member == own }) else { return }
+        isAlarmProposed = true
+        proposals.add(
+            AlarmRequest(action: .activate, memberID: own, alarm: .nospace), .body { [unowned self] _ in isAlarmProposed = false })
+    }
+
+    func logAlarms() {
+        for alarm in state.alarms.list() {
+            journal(
+                .warn, .alarmRaised,
+                [("alarm", alarm.type == .nospace ? "NOSPACE" : "CORRUPT"), ("member-id", "\(MemberID(alarm.member))")])
+        }
+    }
+}

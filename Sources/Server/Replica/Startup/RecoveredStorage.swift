@@ -1,0 +1,128 @@
+// Opens a member's log and store, and checks that they agree. If the log is ahead, the replica applies the missing entries once it knows
+// that they are committed.
+
+import Compatibility
+import Formats
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Raft
+import StateMachine
+
+package enum BootError: Error, CustomStringConvertible {
+    case refused(String)
+    /// The data belongs to another member; the text says what to do.
+    case wrongMember(String)
+    /// Acknowledged data is missing, and no other member can supply it.
+    case dataLoss(String)
+
+    package var description: String {
+        switch self {
+        case .refused(let reason), .wrongMember(let reason), .dataLoss(let reason): reason
+        }
+    }
+}
+
+package struct RecoveredStorage {
+    let loader: StateLoader
+    let syncs: LoopCallback<DiskCompletion>
+    let log: any ReplicaLog
+    let store: any ReplicaStore
+    let state: StateMachine
+    let fencedAfter: Term?
+    let peerWatermarks: [MemberID: AckWatermark]
+    private(set) var restart = RaftNode.InitialState()
+
+    package init(
+        _ disk: any ReplicaDisk, loop: EventLoop, hasher: any PasswordHasher, signer: (any TokenSigner)? = nil,
+        owner: DataOwnershipCheck? = nil, configure: (inout StateMachine.Settings) -> Void = { _ in }
+    ) throws {
+        syncs = LoopCallback(loop)
+        let opened = try disk.openLog { [syncs] in syncs($0) }
+        var settings = StateMachine.Settings(member: opened.identity.member, cluster: opened.identity.cluster)
+        configure(&settings)
+        log = opened.log
+        loader = StateLoader(disk: disk, settings: settings, hasher: hasher, signer: signer, commits: LoopCallback(loop))
+        (store, state) = try Self.load(loader, from: opened.snapshot)
+        if let objection = owner?.mismatch(opened.identity, state.membership) { throw BootError.wrongMember(objection) }
+        try disk.removeLeftovers()
+        if let cluster = state.membership.version, cluster.release > settings.serverVersion.release {
+            throw BootError.refused("\(HaltReason.clusterVersionAboveOwn(cluster: cluster, own: settings.serverVersion))")
+        }
+        // An unreadable file stops the start, because it may hold the only evidence that data was rolled back.
+        fencedAfter = try disk.readFence()
+        peerWatermarks = try AckWatermarkStore.readPeers(disk)
+        restart.fencedAfter = fencedAfter
+        restart.ackWatermark = try AckWatermarkStore.readOwn(disk, opened.identity)
+        try restoreRaft(from: opened)
+    }
+
+    /// Opens the store or, after a crash during snapshot installation, the received one that was about to replace it.
+    private static func load(_ loader: StateLoader, from snapshot: SnapFile?) throws -> (any ReplicaStore, StateMachine) {
+        let disk = loader.disk
+        guard let snapshot, snapshot.index > 0 else {
+            if !disk.hasStore { try disk.createStore() }
+            return try loader.load()
+        }
+        var problem = "the store is missing"
+        if disk.hasStore {
+            let (store, state) = try loader.load()
+            if state.appliedIndex >= snapshot.index { return (store, state) }
+            problem =
+                "the store is at entry \(state.appliedIndex), before the snapshot at \(snapshot.index): it was replaced or rolled back"
+        }
+        guard let received = try disk.receivedDatabase(covering: snapshot.index) else {
+            throw BootError.refused("\(problem). Restore the member from a backup, or replace it.")
+        }
+        try disk.replaceStore(with: received)
+        let (store, state) = try loader.load()
+        try state.adopt(snapshotDocument: snapshot.data ?? [], index: snapshot.index, term: snapshot.term)
+        return (store, state)
+    }
+
+    private mutating func restoreRaft(from opened: OpenedLog) throws(BootError) {
+        (restart.snapshotIndex, restart.snapshotTerm) = (opened.snapshot?.index ?? 0, opened.snapshot?.term ?? 0)
+        invariant(state.appliedIndex >= restart.snapshotIndex, "the log begins after the store's last entry")
+        restart.entries = opened.entries.map {
+            Entry(term: $0.term, index: $0.index, kind: Entry.Kind(rawValue: UInt8(clamping: $0.kind)) ?? .normal, data: $0.data)
+        }
+        // Later membership changes are in the log, and are applied again.
+        (restart.applied, restart.confState) = (state.appliedIndex, Raft.ConfState(state.membership))
+        // The WAL's commit index may be stale, because it is not synced on its own. Everything that was applied must have been committed.
+        let hard = opened.hardState ?? WALHardState(term: restart.snapshotTerm)
+        restart.hardState = Raft.HardState(term: hard.term, vote: hard.vote, commit: max(hard.commit, state.appliedIndex))
+        let last = restart.snapshotIndex + LogIndex(restart.entries.count)
+        guard restart.hardState.commit <= last else {
+            throw .dataLoss(
+                "\(log.directory) ends at entry \(last), but entry \(restart.hardState.commit) was committed: "
+                    + "the log was restored without the rest of the data, or its disk lost writes. Nothing was changed. Restore the whole "
+                    + "directory, or let the member fetch all data from the others: covey member rebuild, or remove it and add it "
+                    + "again with an empty directory")
+        }
+        guard hard.term <= RaftNode.counterMax else {
+            throw .dataLoss(
+                "\(log.directory) has the impossible term \(hard.term), which an earlier release took from a malformed "
+                    + "message. Rebuild the member (covey member rebuild), or restore the cluster from a backup")
+        }
+    }
+
+    /// --force-new-cluster: turns one survivor of a cluster without a quorum into a cluster of its own, with its whole log. This
+    /// deliberately discards the ack watermark and any fence.
+    package mutating func forceNewCluster() throws {
+        (restart.ackWatermark, restart.fencedAfter) = (nil, nil)
+        var known = Set(state.membership.members.map(\.id))
+        for entry in restart.entries where entry.kind == .confChange {
+            guard let change = try? RaftPB.ConfChange(decoding: entry.data ?? []) else { continue }
+            if change.type == .confChangeRemoveNode { known.remove(MemberID(change.nodeId)) } else { known.insert(MemberID(change.nodeId)) }
+        }
+        let own = MemberRecord(id: state.settings.member, peerURLs: ["http://localhost:2380"])
+        let appended = Bootstrap.forceNewCluster(
+            &restart, self: own.id, known: known.sorted(),
+            addSelf: { RaftPB.ConfChange(type: .confChangeAddNode, nodeId: own.id.rawValue, context: own.additionContext).encoded() },
+            remove: { RaftPB.ConfChange(type: .confChangeRemoveNode, nodeId: $0.rawValue).encoded() })
+        for entry in appended { log.append(term: entry.term, index: entry.index, kind: UInt64(entry.kind.rawValue), data: entry.data) }
+        log.set(WALHardState(term: restart.hardState.term, vote: restart.hardState.vote, commit: restart.hardState.commit))
+        try log.sync()
+    }
+}

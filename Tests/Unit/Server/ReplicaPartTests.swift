@@ -1,0 +1,221 @@
+// The parts of a replica, each on its own: the test plays the others, and advances the clock.
+
+import Formats
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Raft
+import StateMachine
+import TestSupport
+import Testing
+
+@testable import Replica
+
+@Suite final class ReplicaPartTests {
+    private final class ManualClock: LoopSimulation {
+        var now: UInt64 = 100_000_000_000
+        func readClock() -> UInt64 { now }
+        func readWallClock() -> UInt64 { now }
+        func randomNumber() -> UInt64 { 1 }
+        func run(on worker: Worker, _ task: @escaping () -> Void) { task() }
+    }
+
+    private final class RecordingLog: ReplicaLog {
+        let (directory, isBacklogged, isSyncing) = ("", false, false)
+        var writtenBytes = 0
+        var calls: [String] = []
+        func append(term: Term, index: LogIndex, kind: UInt64, data: Bytes?) {}
+        func append(_ snapshot: WALSnapshotRecord) { calls.append("snapshot \(snapshot.index)") }
+        func set(_ state: WALHardState) {}
+        func sync() { calls.append("sync") }
+        func syncInBackground(ticket: UInt64) {}
+        func releaseSegments(upTo index: LogIndex) { calls.append("release \(index)") }
+    }
+
+    private let (clock, log, other) = (ManualClock(), RecordingLog(), MemberID(2))
+    private let directory = temporaryDirectory("parts")
+    private let loop: EventLoop
+    private let storage: RecoveredStorage
+    private var settings = ReplicaSettings()
+    private var context: ReplicaContext!
+
+    private lazy var wal = WALWriter(context, log, syncs: storage.syncs)
+    private lazy var leadership = Leadership(context)
+    private lazy var proposals = Proposals(context, Responder(), leadership, log)
+    private lazy var reads = Reads(context, leadership, SlowRequestLog(context, wal))
+    private lazy var truncator = LogTruncator(context, wal, storage.loader.disk, Worker(name: "test"), restart: .init())
+
+    init() throws {
+        loop = EventLoop(simulation: clock)
+        storage = try RecoveredStorage(in: directory, loop)
+    }
+
+    deinit { _ = Subprocess.run("/bin/rm", ["-rf", directory]) }
+
+    private var id: MemberID { storage.state.settings.member }
+
+    private func begin(voters: [MemberID]) {
+        var restart = RaftNode.InitialState()
+        restart.confState = Raft.ConfState(voters: voters.sorted())
+        context = ReplicaContext(settings, loop, RaftNode(settings: .init(id: id), seed: 1, restart: restart), storage.state, storage.store)
+    }
+
+    private func follow() {
+        begin(voters: [id, other])
+        context.raft.step(Message(.heartbeat, to: id, from: other, term: 7))
+        drive()
+    }
+
+    private func lead() {
+        begin(voters: [id])
+        context.raft.campaign()
+        drive()
+        leadership.termBegan(context.raft.term)
+    }
+
+    /// Returns the messages that Raft sends. Every entry is applied as an empty one.
+    @discardableResult
+    private func drive() -> [Message] {
+        var (sent, output) = ([Message](), Bytes())
+        while context.raft.hasReady {
+            let (ready, empty) = (context.raft.ready(), Bytes())
+            sent += ready.messages
+            if let ticket = ready.ticket { context.raft.persisted(through: ticket) }
+            for response in ready.readStates { reads.confirm(response) }
+            for entry in ready.committed {
+                _ = context.state.apply(index: entry.index, term: entry.term, data: empty.rawSpan, isAwaited: false, output: &output)
+                context.raft.applied(to: entry.index)
+            }
+        }
+        return sent
+    }
+
+    private func commit(_ count: Int, bytes: Int = 1) {
+        for _ in 0..<count { _ = context.raft.propose(Bytes(repeating: 1, count: bytes)) }
+        drive()
+    }
+
+    private func advance(_ time: UInt64) {
+        clock.now += time
+        loop.iterate { true }
+    }
+
+    @Test func `a leader's own decisions are not forwarded to the next leader`() {
+        follow()
+        proposals.add(LeaseRevokeRequest(id: 1), asLeader: true, .discard)
+        proposals.add(.normal, .discard) { _ in [2] }
+        proposals.offer()
+        #expect(drive().flatMap(\.entries).map(\.data) == [[2]])
+    }
+
+    @Test func `without a leader, proposals are bounded by their size and time out`() {
+        settings.entryBytesMax = 10
+        begin(voters: [id, other])
+        var results: [Result<Bytes, GRPCStatus>] = []
+        for _ in 0..<2 { proposals.add(LeaseRevokeRequest(id: 1), .body { results.append($0) }) }
+        proposals.offer()
+        advance(settings.requestTimeout)
+        proposals.expire()
+        proposals.add(LeaseRevokeRequest(id: 1), .body { results.append($0) })
+        #expect(results == [.failure(EtcdError.tooManyRequests), .failure(EtcdError.timeout)] && proposals.count == 1)
+    }
+
+    @Test(arguments: [0, 9] as [LogIndex])
+    func `each retry of a read has a new token, and a response to any of them counts`(index: LogIndex) {
+        follow()
+        var results: [GRPCStatus?] = []
+        reads.linearizable { results.append($0) }
+        reads.requestIndex()
+        advance(settings.readRetryInterval)
+        reads.expire()
+        let tokens = drive().compactMap { $0.entries[0].data }
+        #expect(Set(tokens).count == 2)
+        context.raft.step(Message(.readIndexResponse, to: id, from: other, term: 7, index: index, entries: [Entry(data: tokens[0])]))
+        drive()
+        reads.runReady()
+        advance(settings.requestTimeout)
+        reads.expire()
+        #expect(results == [index == 0 ? nil : EtcdError.timeoutDueToConnectionLost], "a read whose index is never applied times out")
+    }
+
+    @Test func `a single voter that is adding another one does not read at once`() {
+        lead()
+        #expect(reads.areLocal)
+        context.raft.proposeConfChange([1])
+        #expect(!reads.areLocal)
+    }
+
+    /// Raft turns a refused membership change into an empty entry.
+    @Test func `a second empty entry of a term does not restart lease TTLs`() throws {
+        lead()
+        var batch = StoreBatch(number: 1)
+        _ = try context.state.lessor.grant(LeaseID(5), ttl: 10, now: .second, into: &batch)
+        context.state.clock.now = 6 * .second
+        leadership.termBegan(context.raft.term)
+        #expect(context.state.lessor.timeToLive(LeaseID(5), now: 6 * .second)?.remaining == 5)
+    }
+
+    @Test func `the WAL is released up to the second newest snapshot, behind the store`() {
+        settings.snapshotCount = 10
+        lead()
+        #expect(!truncator.captureIfDue())
+        commit(10)
+        #expect(truncator.captureIfDue() && !truncator.captureIfDue(), "one file at a time")
+        truncator.stored(through: 10)
+        advance(1)
+        #expect(log.calls == [])
+        truncator.stored(through: 11)
+        advance(1)
+        commit(1)
+        log.writtenBytes = 33 << 20
+        #expect(truncator.captureIfDue(), "large entries make a file due before their count does")
+        truncator.stored(through: 12)
+        advance(1)
+        #expect(log.calls == ["snapshot 11", "sync", "snapshot 12", "sync", "release 11"])
+    }
+
+    @Test func `large entries are dropped from memory although there are few, but not during a transfer`() {
+        lead()
+        commit(20, bytes: 400_000)
+        truncator.stored(through: 3)
+        #expect(context.raft.firstIndex == 4)
+        truncator.transferBegan()
+        truncator.transferEnded()
+        truncator.stored(through: 21)
+        #expect(context.raft.firstIndex == 4)
+        advance(settings.transferGrace)
+        truncator.stored(through: 21)
+        #expect(context.raft.firstIndex == 17)
+    }
+
+    @Test func `connections take turns within a time slice`() {
+        lead()
+        let scheduler = WorkScheduler(context)
+        var steps = ""
+        for (connection, name) in [(Int32(1), "a"), (1, "b"), (2, "x")] {
+            scheduler.resume(connection: connection) { [clock] in
+                clock.now += WorkScheduler.clientSlice / 4
+                steps += name
+                return steps.count < 5
+            }
+        }
+        advance(1)
+        #expect(steps == "axbx" && loop.nextIteration == 0)
+        advance(1)
+        #expect(steps == "axbxaxb" && !scheduler.hasClientWork)
+    }
+
+    @Test func `a call from another thread stops the process`() async {
+        await #expect(processExitsWith: .failure) {
+            let loop = try EventLoop()
+            let shared = EventLoopBound(loop)
+            loop.schedule(after: 0) {
+                BackgroundThread(name: "intruder") { shared.value.assertOwner() }.join()
+                loop.stop()
+            }
+            loop.run()
+        }
+    }
+}
