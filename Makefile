@@ -30,7 +30,7 @@ RELEASE := $(RELEASE_BUILD) --pkg-config-path .build/link -Xlinker $(LINK_OBJECT
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps build release release-arm64 tools up check test bench simulate simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
+.PHONY: help deps build release release-arm64 tools up check test bench simulate simulate-coverage simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
 
 help:
 	@grep -E '^[-a-z0-9]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
@@ -108,6 +108,12 @@ bench: deps $(LINK_OBJECT) ## benchmark Covey and etcd in the same run: make ben
 
 simulate: tools ## simulate clusters with faults: make simulate SEEDS=1..20000
 	.build/release/covey-sim --seeds $(or $(SEEDS),1..20000)
+
+simulate-coverage: .deps/libraries ## report which lines of the replica the simulator reaches: make simulate-coverage SEEDS=1..300
+	swift build --product covey-sim --enable-code-coverage --scratch-path .build/coverage -debug-info-format none --disable-index-store
+	LLVM_PROFILE_FILE=.build/coverage/raw .build/coverage/debug/covey-sim --seeds $(or $(SEEDS),1..300)
+	llvm-profdata merge -o .build/coverage/profile .build/coverage/raw
+	llvm-cov report .build/coverage/debug/covey-sim -instr-profile .build/coverage/profile Sources/Server/Replica
 
 simulate-operations: tools ## simulate operators and agents with faults: make simulate-operations SEEDS=1..1000
 	.build/release/covey-opsim --seeds $(or $(SEEDS),1..1000)

@@ -91,6 +91,7 @@ struct RaftSafetyChecker {
                 continue
             }
             if index != commitIndex + 1 { fail("\(node.id) commits \(index), but nobody has committed \(commitIndex + 1)") }
+            if index == new, entry.term != node.term, node.isLeader { fail("\(node.id) commits entry \(index) of an older term by itself") }
             committed.append((entry.term, digest, node.term))
         }
         guard new == commitIndex, let term = node.term(at: new) else { return }

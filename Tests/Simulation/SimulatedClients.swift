@@ -76,7 +76,10 @@ struct SimulatedClients {
         clients[client].command = nil
     }
 
-    mutating func thinkTime() -> Microseconds { Int.random(in: 1_000...25_000, using: &random) }
+    /// Once the healed cluster has shown progress, more operations would only slow the simulation down.
+    mutating func thinkTime() -> Microseconds {
+        Int.random(in: 1_000...25_000, using: &random) * (finalCompleted.contains { $0 < 3 } ? 1 : 15)
+    }
 
     /// The operations that can be checked. Those with unknown results only matter if they have changed something.
     func history(hasChanged: (Bytes) -> Bool) -> [HistoryOperation] {

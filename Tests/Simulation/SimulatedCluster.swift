@@ -37,6 +37,7 @@ final class SimulatedCluster {
     /// Commit index that all members must have applied at the end.
     private var target: LogIndex = 0
     private var targetRevision: Int64 = 0
+    private var isOver = false
     private var ids: UInt64 = 0
 
     init(seed: UInt64, isVerbose: Bool, breakage: InjectedBug?) {
@@ -68,7 +69,7 @@ final class SimulatedCluster {
     func run() -> Summary {
         note("seed \(seed): \(plan)")
         bootstrap()
-        while let event = queue.next(), now <= plan.faultTime + plan.healedTime {
+        while !isOver, let event = queue.next() {
             summary.count(.events)
             event()
             while let process = deadProcesses.popLast() { process.free() }
@@ -97,9 +98,6 @@ final class SimulatedCluster {
         repeating(plan.faultEvery / 2...plan.faultEvery * 2) { if self.isFaulty { self.injectFault() } }
         if plan.membership { repeating(50_000...400_000, operate) }
         schedule(at: plan.faultTime, heal)
-        schedule(at: plan.faultTime + plan.healedTime - 500_000) { [self] in
-            (target, targetRevision) = (leader?.node?.raft.commitIndex ?? 0, history.changes.last?.pair.modRevision ?? 0)
-        }
     }
 
     /// The settings of a starting member. Time runs ten times as fast as in production, and limits are low enough to be reached.
@@ -180,23 +178,33 @@ final class SimulatedCluster {
             host.process?.wakeSoon()
         }
         clients.beginFinal()
+        repeating(50_000...50_000) { [self] in
+            let problem = missingProgress()
+            if let problem, now > plan.faultTime + 5_000_000 { fail("no progress: \(problem)") }
+            isOver = problem == nil && now >= plan.faultTime + plan.healedTime
+        }
+    }
+
+    /// What the healed cluster has not achieved yet.
+    private func missingProgress() -> String? {
+        guard let leader = leader?.node else { return "there is no leader" }
+        if clients.finalCompleted.contains(where: { $0 < 3 }) {
+            return "operations of each client after healing: \(clients.finalCompleted)"
+        }
+        if target == 0 { (target, targetRevision) = (oracle.commitIndex, history.changes.last?.pair.modRevision ?? 0) }
+        if let member = leader.raft.confState.members.first(where: { host($0).applied < target }) {
+            return "\(member) has applied \(host(member).applied) of \(target)"
+        }
+        // A removed member that never learned of its removal receives no later changes.
+        for watcher in watchers where watcher.stream.map({ leader.raft.confState.contains($0.process.host.id) }) ?? true {
+            if let revision = watcher.firstMissing(through: targetRevision, history) { return "a watcher lacks revision \(revision)" }
+        }
+        return nil
     }
 
     private func checkEnd() {
-        guard let leader else { fail("no progress: no leader at the end") }
-        guard clients.finalCompleted.allSatisfy({ $0 > 0 }) else {
-            fail("no progress: operations of each client after healing: \(clients.finalCompleted)")
-        }
-        guard target > 0 else { fail("no progress: no leader half a second before the end") }
-        for member in leader.node!.raft.confState.members where host(member).applied < target {
-            fail("no progress: \(member) has applied \(host(member).applied) of \(target)")
-        }
-        // Skip watchers on removed members: one that never learned of its removal receives no later changes.
-        for watcher in watchers
-        where watcher.isSettled(by: now - 200_000) && leader.node!.raft.confState.contains(watcher.stream!.process.host.id) {
-            watcher.checkReceived(through: targetRevision, history)
-        }
-        leases.checkEnd(leader.node!, now: now, healedAt: plan.faultTime)
+        leases.checkEnd(leader!.node!, now: now, healedAt: plan.faultTime)
+        for host in hosts { if let node = host.node, !node.applier.isInsideEntry { history.verifyState(node.state, member: host.id) } }
         let operations = clients.history { self.history.hasChanged($0) }
         if let pair = Linearizability.checkRevisions(operations) {
             fail("revisions go backwards:\n" + pair.map { "  \($0)" }.joined(separator: "\n"))

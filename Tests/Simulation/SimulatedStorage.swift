@@ -206,7 +206,9 @@ final class SimulatedLog: ReplicaLog {
     private func write(_ count: Int) throws {
         for _ in 0..<count {
             let flush = queued[0]
-            try storage.change(failsOneIn: flush.records.contains(where: \.isSnapshot) ? 20 : 1_000) { disk in
+            // Only a write to several sectors can be torn.
+            let odds = storage.host.disk.wal.count % 512 + flush.bytes.count > 512 ? 4 : 60
+            try storage.change(failsOneIn: flush.records.contains(where: \.isSnapshot) ? odds : 40 * odds) { disk in
                 disk.wal += flush.bytes
                 disk.durable.term = flush.term ?? disk.durable.term
                 for (index, term, isSnapshot) in flush.records {

@@ -7,7 +7,8 @@ struct SimulationPlan {
     var voters: Int
     var clients: Int
     var faultTime: Microseconds
-    var healedTime: Microseconds = 2_500_000
+    /// The run goes on at least this long after the faults, which in some runs is long enough for leases to expire.
+    var healedTime: Microseconds
     var tick: Microseconds = 10_000
     var faultEvery: Microseconds
 
@@ -68,6 +69,7 @@ struct SimulationPlan {
         voters = pick([1, 2, 3, 3, 3, 3, 5, 5])
         clients = pick([2, 3, 4])
         faultTime = pick([1_500_000, 2_500_000, 4_000_000])
+        healedTime = random.chance(1, in: 10) ? 2_500_000 : 0
         faultEvery = pick([60_000, 150_000, 400_000])
         delayMax = pick([500, 2_000, 8_000])
         lossPercent = pick([0, 0, 1, 5, 20])

@@ -17,7 +17,6 @@ struct SimulatedWatcher {
     var start: Int64 = 1
     /// Responses on earlier streams are ignored.
     var stream: SimulatedStream?
-    var openedAt: Microseconds = 0
 
     static var all: [SimulatedWatcher] {
         [
@@ -28,8 +27,6 @@ struct SimulatedWatcher {
     }
 
     func wants(_ change: ApplyHistory.Change) -> Bool { part.map { change.pair.key.first == $0 } ?? true }
-
-    func isSettled(by time: Microseconds) -> Bool { stream?.isOpen == true && openedAt < time }
 
     var request: WatchRequest {
         let (key, end) = ([part ?? 0], [part.map { $0 + 1 } ?? 0])
@@ -63,7 +60,7 @@ struct SimulatedWatcher {
 
     /// Called when the server reports that everything up to `revision` was delivered.
     mutating func verify(progress revision: Int64, _ history: ApplyHistory) {
-        checkReceived(through: revision, history)
+        if let missing = firstMissing(through: revision, history) { fail("progress at \(revision), but no event for \(missing)") }
         // Clients resume from the last progress notification, so a lower one would make them receive old events again.
         if revision < max(start, next - 1) { fail("progress at \(revision), below its start \(start) or its last event") }
         next = revision + 1
@@ -76,10 +73,8 @@ struct SimulatedWatcher {
         next = revision
     }
 
-    func checkReceived(through revision: Int64, _ history: ApplyHistory) {
-        for change in history.changes[history.firstChange(of: next)...] where change.pair.modRevision <= revision && wants(change) {
-            fail("no event for \(change.pair.modRevision), although everything up to \(revision) should have been delivered")
-        }
+    func firstMissing(through revision: Int64, _ history: ApplyHistory) -> Int64? {
+        history.changes[history.firstChange(of: next)...].first { $0.pair.modRevision <= revision && wants($0) }?.pair.modRevision
     }
 
     private func fail(_ what: String) {
@@ -110,7 +105,7 @@ extension SimulatedCluster {
             closeWatcher(number)
             let stream = SimulatedStream(server, RPC.Watch.watch) { [self] in if watchers[number].stream === $0 { received($1, by: number) }
             }
-            (watchers[number].stream, watchers[number].start, watchers[number].openedAt) = (stream, watchers[number].next, now)
+            (watchers[number].stream, watchers[number].start) = (stream, watchers[number].next)
             stream.write(watchers[number].request)
         }
     }

@@ -11,7 +11,9 @@ import StateMachine
 
 extension SimulatedCluster {
     func runBackgroundRequest() {
-        guard !isOverloaded, isFaulty || random.chance(1, in: 2), let target = servingHosts.randomElement(using: &random) else { return }
+        guard !isOverloaded, now < plan.faultTime + 300_000 || random.chance(1, in: 4),
+            let target = servingHosts.randomElement(using: &random)
+        else { return }
         call(target) { self.sendBackgroundRequest(to: $0, $0.replica!.state) }
     }
 

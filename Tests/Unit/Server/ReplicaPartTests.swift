@@ -147,6 +147,35 @@ import Testing
         #expect(!reads.areLocal)
     }
 
+    @Test func `a single voter with a learner does not read at once`() {
+        lead()
+        _ = context.raft.applyConfChange(ConfChange(.addLearnerNode, other), at: context.raft.appliedIndex)
+        #expect(context.raft.isOnlyVoter && !reads.areLocal)
+    }
+
+    @Test func `a follower drops entries only while applying can shrink its backlog`() {
+        settings.entryBytesMax = 10
+        follow()
+        var append = Message(
+            .append, to: id, from: other, term: 7, entries: [Entry(term: 7, index: 1, data: Bytes(repeating: 1, count: 99))])
+        context.raft.step(append)
+        #expect(!proposals.shouldDrop(append))
+        append.commit = 1
+        context.raft.step(append)
+        #expect(proposals.shouldDrop(append))
+    }
+
+    @Test func `an entry is written and synced before it is applied`() {
+        let replica = Replica(storage, settings: settings, loop: loop)
+        replica.start(nil)
+        advance(1)
+        let before = replica.wal.log.writtenBytes
+        var wasSynced: Bool?
+        replica.proposals.add(LeaseGrantRequest(ttl: 9, id: 1), .body { _ in wasSynced = replica.wal.log.writtenBytes > before })
+        advance(1)
+        #expect(wasSynced == true)
+    }
+
     /// Raft turns a refused membership change into an empty entry.
     @Test func `a second empty entry of a term does not restart lease TTLs`() throws {
         lead()

@@ -171,9 +171,12 @@ package final class Proposals: ReplicaPart {
         return isBehind ? .entries : nil
     }
 
-    /// Whether to ignore entries from the leader for now.
+    /// Whether to ignore a peer's entries for now. A follower does so only while applying can shrink its backlog: entries that are not
+    /// committed may need the very entry that has arrived. The leader bounds those, by dropping forwarded proposals.
     func shouldDrop(_ message: Message) -> Bool {
-        guard message.kind == .append, !message.entries.isEmpty, raft.waitingBytes > settings.entryBytesMax else { return false }
+        guard raft.waitingBytes > settings.entryBytesMax, !message.entries.isEmpty,
+            message.kind == .propose || message.kind == .append && raft.commitIndex > raft.appliedIndex
+        else { return false }
         metrics.refusedAppends += 1
         warn(about: store.isBacklogged ? .store : .entries)
         return true

@@ -39,9 +39,11 @@ package final class Reads: ReplicaPart {
         super.init(context)
     }
 
-    /// Whether linearizable reads need no ReadIndex round. That holds for a sole voter, which applies every write before acknowledging it,
-    /// unless a membership change is pending: a newly added voter could acknowledge writes before this member applies them.
-    package var areLocal: Bool { leadership.isEstablished && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied }
+    /// Whether linearizable reads need no ReadIndex round. That holds for a sole member, which applies every write before acknowledging it.
+    /// Any other member, even a learner or one that is just being added, could apply and acknowledge a write before this one does.
+    package var areLocal: Bool {
+        leadership.isEstablished && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied && raft.confState.learners.isEmpty
+    }
 
     /// Runs `body` once the applied state includes everything that was acknowledged before this call, or with an error.
     package func linearizable(_ body: @escaping (GRPCStatus?) -> Void) {
