@@ -8,7 +8,9 @@ extension RaftNode {
     @discardableResult
     package mutating func applyConfChange(_ change: ConfChange, at index: LogIndex) -> ConfState {
         invariant(index > log.applied, "a configuration change at \(index) applied twice, applied \(log.applied)")
-        applied(to: index)
+        log.markApplied(to: index)
+        // Only with the new configuration: this change may be the one that leaves the joint configuration.
+        defer { proposeLeavingJoint() }
         let next = confState.applying(change)
         guard next != confState else { return next }
         let hadVote = confState.isVoter(id)
@@ -19,7 +21,6 @@ extension RaftNode {
         } else if hadVote && !confState.isVoter(id) && role != .follower {
             becomeFollower(term: term, leader: .none)  // A member that is no longer a voter abandons its campaign.
         }
-        proposeLeavingJoint()
         return next
     }
 
