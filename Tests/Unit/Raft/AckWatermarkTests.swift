@@ -1,4 +1,4 @@
-// A member returns with less data than it has acknowledged: see `AckWatermark`.
+// A member returns with less data than it has acknowledged: see `AckWatermark`. Data/fencing.txt covers what a fenced member does.
 
 import Primitives
 import Raft
@@ -8,11 +8,11 @@ struct AckWatermarkTests {
     private static let ids = [MemberID(1), MemberID(2), MemberID(3)]
     private static let (one, two, three) = (ids[0], ids[1], ids[2])
 
-    /// A member of three whose disk has entries 1...last of term 1, in term 2.
-    private static func restart(term: Term = 2, last: LogIndex = 3, vote: MemberID = one) -> RaftNode.InitialState {
+    /// A member of three whose disk has entries 1...3 of term 1, in term 2.
+    private static func restart() -> RaftNode.InitialState {
         var restart = RaftNode.InitialState()
-        restart.hardState = HardState(term: term, vote: vote, commit: 1)
-        restart.entries = (1...last).map { Entry(term: 1, index: $0, kind: .normal, data: [1]) }
+        restart.hardState = HardState(term: 2, vote: one, commit: 1)
+        restart.entries = (1...3).map { Entry(term: 1, index: $0, kind: .normal, data: [1]) }
         restart.confState = ConfState(voters: ids)
         return restart
     }
@@ -37,42 +37,6 @@ struct AckWatermarkTests {
         let node = Self.node(restart)
         #expect((node.fencedAfter != nil) == isLost, "\(what)")
         #expect(node.term == (isLost ? watermark.term + 1 : 2), "\(what): it skips the terms up to its ack watermark")
-    }
-
-    @Test func `a lost vote is not cast again`() {
-        var restart = Self.restart(vote: .none)
-        restart.ackWatermark = Self.watermark()
-        var node = Self.node(restart)
-        node.step(Message(.vote, to: Self.two, from: Self.three, term: 9, logTerm: 8, index: 99))
-        let responses = sent(by: &node).filter { $0.kind == .voteResponse }
-        #expect(responses.count == 1 && responses.allSatisfy(\.reject))
-    }
-
-    @Test func `a fenced member does not campaign, catches up, and is unfenced by the first entry of a later term`() {
-        var restart = Self.restart()
-        restart.ackWatermark = Self.watermark(2, Self.one, 7)
-        var node = Self.node(restart)
-        for _ in 0..<100 { node.tick() }
-        #expect(node.role == .follower && !sent(by: &node).contains { $0.kind == .preVote })
-        let old = (4...7).map { Entry(term: 1, index: $0, kind: .normal, data: [1]) }
-        node.step(Message(.append, to: Self.two, from: Self.three, term: 4, logTerm: 1, index: 3, entries: old, commit: 7))
-        #expect(sent(by: &node).contains { $0.kind == .appendResponse && $0.index == 7 })
-        #expect(node.fencedAfter == 2, "entries of old terms may be followed by others that are committed")
-        let first = Entry(term: 4, index: 8, kind: .normal, data: nil)
-        node.step(Message(.append, to: Self.two, from: Self.three, term: 4, logTerm: 1, index: 7, entries: [first], commit: 7))
-        _ = sent(by: &node)
-        #expect(node.fencedAfter == nil)
-        for _ in 0..<100 { node.tick() }
-        #expect(sent(by: &node).contains { $0.kind == .preVote })
-    }
-
-    @Test func `a leader that relies on lost entries is deposed`() {
-        var node = Self.node(Self.restart())
-        node.step(Message(.heartbeat, to: Self.two, from: Self.one, term: 2, commit: 5))
-        #expect(node.fencedAfter == 2 && node.term == 3)
-        _ = sent(by: &node)
-        node.step(Message(.heartbeat, to: Self.two, from: Self.one, term: 2, commit: 5))
-        #expect(sent(by: &node).contains { $0.to == Self.one && $0.term == 3 })
     }
 
     @Test func `the ack watermark covers only durable state`() {

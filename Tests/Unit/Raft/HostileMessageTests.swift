@@ -8,42 +8,15 @@ import Testing
 struct HostileMessageTests {
     private let ids = [MemberID(1), MemberID(2), MemberID(3)]
 
-    private func cluster() -> InMemoryCluster {
-        let cluster = InMemoryCluster()
-        cluster.start(ids)
-        cluster.with(ids[0]) { $0.campaign() }
-        cluster.with(ids[0]) { $0.propose(Bytes("a".utf8)) }
-        return cluster
-    }
-
-    private static let hugeTerms: [Term] = [.max, .max - 1, RaftNode.counterMax, RaftNode.counterMax - 1, 1 << 40]
-
-    @Test(arguments: hugeTerms)
+    @Test(arguments: [.max, .max - 1, RaftNode.counterMax, RaftNode.counterMax - 1, 1 << 40] as [Term])
     func `a cluster elects leaders and commits after a message with a huge term`(term: Term) throws {
-        let cluster = cluster()
-        for id in ids { cluster.with(id) { $0.step(Message(.heartbeat, to: id, from: id == ids[1] ? ids[2] : ids[1], term: term)) } }
-        for id in ids { cluster.restart(id) }
-        for _ in 0..<100 { cluster.tick() }
-        cluster.with(try #require(cluster.leader)) { $0.propose(Bytes("b".utf8)) }
-        for id in ids { #expect(cluster.texts(of: id) == ["a", "b"]) }
-    }
-
-    @Test func `a non-member cannot stop the members from voting`() {
-        let cluster = cluster()
-        let term = cluster.term(of: ids[0]) + 1
-        for id in ids { cluster.with(id) { $0.step(Message(.heartbeat, to: id, from: MemberID(77), term: term, commit: 1 << 40)) } }
-        for _ in 0..<100 { cluster.tick() }
-        #expect(cluster.leader != nil)
-    }
-
-    @Test func `a leader survives the acknowledgement of an entry that it lacks`() {
-        let cluster = cluster()
-        cluster.with(ids[0]) { node in
-            node.step(Message(.appendResponse, to: ids[0], from: ids[1], term: node.term, index: node.lastIndex + 5))
-            #expect(node.lastRejection == .acknowledgesUnknownEntry)
-        }
-        cluster.with(ids[1]) { $0.readIndex([1]) }
-        #expect(cluster.leader == ids[0] && cluster.readsCompleted(by: ids[1]) == 0, "the diverged member gets no reads confirmed")
+        let runner = ScriptRunner(bugs: [])
+        let sentences = [
+            "Members 1, 2 and 3 start", "1 campaigns", #"1 proposes "a""#, "1 receives heartbeat from 2: term \(term)",
+            "2 receives heartbeat from 3: term \(term)", "3 receives heartbeat from 2: term \(term)", "Everybody restarts",
+            "100 ticks pass", #"The leader proposes "b""#, #"Everybody has "a", "b""#,
+        ]
+        for sentence in sentences { try runner.perform(sentence) }
     }
 
     @Test func `a member does not follow a leader that lacks committed entries`() {

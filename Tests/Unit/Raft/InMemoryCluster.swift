@@ -6,7 +6,7 @@ import Raft
 
 final class InMemoryCluster {
     /// What a member has left after a crash.
-    private struct Disk {
+    struct Disk {
         var hardState = HardState()
         var entries: [Entry] = []
         var snapshot = Snapshot(metadata: SnapshotMetadata())
@@ -21,10 +21,11 @@ final class InMemoryCluster {
         }
     }
 
-    private final class Member {
+    final class Member {
         var node: RaftNode
         var texts: [String]
-        var readsCompleted = 0
+        var readIndexes: [LogIndex] = []
+        var diskCopy: Disk?
         var isUp = true
         var isCutOff = false
         var hasStuckDisk = false
@@ -33,13 +34,14 @@ final class InMemoryCluster {
         var durable: Disk
         var unsynced: [(ticket: WriteTicket, disk: Disk)] = []
 
-        init(_ id: MemberID, _ disk: Disk) {
+        init(_ settings: Settings, _ disk: Disk, watermark: AckWatermark?, fencedAfter: Term?) {
             var restart = RaftNode.InitialState()
+            (restart.ackWatermark, restart.fencedAfter) = (watermark, fencedAfter)
             restart.hardState = disk.hardState
             restart.entries = disk.entries
             (restart.snapshotIndex, restart.snapshotTerm) = (disk.snapshot.metadata.index, disk.snapshot.metadata.term)
             (restart.applied, restart.confState) = (disk.snapshot.metadata.index, disk.snapshot.metadata.confState)
-            node = RaftNode(settings: Settings(id: id), seed: UInt64(id.rawValue), restart: restart)
+            node = RaftNode(settings: settings, seed: UInt64(settings.id.rawValue), restart: restart)
             (written, durable) = (disk, disk)
             texts = InMemoryCluster.texts(disk.snapshot)
         }
@@ -51,49 +53,34 @@ final class InMemoryCluster {
         }
     }
 
-    private var members: [MemberID: Member] = [:]
+    /// The settings of members that start from now on.
+    var settings = Settings(id: .none)
+    /// Messages that match one of these wait in `delayed`.
+    var delays: [(Message) -> Bool] = []
+    var delayed: [Message] = []
+    /// The messages that were sent, whether or not they arrived.
+    var history: [Message] = []
+    private(set) var members: [MemberID: Member] = [:]
     private var onTheWay: [Message] = []
 
     private static func texts(_ snapshot: Snapshot) -> [String] {
         String(decoding: snapshot.data, as: UTF8.self).split(separator: "\n").map(String.init)
     }
 
-    var ids: [MemberID] { members.keys.sorted() }
+    var all: [Member] { members.sorted { $0.key < $1.key }.map(\.value) }
 
     // MARK: Actions
 
-    /// Starts a new cluster: every member has the bootstrap log that makes them voters.
-    func start(_ ids: [MemberID]) {
-        let log = Bootstrap.restart(members: ids.map { ($0, Self.change(.addNode, $0)) })
-        for id in ids { members[id] = Member(id, Disk(hardState: log.hardState, entries: log.entries)) }
-        settle()
-    }
-
-    /// Starts a member with an empty log, which gets everything from the leader.
-    func join(_ id: MemberID) { members[id] = Member(id, Disk()) }
-
-    static func change(_ kind: ConfChange.Kind, _ id: MemberID) -> Bytes { Bytes("\(kind.rawValue) \(id.rawValue)".utf8) }
-
-    func crash(_ id: MemberID) { members[id]?.isUp = false }
-
-    func restart(_ id: MemberID) {
-        guard let member = members[id] else { return }
-        let again = Member(id, member.durable)
-        again.isCutOff = member.isCutOff
-        members[id] = again
-        settle()
-    }
-
-    func cutOff(_ id: MemberID, _ isCutOff: Bool) { members[id]?.isCutOff = isCutOff }
-
-    func stickDisk(_ id: MemberID, _ isStuck: Bool) {
-        members[id]?.hasStuckDisk = isStuck
-        settle()
+    /// Starts a member, or crashes and restarts it.
+    func start(_ id: MemberID, from disk: Disk, watermark: AckWatermark? = nil) {
+        settings.id = id
+        let member = Member(settings, disk, watermark: watermark, fencedAfter: members[id]?.node.fencedAfter)
+        member.isCutOff = members[id]?.isCutOff ?? false
+        members[id] = member
     }
 
     /// A snapshot takes the place of the entries that are applied.
-    func forget(_ id: MemberID) {
-        guard let member = members[id], member.isUp else { return }
+    func compact(_ member: Member) {
         let snapshot = member.snapshot
         member.written.snapshot = snapshot
         member.written.entries.removeAll { $0.index <= snapshot.metadata.index }
@@ -101,45 +88,28 @@ final class InMemoryCluster {
         member.node.compact(to: snapshot.metadata.index)
     }
 
-    func with(_ id: MemberID, _ act: (inout RaftNode) -> Void) {
-        guard let member = members[id], member.isUp else { return }
-        act(&member.node)
-        settle()
+    func tick(_ ticking: [Member]) {
+        for member in ticking where member.isUp {
+            member.node.tick()
+            settle()
+        }
     }
-
-    func tick() {
-        for id in ids { with(id) { $0.tick() } }
-    }
-
-    // MARK: Queries
 
     /// The leader of the latest term that has one.
-    var leader: MemberID? {
-        ids.filter { members[$0]?.isUp == true && members[$0]?.node.isLeader == true }.max { term(of: $0) < term(of: $1) }
-    }
-
-    func term(of id: MemberID) -> Term { members[id]?.node.term ?? 0 }
-    func softState(of id: MemberID) -> SoftState { members[id]?.node.softState ?? SoftState() }
-    func texts(of id: MemberID) -> [String] { members[id]?.texts ?? [] }
-    func readsCompleted(by id: MemberID) -> Int { members[id]?.readsCompleted ?? 0 }
-    func confState(of id: MemberID) -> ConfState { members[id]?.node.confState ?? ConfState() }
-
-    var description: String {
-        ids.map { id in
-            let state = softState(of: id)
-            return "\(id.rawValue): \(state.role) of term \(term(of: id)), follows \(state.leader.rawValue), has \(texts(of: id))"
-        }.joined(separator: "\n")
-    }
+    var leader: Member? { members.values.filter { $0.isUp && $0.node.isLeader }.max { $0.node.term < $1.node.term } }
 
     // MARK: The driver's loop, until all members are idle
 
-    private func settle() {
+    func settle() {
         var turns = 0
         repeat {
-            for id in ids { work(members[id]!) }
+            for member in all { work(member) }
             let sent = onTheWay
             onTheWay = []
-            for message in sent { deliver(message) }
+            history += sent
+            for message in sent {
+                if delays.contains(where: { $0(message) }) { delayed.append(message) } else { deliver(message) }
+            }
             turns += 1
             invariant(turns < 10_000, "members talk without an end")
         } while !onTheWay.isEmpty || members.values.contains { $0.isUp && ($0.node.hasReady || !$0.unsynced.isEmpty && !$0.hasStuckDisk) }
@@ -151,13 +121,11 @@ final class InMemoryCluster {
             let ready = member.node.ready()
             member.written.write(ready)
             if let ticket = ready.ticket { member.unsynced.append((ticket, member.written)) }
-            if let snapshot = ready.snapshot {
-                member.texts = Self.texts(snapshot)
-                sync(member)
-                member.node.applied(to: snapshot.metadata.index)
+            for var message in ready.messages {
+                if message.kind == .snapshot { message.snapshot = member.snapshot }
+                onTheWay.append(message)
             }
-            onTheWay += ready.messages
-            member.readsCompleted += ready.readStates.count
+            member.readIndexes += ready.readStates.map(\.index)
             apply(ready.committed, member)
         }
         sync(member)
@@ -168,6 +136,10 @@ final class InMemoryCluster {
         member.durable = last.disk
         member.unsynced = []
         member.node.persisted(through: last.ticket)
+        if let index = member.node.installing {
+            member.texts = Self.texts(member.durable.snapshot)
+            member.node.applied(to: index)
+        }
     }
 
     private func apply(_ entries: [Entry], _ member: Member) {
@@ -178,18 +150,32 @@ final class InMemoryCluster {
                 member.node.applied(to: entry.index)
                 continue
             }
-            let words = (text ?? "").split(separator: " ").compactMap { UInt64($0) }
-            let kind = words.first.flatMap { ConfChange.Kind(rawValue: UInt8($0)) } ?? .updateNode
-            member.node.applyConfChange(ConfChange(kind, MemberID(words.last ?? 0)), at: entry.index)
+            guard let change = ConfChange(words: text ?? "") else { unreachable("a change was proposed without being parsed") }
+            member.node.applyConfChange(change, at: entry.index)
         }
     }
 
-    private func deliver(_ message: Message) {
+    func deliver(_ message: Message) {
         guard let from = members[message.from], let to = members[message.to] else { return }
         let arrives = from.isUp && to.isUp && !from.isCutOff && !to.isCutOff
-        var message = message
-        if message.kind == .snapshot { message.snapshot = from.snapshot }
         if arrives { to.node.step(message) }
         if message.kind == .snapshot { from.node.reportSnapshot(to: message.to, succeeded: arrives) }
+    }
+}
+
+extension ConfChange {
+    /// Parses the payload of an entry, such as "add 4, add learner 5, remove 1, stay joint".
+    init?(words: String) {
+        self.init([])
+        let kinds: [Substring: Kind] = ["add ": .addNode, "add learner ": .addLearnerNode, "remove ": .removeNode]
+        for step in words.split(separator: ", ") {
+            if step == "stay joint" {
+                transition = .jointExplicit
+            } else if let kind = kinds[step.dropLast()], let id = UInt64(step.suffix(1)) {
+                steps.append(SingleChange(kind, MemberID(id)))
+            } else {
+                return nil
+            }
+        }
     }
 }
