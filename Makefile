@@ -127,7 +127,8 @@ fuzz: deps release tools ## fuzz the decoders and a whole cluster: make fuzz SEC
 soak: deps release ## run clusters under faults, also mixed with etcd: make soak SECONDS=1800 SEED=1
 	$(PYTEST) -sv -m soak Tests/Integration/test_soak.py --seconds=$(or $(SECONDS),1800) --seed=$(or $(SEED),random)
 
-sanitize: deps ## run the tests under the address and thread sanitizers
+sanitize: deps ## run a cluster and the unit tests under the address and thread sanitizers
+	Tests/Sanitizers/run.sh
 	Tests/sanitize.sh
 
 package: deps release ## build the Debian package, in .build/package

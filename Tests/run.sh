@@ -131,6 +131,16 @@ check_fuzz_targets() {
     done
 }
 
+# Runs at the lowest priority, where seconds say nothing about the work done. So the number of inputs bounds the fuzzers, and the time
+# limits only end a hang. The third fuzz target, `cluster`, is one of the Python tests.
+fuzz_and_build_sanitized() {
+    local target
+    Tests/Sanitizers/run.sh --build-only
+    for target in wire peers; do
+        FUZZ_SWIFTFLAGS=-Onone Tests/Fuzz/run.sh "$target" 300 -seed=1 -runs=20000 -timeout=300 -verbosity=0 -print_final_stats=1
+    done
+}
+
 drills() {
     make --no-print-directory package || return
     COLUMNS=200 .deps/venv/bin/pytest -sv Tests/Lab --maxfail=3 --seed=random -m "$(thorough && echo default || echo brief)"
@@ -206,6 +216,7 @@ required_part "release build" make --no-print-directory release tools
 part "documents and their links" make --no-print-directory docs
 start_when_idle build swift build --build-tests
 part "integration tests in Python" concurrently python_fault_tests python_background_tests
+if thorough; then start_when_idle instrumented bash -ec "$(declare -f fuzz_and_build_sanitized); fuzz_and_build_sanitized"; fi
 part "drills: the package on systemd hosts" drills
 required_part "debug build, warnings are errors" wait_for build
 part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/generate.sh --check
@@ -220,5 +231,9 @@ part "simulation" wait_for simulation
 part "simulation of operations" wait_for operations
 part "simulation of an unattended year" wait_for year
 part "the simulation of operations finds planted defects" wait_for defects
+if thorough; then
+    part "libFuzzer targets, and the builds with sanitizers" wait_for instrumented
+    part "a cluster under the thread and address sanitizers" at_priority 0 Tests/Sanitizers/run.sh
+fi
 
 finish

@@ -2,7 +2,7 @@
 # Builds a fuzz target with libFuzzer and the address sanitizer and runs it.
 #   Tests/Fuzz/run.sh [wire|peers|cluster|all, default all] [seconds for each, default 60] [more libFuzzer options]
 # A finding is left in fuzz-corpus/ as crash-*; run the binary with that file to reproduce it. `cluster` sends random requests to
-# three members of the release binary (test_cluster_fuzzing.py); `--seed=N` repeats them.
+# three members of the release binary (test_cluster_fuzzing.py); `--seed=N` repeats them. FUZZ_SWIFTFLAGS=-Onone suits short runs.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
@@ -36,8 +36,9 @@ export SWIFT_BACKTRACE=enable=no
 compile() {
     name=$1
     shift
-    swiftc -O -g -swift-version 6 -enable-experimental-feature Lifetimes -parse-as-library -wmo -enable-testing -suppress-warnings \
-        -package-name covey -module-name "$name" -sanitize=fuzzer,address -I "$build/$target" \
+    # shellcheck disable=SC2086
+    swiftc ${FUZZ_SWIFTFLAGS:--O -g} -swift-version 6 -enable-experimental-feature Lifetimes -parse-as-library -wmo -enable-testing \
+        -suppress-warnings -package-name covey -module-name "$name" -sanitize=fuzzer,address -I "$build/$target" \
         -I "$root/Sources/C/COpenSSL" -I "$root/Sources/C/CZlib" "$@"
 }
 objects=
@@ -51,6 +52,8 @@ for module in $modules; do
         $(cat "$build/$target/sources")
     objects="$objects $build/$target/$name.o"
 done
+# The pipe hides a compile error, so an earlier binary must not be left to run.
+rm -f "$build/fuzz-$target"
 # shellcheck disable=SC2086
 compile Fuzz -o "$build/fuzz-$target" "$here/$file" $objects 2>&1 | grep -v 'Cannot export local symbol' || true
 python3 "$here/seed.py" "$target" "$root" "$corpus/$target"
