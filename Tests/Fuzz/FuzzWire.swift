@@ -45,7 +45,9 @@ private func fuzzMessage<M: WireMessage>(_: M.Type, _ bytes: [UInt8]) {
     writer.message(message)
     guard let value = try? JSONValue(parsing: writer.bytes) else { fatalError("wrote invalid JSON") }
     guard let read = try? value.decoded(M.self) else { fatalError("the JSON does not read back") }
-    precondition(read == message, "the message differs after a JSON round trip")
+    // Names may be invalid UTF-8, which JSON cannot carry. The writer uses this escape only for such bytes.
+    var isLossy: Bool { writer.bytes.firstRange(of: #"\ufffd"#.utf8) != nil }
+    precondition(read == message || isLossy, "the message differs after a JSON round trip")
     inspect(bytes, as: M.descriptor)
 }
 
