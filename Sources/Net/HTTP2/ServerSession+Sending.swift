@@ -187,10 +187,6 @@ extension ServerSession {
             if unsafe stream.pointee.wantsWritable && waiting - count <= limits.lowWater {
                 unsafe stream.pointee.wantsWritable = false
                 unsafe drainedStreams.append((slot, stream.pointee.serial))
-                // Nothing empties the list while the peer does not read, so drop repeated requests and those of closed streams.
-                guard drainedStreams.count > 2 * slotCount else { return }
-                var seen: Set<Int> = []
-                drainedStreams = drainedStreams.filter { isCurrent($0.slot, $0.serial) && seen.insert($0.slot).inserted }
             }
         }
         if count == waiting {
