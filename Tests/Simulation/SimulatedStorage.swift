@@ -98,9 +98,9 @@ final class SimulatedStorage: ReplicaDisk, @unchecked Sendable {
         return kept
     }
 
-    func receivedDatabase(covering index: LogIndex) -> ReceivedSnapshotDatabase? {
+    func receivedDatabase(at index: LogIndex) -> ReceivedSnapshotDatabase? {
         [.image(path: "\(index).db"), .store(directory: "received")].first { database in
-            host.disk.databases[database.path].map { StateMachine.appliedIndex(in: $0.view()) >= index } ?? false
+            host.disk.databases[database.path].map { StateMachine.appliedIndex(in: $0.view()) == index } ?? false
         }
     }
 

@@ -304,10 +304,12 @@ final class RunningServer {
             if signer == nil { logger.warn("simple token is not cryptographically signed") }
             try storeIntegrity.watch(directory)
             try directory.prepare()
-            var storage = try RecoveredStorage(directory, loop: loop, hasher: hasher, signer: signer, owner: configuration.dataOwner) {
+            let storage = try RecoveredStorage(
+                directory, loop: loop, hasher: hasher, signer: signer, owner: configuration.dataOwner,
+                forcesNewCluster: configuration.forceNewCluster
+            ) {
                 configuration.configure(&$0, settings)
             }
-            if configuration.forceNewCluster { try storage.forceNewCluster() }
             member = Replica(storage, settings: settings, loop: loop)
         } catch BootError.wrongMember(let reason) {
             return refuse(forGood: reason, .foreignData)

@@ -21,12 +21,12 @@ final class LockedDataDirectory: ReplicaDisk, @unchecked Sendable {
     /// Receives the damage that reads find. Set before the store is opened.
     var damage = DamageReporter()
     private let logOptions: LogOptions
-    private let warn: (String) -> Void
+    private let warn: @Sendable (String) -> Void
     private let watermarkFiles: [WatermarkFile: UnsyncedNumberFile]
 
     init(
         _ root: String, wal: String?, logOptions: LogOptions = LogOptions(), ackWatermarkFile: String = "",
-        warn: @escaping (String) -> Void = { _ in }
+        warn: @escaping @Sendable (String) -> Void = { _ in }
     ) throws {
         (self.logOptions, self.warn) = (logOptions, warn)
         directory = DataDirectory(root, wal: wal)
@@ -111,13 +111,13 @@ final class LockedDataDirectory: ReplicaDisk, @unchecked Sendable {
         return kept
     }
 
-    func receivedDatabase(covering index: LogIndex) throws -> ReceivedSnapshotDatabase? {
+    func receivedDatabase(at index: LogIndex) throws -> ReceivedSnapshotDatabase? {
         let (image, store) = (directory.snap.imagePath(index), directory.receivedStore)
         if FileSystem.mayExist(image) {
             warn("restoring the store from the received snapshot \(image)")
             return .image(path: image)
         }
-        guard FileSystem.mayExist(store), try StateMachine.appliedIndex(in: LMDBStore.open(store).view()) >= index else { return nil }
+        guard FileSystem.mayExist(store), try StateMachine.appliedIndex(in: LMDBStore.open(store).view()) == index else { return nil }
         warn("replacing the store with the one received in a snapshot")
         return .store(directory: store)
     }
@@ -132,7 +132,7 @@ final class LockedDataDirectory: ReplicaDisk, @unchecked Sendable {
         if try FileSystem.entryExists(directory.store) { try FileSystem.rename(directory.store, to: oldStore) }
         try FileSystem.rename(database.path, to: directory.store, .snapshotSwap)
         try FileSystem.syncDirectory(FileSystem.parent(of: directory.store))
-        try FileSystem.removeFlatDirectory(oldStore)
+        do { try FileSystem.removeFlatDirectory(oldStore) } catch { warn("cannot remove the replaced store: \(error)") }
     }
 
     /// Errors are ignored, because the next start removes leftovers.

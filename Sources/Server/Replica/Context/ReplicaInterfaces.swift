@@ -69,7 +69,7 @@ package protocol ReplicaDisk: Sendable {
 
     /// Moves a received database to where `receivedDatabase` finds it after a crash.
     func keep(_ database: ReceivedSnapshotDatabase, index: LogIndex) throws -> ReceivedSnapshotDatabase
-    func receivedDatabase(covering index: LogIndex) throws -> ReceivedSnapshotDatabase?
+    func receivedDatabase(at index: LogIndex) throws -> ReceivedSnapshotDatabase?
     /// An open store can still be read afterwards, but must not be written.
     func replaceStore(with database: ReceivedSnapshotDatabase) throws
     func discard(_ database: ReceivedSnapshotDatabase)

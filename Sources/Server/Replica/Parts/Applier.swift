@@ -62,7 +62,7 @@ package final class Applier: ReplicaPart {
         invariant(isIdle && !isInstalling, "Raft handed out entries while applying was paused")
         invariant(committed.first?.index == raft.appliedIndex + 1, "committed entries do not follow entry \(raft.appliedIndex)")
         invariant(committed[committed.count - 1].index <= raft.stableIndex, "an entry is applied before it is in the WAL")
-        // A store from etcd can be ahead of the snapshot that it came with.
+        // The protocol allows a received store to be ahead of its snapshot.
         entries = committed.drop { $0.index <= state.appliedIndex }
         if entries.startIndex > 0 { raft.applied(to: committed[entries.startIndex - 1].index) }
     }

@@ -63,7 +63,7 @@ final class LogTruncator: ReplicaPart {
     /// Describes the applied state if a `.snap` file is due. If this returns true, the open batch must be submitted.
     func captureIfDue() -> Bool {
         let index = state.appliedIndex
-        guard case .idle = stage, index > snapshotIndex, !isInstalling else { return false }
+        guard case .idle = stage, index > snapshotIndex, index <= raft.commitIndex, !isInstalling else { return false }
         guard
             index - snapshotIndex > settings.snapshotCount || wal.log.writtenBytes - bytesAtSnapshot > Self.walBytesMax
                 || downgradeIndex > snapshotIndex || legacyIndex > snapshotIndex && legacyIndex <= index && hasNoV34Members
@@ -103,6 +103,7 @@ final class LogTruncator: ReplicaPart {
     func saveReceived(_ file: SnapFile) throws {
         invariant(file.index > snapshotIndex, "the snapshot at \(file.index) was accepted after that at \(snapshotIndex)")
         record(file, try disk.save(file))
+        bytesAtSnapshot = wal.log.writtenBytes
         wal.write([], raft.hardState)
         try wal.log.sync()
         try release(before: file.index)

@@ -36,7 +36,7 @@ package struct RecoveredStorage {
 
     package init(
         _ disk: any ReplicaDisk, loop: EventLoop, hasher: any PasswordHasher, signer: (any TokenSigner)? = nil,
-        owner: DataOwnershipCheck? = nil, configure: (inout StateMachine.Settings) -> Void = { _ in }
+        owner: DataOwnershipCheck? = nil, forcesNewCluster: Bool = false, configure: (inout StateMachine.Settings) -> Void = { _ in }
     ) throws {
         syncs = LoopCallback(loop)
         let opened = try disk.openLog { [syncs] in syncs($0) }
@@ -53,9 +53,13 @@ package struct RecoveredStorage {
         // An unreadable file stops the start, because it may hold the only evidence that data was rolled back.
         fencedAfter = try disk.readFence()
         peerWatermarks = try AckWatermarkStore.readPeers(disk)
+        try restoreRaft(from: opened)
+        if forcesNewCluster {
+            try forceNewCluster()
+            return
+        }
         restart.fencedAfter = fencedAfter
         restart.ackWatermark = try AckWatermarkStore.readOwn(disk, opened.identity)
-        try restoreRaft(from: opened)
     }
 
     /// Opens the store or, after a crash during snapshot installation, the received one that was about to replace it.
@@ -72,12 +76,17 @@ package struct RecoveredStorage {
             problem =
                 "the store is at entry \(state.appliedIndex), before the snapshot at \(snapshot.index): it was replaced or rolled back"
         }
-        guard let received = try disk.receivedDatabase(covering: snapshot.index) else {
+        guard let received = try disk.receivedDatabase(at: snapshot.index) else {
             throw BootError.refused("\(problem). Restore the member from a backup, or replace it.")
         }
         try disk.replaceStore(with: received)
         let (store, state) = try loader.load()
         try state.adopt(snapshotDocument: snapshot.data ?? [], index: snapshot.index, term: snapshot.term)
+        // The image is removed next, so the store must have the snapshot's index by then.
+        let batch = state.takeBatch()
+        store.submit(batch)
+        store.waitUntilCommitted()
+        guard store.committedBatch == batch.number else { throw BootError.refused("cannot write to the store of the received snapshot") }
         return (store, state)
     }
 
@@ -109,8 +118,7 @@ package struct RecoveredStorage {
 
     /// --force-new-cluster: turns one survivor of a cluster without a quorum into a cluster of its own, with its whole log. This
     /// deliberately discards the ack watermark and any fence.
-    package mutating func forceNewCluster() throws {
-        (restart.ackWatermark, restart.fencedAfter) = (nil, nil)
+    private mutating func forceNewCluster() throws {
         var known = Set(state.membership.members.map(\.id))
         for entry in restart.entries where entry.kind == .confChange {
             guard let change = try? RaftPB.ConfChange(decoding: entry.data ?? []) else { continue }

@@ -74,7 +74,8 @@ package final class StoreRepair: NotReadyPeerHandler {
     private static func members(in opened: OpenedLog, _ hasher: any PasswordHasher) throws -> [MemberRecord] {
         let settings = StateMachine.Settings(member: opened.identity.member, cluster: opened.identity.cluster)
         let state = try StateMachine(InMemoryStore(), settings: settings, hasher: hasher)
-        if let file = opened.snapshot { try state.adopt(snapshotDocument: file.data ?? [], index: file.index, term: file.term) }
+        // Without a valid document, the membership entries may still name a peer.
+        if let file = opened.snapshot { try? state.adopt(snapshotDocument: file.data ?? [], index: file.index, term: file.term) }
         for entry in opened.entries where entry.kind == 1 {
             let data = entry.data ?? []
             if state.applyMembershipChange(index: entry.index, term: entry.term, data: data.rawSpan).halt != nil { break }
@@ -86,6 +87,13 @@ package final class StoreRepair: NotReadyPeerHandler {
     package func start(_ transport: any ReplicaTransport) {
         self.transport = transport
         log("the store is damaged", [("what", store.summary), ("other-members", "\(others.count)")])
+        do {
+            // Complete an interrupted installation, before another store takes the place of the one that the WAL refers to.
+            if let pending = try disk.receivedDatabase(at: snapshotIndex), case .store = pending {
+                try disk.replaceStore(with: pending)
+                return finish(.repaired(by: "a store that was received earlier"))
+            }
+        } catch { log("failed to replace the damaged store with the received one", [("error", "\(error)")]) }
         attempt()
     }
 
@@ -216,6 +224,8 @@ package final class StoreRepair: NotReadyPeerHandler {
     private func replaceStore(_ file: SnapFile, _ database: ReceivedSnapshotDatabase) throws {
         let kept = try disk.keep(database, index: file.index)
         let opened = try disk.openLog { _ in }
+        // A second record of a snapshot from a peer would discard the entries that follow the first.
+        if file.index == opened.snapshot?.index { return try disk.replaceStore(with: kept) }
         _ = try disk.save(file)
         opened.log.append(WALSnapshotRecord(index: file.index, term: file.term, confState: file.confState))
         var state = opened.hardState ?? WALHardState()
