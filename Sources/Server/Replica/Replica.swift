@@ -229,7 +229,9 @@ package final class Replica: ReplicaPart {
         case .effect(.clusterVersionChanged(let new, let former), let entry):
             truncator.versionChanged(to: new, from: former, at: entry.index)
         case .effect(.permissionsChanged, _): views.permissions += 1
-        case .membershipChanged: hasNewMembers = true
+        case .membershipChanged:
+            reads.membershipChanged()
+            hasNewMembers = true
         case .storeReplaced:
             views.permissions += 1
             hasNewMembers = true

@@ -56,9 +56,9 @@ import Testing
 
     private var id: MemberID { storage.state.settings.member }
 
-    private func begin(voters: [MemberID]) {
+    private func begin(voters: [MemberID], learners: [MemberID] = []) {
         var restart = RaftNode.InitialState()
-        restart.confState = Raft.ConfState(voters: voters.sorted())
+        restart.confState = Raft.ConfState(voters: voters.sorted(), learners: learners)
         context = ReplicaContext(settings, loop, RaftNode(settings: .init(id: id), seed: 1, restart: restart), storage.state, storage.store)
     }
 
@@ -68,8 +68,8 @@ import Testing
         drive()
     }
 
-    private func lead() {
-        begin(voters: [id])
+    private func lead(learners: [MemberID] = []) {
+        begin(voters: [id], learners: learners)
         context.raft.campaign()
         drive()
         leadership.termBegan(context.raft.term)
@@ -148,8 +148,7 @@ import Testing
     }
 
     @Test func `a single voter with a learner does not read at once`() {
-        lead()
-        _ = context.raft.applyConfChange(ConfChange(.addLearnerNode, other), at: context.raft.appliedIndex)
+        lead(learners: [other])
         #expect(context.raft.isOnlyVoter && !reads.areLocal)
     }
 

@@ -32,6 +32,8 @@ package final class Reads: ReplicaPart {
     private var confirmed: [(batch: Batch, index: LogIndex, at: UInt64)] = []
     /// The number of reads in all three stages.
     private var count = 0
+    /// The last entry that a former member may have received.
+    private var sharedIndex: LogIndex = 0
 
     init(_ context: ReplicaContext, _ leadership: Leadership, _ slowLog: SlowRequestLog) {
         (self.leadership, self.slowLog) = (leadership, slowLog)
@@ -40,9 +42,10 @@ package final class Reads: ReplicaPart {
     }
 
     /// Whether linearizable reads need no ReadIndex round. That holds for a sole member, which applies every write before acknowledging it.
-    /// Any other member, even a learner or one that is just being added, could apply and acknowledge a write before this one does.
+    /// Any other member, even a learner or one that is being added or removed, could apply and reveal a write first.
     package var areLocal: Bool {
-        leadership.isEstablished && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied && raft.confState.learners.isEmpty
+        leadership.isEstablished && raft.isOnlyVoter && max(raft.pendingConfIndex, sharedIndex) <= raft.log.applied
+            && raft.confState.learners.isEmpty
     }
 
     /// Runs `body` once the applied state includes everything that was acknowledged before this call, or with an error.
@@ -115,6 +118,8 @@ package final class Reads: ReplicaPart {
                 [("sent-request-id", Hexadecimal.encode(token)), ("retry-timeout", RequestLogFormat.duration(settings.readRetryInterval))])
         }
     }
+
+    func membershipChanged() { sharedIndex = raft.lastIndex }
 
     func leaderChanged() {
         let failed = exchange(&inFlight, with: []).flatMap(\.reads)
