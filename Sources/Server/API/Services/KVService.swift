@@ -217,8 +217,9 @@ package final class KVService {
                 try state.authoriseTxn(message, identity, atApply: false)
                 return waiters.afterReadIndex(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
             }
+            // In the middle of an entry, a compare also visits deleted keys, which the estimate leaves out.
             if facts.comparesRanges, facts.isReadOnly || facts.readsHistory, compares == nil,
-                state.keysVisited(byTxn: message) >= member.settings.incrementalKeysMin
+                member.applier.isInsideEntry || state.keysVisited(byTxn: message) >= member.settings.incrementalKeysMin
             {
                 try state.authoriseTxn(message, identity, atApply: false)
                 guard waiters.reserve(message.byteCount) else { throw EtcdError.tooManyRequests }

@@ -112,9 +112,9 @@ package final class PrefixQuotas {
     package static func isRule(_ key: RawSpan) -> Bool { isBelow(key, rulePrefix) }
 
     /// A quick test of whether an encoded put may write a quota rule. It runs for every put, so it checks only one byte of the key,
-    /// assuming that the key is the first field. A rule that it misses still takes effect, but its usage is measured in one step.
+    /// if the key is the first field. A rule that it misses still takes effect, but its usage is measured in one step.
     package static func mayBeRule(put: RawSpan) -> Bool {
-        put.byteCount > 18 && put[byte: put[byte: 1] < 0x80 ? 7 : 8] == UInt8(ascii: ".")
+        put.byteCount > 18 && (put[byte: 0] != 0x0a || put[byte: put[byte: 1] < 0x80 ? 7 : 8] == UInt8(ascii: "."))
     }
 
     /// If this put writes a quota rule, the number of keys under the rule's prefix, which applying it must measure; otherwise 0.

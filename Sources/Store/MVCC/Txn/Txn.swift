@@ -256,7 +256,9 @@ package struct TxnExecutor {
             let result = try store.range(range.key, range.rangeEnd, options, weightMax: weightLeft, into: &response)
             if let rest = result.remainder { return ResponseCursor(rest.cursor) }
             result.appendCounts(to: &response)
-            spend(response.count + 256 * (options.visitsAll ? Int(result.count) : result.pairs), store)
+            // A range at a past revision may have skipped thousands of keys that its count does not include.
+            let skipped = options.revision > 0 && !range.rangeEnd.isEmpty ? 64 : 0
+            spend(response.count + 256 * (skipped + (options.visitsAll ? Int(result.count) : result.pairs)), store)
         } catch {
             rangeError = rangeError ?? error
         }

@@ -64,8 +64,7 @@ extension StateMachine {
         var (compares, sum) = (txn.compare.makeIterator(), 0)
         while let bytes = compares.next() {
             guard let compare = try? CompareView(decoding: bytes), !compare.rangeEnd.isEmpty else { continue }
-            // The index no longer counts the keys that a suspended entry has deleted, but a read still visits them.
-            sum += Self.comparedCost * (kv.count(from: compare.key, to: compare.rangeEnd) + (kv.hidesUncommitted ? kv.changes.count : 0))
+            sum += Self.comparedCost * kv.count(from: compare.key, to: compare.rangeEnd)
         }
         return sum + visited(by: txn.success, depth) + visited(by: txn.failure, depth)
     }
@@ -73,6 +72,8 @@ extension StateMachine {
     private func visited(by operations: borrowing RepeatedPayloads, _ depth: Int) -> Int {
         var (list, sum) = (operations.makeIterator(), 0)
         while let bytes = list.next() {
+            // Only nesting allows thousands of operations.
+            if depth > 1 { sum += 1 }
             guard Self.mayVisitMany(operation: bytes), let operation = try? RequestOpView(decoding: bytes) else { continue }
             switch operation.requestField {
             case 2: sum += PrefixQuotas.keysCounted(for: operation.requestPut, kv)
