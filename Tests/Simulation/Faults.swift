@@ -100,7 +100,7 @@ extension SimulatedCluster {
         network.heal()
     }
 
-    /// Only one member at a time may be rolled back or damaged, and only if the others can elect a leader without it. No protocol survives the
+    /// Only one member at a time may lose data, and only if the others can elect a leader without it. No protocol survives the
     /// rollback of a majority.
     func mayLoseData(_ host: SimulatedHost) -> Bool {
         let voters = leader?.node?.raft.confState.voters ?? []

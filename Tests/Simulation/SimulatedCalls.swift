@@ -24,6 +24,9 @@ extension SimulatedProcess {
             guard isAlive, let replica else { return }
             if exchange(&hasResponded, with: true) { world.fail("\(host.id) responds twice to \(method.path)") }
             if case .success = result { world.acknowledgedIndex = max(world.acknowledgedIndex, replica.state.appliedIndex) }
+            if method.path == RPC.KV.deleteRange.path || method.path == RPC.KV.txn.path, result == .failure(EtcdError.compacted) {
+                world.fail("\(host.id) reports a write as refused while it sends the response")
+            }
             done(result)
         }
         serve(caller, request.rawSpan, reply)

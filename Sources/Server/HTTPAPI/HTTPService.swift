@@ -183,7 +183,8 @@ package final class HTTPService {
             "\"\(peer.id)\":{\"match\":\(peer.match),\"next\":\(peer.next),\"state\":\"\(peer.state)\"}"
         }
         let raft =
-            "{\"id\":\"\(id)\",\"term\":\(api.member.raft.term),\"vote\":\"\(api.member.raft.vote)\",\"commit\":\(api.member.raft.commitIndex),"
+            "{\"id\":\"\(id)\",\"term\":\(api.member.raft.term),\"vote\":\"\(api.member.raft.vote)\","
+            + "\"commit\":\(api.member.raft.commitIndex),"
             + "\"lead\":\"\(api.member.raft.leader)\",\"raftState\":\"\(role)\",\"applied\":\(api.state.appliedIndex),"
             + "\"progress\":{\(progress.joined(separator: ","))}}"
         return PlainHTTPResponse(

@@ -38,7 +38,9 @@ package final class MethodTable {
     }
 
     func add(_ method: String, _ serve: @escaping UnaryHandler) {
+        invariant(unary[method] == nil, "\(method) is registered twice")
         unary[method] = { [unowned self] caller, message, reply in
+            member.loop.assertOwner()
             if caller.token != nil, waiters.hasUnappliedToken(caller) {
                 return waiters.afterReadIndex(message, reply) { serve(caller, $0, reply) }
             }
@@ -48,7 +50,8 @@ package final class MethodTable {
 
     func add(stream method: String, _ open: @escaping StreamFactory) {
         streams[method] = { [unowned self] caller, outlet in
-            waiters.hasUnappliedToken(caller) ? TokenAwaitingStream(member, caller, outlet, open) : open(caller, outlet)
+            member.loop.assertOwner()
+            return waiters.hasUnappliedToken(caller) ? TokenAwaitingStream(member, caller, outlet, open) : open(caller, outlet)
         }
     }
 

@@ -54,6 +54,7 @@ final class IOThreadReadService: IOThreadRequestHandler {
     }
 
     func tryServe(_ context: CallContext, _ message: RawSpan) -> Bool {
+        server.loop.assertOwner()
         guard message.byteCount <= Self.messageBytesMax else { return false }
         let outcome = respond(context, message, isConfirmed: false)
         guard outcome == .needsLeader, waitingCount < Self.waitingMax else { return outcome == .responded }
@@ -76,6 +77,7 @@ final class IOThreadReadService: IOThreadRequestHandler {
             // Respond after the iteration, when the main thread has published a view with the newly applied entries.
             replica.reads.linearizable { [loop = replica.loop] failure in loop.afterIteration { response(failure) } }
         } then: { [unowned self] failure in
+            invariant(reads.count <= waitingCount, "reads were confirmed twice")
             waitingCount -= reads.count
             for (context, message) in reads where server.isOpen(context.call) {
                 if let failure { server.finish(context.call, failure) } else { confirmed(context, bytes.rawSpan.extracting(message)) }

@@ -40,9 +40,15 @@ package final class ChunkReader {
     /// Whether the last chunk was taken.
     package var isFinished: Bool { prefetched.isEmpty && cursor.isFinished }
 
+    /// The revision is pinned, so it is only lost with the whole store. The error must not suggest that a write had no effect.
+    private static func status(_ error: KeyValueError) -> GRPCStatus {
+        guard case .compacted = error else { return GRPCStatus(error) }
+        return GRPCStatus(.unavailable, "covey: this member restored a snapshot while sending the response")
+    }
+
     /// Runs one step of computing the response's size. Returns true when `cursor.bytesLeft` is known.
     package func measure() throws(GRPCStatus) -> Bool {
-        do throws(KeyValueError) { return try cursor.measure(longReads.member.state.kv) } catch { throw GRPCStatus(error) }
+        do throws(KeyValueError) { return try cursor.measure(longReads.member.state.kv) } catch { throw Self.status(error) }
     }
 
     /// Returns the next chunk, which may be empty. Returns nil if it is still being read; the owner is resumed when it is ready.
@@ -69,7 +75,7 @@ package final class ChunkReader {
         while prefetched.count < aheadMax, !cursor.isFinished {
             let pairs: KeyValueReadBatch
             do throws(KeyValueError) { pairs = try cursor.find(longReads.member.state.kv, weightMax: weightMax, keysMax: keysMax) } catch {
-                throw GRPCStatus(error)
+                throw Self.status(error)
             }
             let (store, chunk) = (longReads.member.store, Chunk())
             swap(&chunk.bytes, &spare)

@@ -197,6 +197,7 @@ final class ElectionObserveStream: StreamHandler {
 
     func message(_ message: RawSpan) {
         guard let request = try? LeaderRequest(decoding: message), prefix.isEmpty else {
+            cancelled()
             return outlet.finish(EtcdError.undecodableRequest("LeaderRequest"))
         }
         prefix = request.name + Bytes("/".utf8)

@@ -39,6 +39,7 @@ final class PasswordQueue {
             call: call,
             begin: { [unowned self] in
                 worker.run(member.loop, work) { [unowned self] result in
+                    invariant(isBusy, "one password is checked at a time")
                     isBusy = false
                     done(result)
                     next()

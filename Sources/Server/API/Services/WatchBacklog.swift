@@ -120,12 +120,14 @@ final class WatchBacklog: LongRead {
             outlet.sendRemainder(chunk)
         }
         sent += chunk.byteCount
+        invariant(sent <= ends[message], "a chunk crosses the end of its message")
         if sent == ends[message] { message += 1 }
         if message == ends.count { dropFirst() }
     }
 
     private func dropFirst() {
         let item = items.removeFirst()
+        invariant(item.bytes <= bytes, "an item was not counted")
         (bytes, message, sent) = (bytes - item.bytes, 0, 0)
         guard case .stored(let stored) = item.events, let count = revisions[stored.revision] else { return }
         revisions[stored.revision] = count == 1 ? nil : count - 1

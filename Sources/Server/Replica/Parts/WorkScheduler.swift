@@ -50,7 +50,7 @@ package final class WorkScheduler: ReplicaPart {
         return took
     }
 
-    /// Runs `step` for a client until it returns false. The caller limits how much work it queues. `connection`: negative for internal calls.
+    /// Runs `step` for a client until it returns false. The caller bounds what it queues. Internal calls have connection -1.
     package func resume(connection: Int32, _ step: @escaping () -> Bool) {
         loop.assertOwner()
         if runnable[connection] == nil { connections.append(connection) }
@@ -60,8 +60,7 @@ package final class WorkScheduler: ReplicaPart {
 
     private func scheduleClientSlice() {
         hasClientWork = true
-        loop.afterIteration { [unowned self, lifetime = context.lifetime] in
-            guard !lifetime.isOver else { return }
+        loop.afterIteration { [self] in
             _ = runSlice("sending large responses", Self.clientSlice, runClientStep)
             state.kv.releaseView()
             invariant(connections.count == runnable.count, "each connection with work is queued once")
