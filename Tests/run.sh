@@ -223,11 +223,13 @@ part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/
 part "fuzz targets compile" check_fuzz_targets
 part "unit tests" swift test --skip-build --parallel --skip "$external"
 start_when_idle simulation .build/release/covey-sim --seeds "${SEEDS:-1..$(thorough && echo 2000 || echo 500)}"
+start_when_idle planted Tests/planted-defects.sh .build/release/covey-sim 1..2000
 start_when_idle operations .build/release/covey-opsim --seeds "${SEEDS:-1..$(thorough && echo 1000 || echo 200)}"
 start_when_idle year .build/release/covey-opsim --seeds 1 --unattended "$(thorough && echo 1000 || echo 100)"
 start_when_idle defects .build/release/covey-opsim --seeds 1..1000 --break all
 part "integration tests in Swift" concurrently swift_operations_tests swift_background_tests
 part "simulation" wait_for simulation
+part "the simulation finds planted defects" wait_for planted
 part "simulation of operations" wait_for operations
 part "simulation of an unattended year" wait_for year
 part "the simulation of operations finds planted defects" wait_for defects
