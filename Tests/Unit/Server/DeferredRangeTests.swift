@@ -19,7 +19,8 @@ import Testing
                 member.proposals.add(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
             }
         }
-        one.call(RPC.KV.range, RangeRequest(key: [1]))
+        // Unlike a read, a write waits for the earlier ones.
+        one.call(RPC.KV.put, PutRequest(key: [9]))
         one.call(RPC.KV.range, RangeRequest(key: [1], rangeEnd: [2]), atOnce: 12)
         var (most, before) = (0, 0)
         loop.atEndOfIteration {
@@ -29,6 +30,6 @@ import Testing
         }
         one.run { loop.stop() }
         #expect(one.statuses.filter { !$0.isOK }.isEmpty)
-        #expect(before == 13 && most < 8, "\(most) of \(before) in one iteration")
+        #expect(before == 12 && most < 8, "\(most) of \(before) in one iteration")
     }
 }
