@@ -109,11 +109,14 @@ bench: deps $(LINK_OBJECT) ## benchmark Covey and etcd in the same run: make ben
 simulate: tools ## simulate clusters with faults: make simulate SEEDS=1..20000
 	.build/release/covey-sim --seeds $(or $(SEEDS),1..20000)
 
+# The system's LLVM tools may be too old for the profiles that Swift writes.
+TOOLCHAIN = $(dir $(realpath $(shell command -v swift)))
+
 simulate-coverage: .deps/libraries ## report which lines of the replica the simulator reaches: make simulate-coverage SEEDS=1..300
 	swift build --product covey-sim --enable-code-coverage --scratch-path .build/coverage -debug-info-format none --disable-index-store
 	LLVM_PROFILE_FILE=.build/coverage/raw .build/coverage/debug/covey-sim --seeds $(or $(SEEDS),1..300)
-	llvm-profdata merge -o .build/coverage/profile .build/coverage/raw
-	llvm-cov report .build/coverage/debug/covey-sim -instr-profile .build/coverage/profile Sources/Server/Replica
+	$(TOOLCHAIN)llvm-profdata merge -o .build/coverage/profile .build/coverage/raw
+	$(TOOLCHAIN)llvm-cov report .build/coverage/debug/covey-sim -instr-profile .build/coverage/profile Sources/Server/Replica
 
 simulate-operations: tools ## simulate operators and agents with faults: make simulate-operations SEEDS=1..1000
 	.build/release/covey-opsim --seeds $(or $(SEEDS),1..1000)
