@@ -103,7 +103,7 @@ extension SimulatedCluster {
     /// Only one member at a time may lose data, and only if the others can elect a leader without it. No protocol survives the
     /// rollback of a majority.
     func mayLoseData(_ host: SimulatedHost) -> Bool {
-        let voters = leader?.node?.raft.confState.voters ?? []
+        let voters = leader?.node?.raft.confState.voters.filter { !self.host($0).mayBeRemoved } ?? []
         return isFaulty && voters.count > 2 && !hosts.contains { ($0.isRolledBack || $0.disk.damage != nil) && $0.id != host.id }
     }
 
@@ -161,6 +161,7 @@ extension SimulatedCluster {
         let staying = conf.voters.filter { $0 != leaver }
         let ready = leader.node!.raft.peerStatus.filter { staying.contains($0.id) && $0.isRecentlyActive }
         guard !staying.isEmpty, ready.count > staying.count / 2 else { return }
+        host(leaver).mayBeRemoved = true
         if random.chance(1, in: 3) {
             return call(leader.id) { $0.call(RPC.Cluster.memberRemove, MemberRemoveRequest(id: leaver.rawValue)) }
         }
@@ -168,6 +169,7 @@ extension SimulatedCluster {
         if leaver == leader.id, random.chance(1, in: 2) { return call(staying[0]) { $0.propose(.remove(leaver)) } }
         call(leader.id) { $0.propose(.remove(leaver)) }
         if random.chance(1, in: 2), let next = members.first(where: { $0 != leaver }) {
+            host(next).mayBeRemoved = true
             call(leader.id) { $0.propose(.remove(next)) }  // Raft must reject this second, overlapping change.
         }
     }

@@ -24,6 +24,8 @@ final class SimulatedHost {
     var peerInputPausedUntil: Microseconds = 0
     var isDiskSlow = false
     var isOverQuota = false
+    /// Its removal was requested, and may take effect at any time.
+    var mayBeRemoved = false
     var isRetired = false
 
     init(id: MemberID, world: SimulatedCluster) {

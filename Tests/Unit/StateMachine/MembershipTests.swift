@@ -44,6 +44,16 @@ import Testing
         #expect(MemberRecord(json: odd.json) == odd)
     }
 
+    @Test func `the last voter cannot be removed`() throws {
+        var (membership, batch) = (Membership(), StoreBatch(number: 1))
+        for id in UInt64(1)...3 {
+            try membership.apply(.add(MemberRecord(id: MemberID(id), peerURLs: ["http://h:\(id)"], isLearner: id == 3)), into: &batch)
+        }
+        try membership.apply(.remove(MemberID(1)), into: &batch)
+        #expect(throws: EtcdError.notEnoughStartedMembers) { try membership.apply(.remove(MemberID(2)), into: &batch) }
+        #expect(membership.voters.map(\.id) == [MemberID(2)])
+    }
+
     @Test(arguments: [
         "", "[]", "{", #"{"id":"1"}"#, #"{"id":-1}"#, #"{"id":1,"peerURLs":"x"}"#, #"{"id":1,"name":7}"#, #"{"id":1}x"#,
         #"{"id":18446744073709551616}"#,

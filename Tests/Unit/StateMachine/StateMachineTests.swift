@@ -391,6 +391,8 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         #expect(refused.node == .none && refused.failure == EtcdError.memberExists)
         let damaged = apply(RaftPB.ConfChange(id: 32, type: .init(rawValue: 0), nodeId: 6, context: bytes("x")))
         #expect(damaged.halt == .badMembershipChange(index: 3) && damaged.node == .none)
+        let six = MemberRecord(id: MemberID(6), peerURLs: ["http://p:2"])
+        #expect(apply(RaftPB.ConfChange(type: .init(rawValue: 0), nodeId: 6, context: six.additionContext)).failure == nil)
         let removal = apply(RaftPB.ConfChange(id: 33, type: .init(rawValue: 1), nodeId: 5))
         #expect(removal.removesSelf && removal.node == MemberID(5) && removal.kind == 1)
         let gone = apply(add)

@@ -92,6 +92,8 @@ package struct Membership {
             guard member.isLearner else { throw EtcdError.memberNotLearner }
         case .remove(let id):
             guard byID[id] != nil else { throw EtcdError.memberNotFound }
+            // Two removals that were each safe when they were proposed can add up to this. etcd crashes when it applies the second.
+            guard voters.map(\.id) != [id] else { throw EtcdError.notEnoughStartedMembers }
         case .update(let id, let peerURLs):
             guard byID[id] != nil else { throw EtcdError.memberNotFound }
             guard !isUsed(peerURLs, exceptBy: id) else { throw EtcdError.peerURLExists }
