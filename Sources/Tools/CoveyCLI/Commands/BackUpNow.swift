@@ -65,8 +65,8 @@ private struct BackupRequest: Procedure {
                     if let archive { for name in operation.agents.hosts { try await operation.execute(archive, on: name) } }
                     try await operation.execute(BackupNowCommand(pins: pins, number: number), on: host)
                 } catch {
-                    // A refusal closes the operation, which is right because nothing is left half done.
-                    throw OperationError(code: 3, text: error.text)
+                    // Close the operation, even if the archive was stored: nothing is left half done.
+                    throw OperationError(code: 3, text: error.text, cause: .rolledBack)
                 }
             }
         ]
