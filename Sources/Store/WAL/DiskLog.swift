@@ -51,6 +51,8 @@ package final class DiskLog {
     private var segmentUsed: Int
     /// When the current segment has grown to this size, space for the next one is reserved. If that fails, it is tried again later.
     private var reservesAt: Int
+    /// The number of writes since the current segment was begun or opened, and `writtenBytes` at that time.
+    private var segmentWrites = (count: 0, bytesBefore: 0)
 
     /// The number of bytes passed to the disk since the log was opened.
     package private(set) var writtenBytes = 0
@@ -336,14 +338,18 @@ package final class DiskLog {
         if let name = bufferOpens {
             segments.append(name)
             segmentUsed = 0
+            segmentWrites = (0, writtenBytes)
             bufferOpens = nil
             reservesAt = options.segmentBytes / 2
         }
         segmentUsed += chunk.bytes.count
         writtenBytes += chunk.bytes.count
+        segmentWrites.count += 1
         if segmentUsed >= reservesAt {
             reservesAt = segmentUsed + options.segmentBytes / 8
-            shared.queue.push(.reserveNext)
+            // Zeros double the bytes written, and save a block of metadata per sync. That pays only for smaller writes.
+            let average = (writtenBytes - segmentWrites.bytesBefore) / segmentWrites.count
+            shared.queue.push(.reserveNext(withZeros: average < DirectIOBuffer.blockBytes))
         }
         return chunk
     }
@@ -354,7 +360,7 @@ private final class WALBackgroundWorker: Sendable {
     enum Task: Sendable {
         case write(LogChunk)
         case remove([String])
-        case reserveNext
+        case reserveNext(withZeros: Bool)
     }
 
     let writer: Mutex<LogWriter>
@@ -395,7 +401,7 @@ private final class WALBackgroundWorker: Sendable {
         for task in tasks {
             // If a segment cannot be removed, it only costs space, and it is removed after a restart.
             if case .remove(let paths) = task { for path in paths { FileSystem.removeBestEffort(path) } }
-            if case .reserveNext = task { next.reserve() }
+            if case .reserveNext(let withZeros) = task { next.reserve(withZeros: withZeros) }
         }
     }
 

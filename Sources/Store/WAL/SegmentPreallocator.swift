@@ -3,7 +3,7 @@
 //
 //     always              a file descriptor: an empty file stays open, even if the process runs out of descriptors
 //     from half full on   disk space, so that a full disk is noticed before a write needs it; retried until it succeeds
-//     then                zeros, written in chunks while the log thread is idle: overwriting them changes no metadata, which
+//     for small writes    zeros, written in chunks while the log thread is idle: overwriting them changes no metadata, which
 //                         makes a small sync about a quarter cheaper
 //
 // Whatever is missing when the segment is needed is acquired then. The segment gets its final name only when its header is durable. A file
@@ -61,14 +61,14 @@ final class SegmentPreallocator: Sendable {
         state.withLock { state in try? open(&state) }
     }
 
-    /// Reserves the segment's space and enables zero-filling. A failure is retried later, as in `open`.
-    func reserve() {
+    /// Reserves the segment's space. A failure is retried later, as in `open`.
+    func reserve(withZeros: Bool) {
         state.withLock { state in
             guard !state.hasSpace else { return }
             do throws(SystemError) {
                 try open(&state)
                 try allocateSpace(&state)
-                state.wantsZeros = true
+                state.wantsZeros = withZeros
             } catch {}
         }
     }
