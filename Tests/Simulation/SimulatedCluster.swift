@@ -111,6 +111,9 @@ final class SimulatedCluster {
         (settings.batchInterval, settings.batchLimit) = (UInt64(plan.batchEvery) * 1_000, 100)
         (settings.incrementalKeysMin, settings.keysPerStep) = (random.chance(1, in: 4) ? 2_000 : draw(1...4), draw(1...5))
         (settings.chunkWeight, settings.entryBytesMax) = (plan.chunkWeight, plan.entryBytesMax)
+        if random.chance(1, in: 3) {
+            (settings.bulkBytesMin, settings.bulkWindowBytes, settings.bulkStoreBytesMax) = (draw(30...80), draw(200...2_000), draw(3...8))
+        }
         settings.plantedDefect = breakage?.inReplica
         settings.raft.preVote = plan.mixedPreVote ? random.chance(1, in: 2) : plan.preVote
         (settings.raft.appendBytesMax, settings.raft.applyBytesMax) = (plan.appendBytesMax, plan.applyBytesMax)

@@ -33,7 +33,7 @@ package enum WriteBacklogKind: String, CaseIterable {
 
     var explanation: String {
         switch self {
-        case .proposals: "too many writes are waiting to be committed; check that a quorum of members is running"
+        case .proposals: "too many writes are waiting to be committed: the cluster is overloaded, or a quorum is not running"
         case .log: "the WAL disk cannot keep up with the writes; see etcd_disk_wal_fsync_duration_seconds"
         case .store: "the store's disk cannot keep up with the writes; see etcd_disk_backend_commit_duration_seconds"
         case .entries: "entries are committed faster than they are applied"

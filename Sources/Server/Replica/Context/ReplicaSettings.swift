@@ -41,6 +41,10 @@ package struct ReplicaSettings: Sendable {
     package var chunkWeight = 256 << 10
     /// The limit for the entries that are not applied yet.
     package var entryBytesMax = 256 << 20
+    /// A write of this size is a bulk write. Those wait while the window is full, or the store has this backlog (`WriteAdmission`).
+    package var bulkBytesMin = 2 << 10
+    package var bulkWindowBytes = 4 << 20
+    package var bulkStoreBytesMax = 32 << 20
     package var requestTimeoutBase: UInt64 = 5_000_000_000
     package var readRetryInterval: UInt64 = 500_000_000
     /// How long the log is kept after a snapshot was sent, because its receiver needs the entries that follow.

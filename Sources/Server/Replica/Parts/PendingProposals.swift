@@ -45,6 +45,8 @@ package struct PendingProposals<Waiter> {
         return id
     }
 
+    package func contains(_ id: UInt64) -> Bool { index(of: id).map { slots[$0] != nil } ?? false }
+
     /// Removes and returns the waiter for an id.
     package mutating func take(_ id: UInt64) -> Waiter? {
         guard let index = index(of: id), let waiter = slots[index]?.waiter else { return nil }

@@ -1,8 +1,8 @@
 // Takes requests from their callers to Raft, and keeps the callers until their entries are applied. Proposals are held until the end of the
 // loop iteration, so that many share one write, or until there is a leader.
 //
-// Pending work takes memory, so it is bounded. Above a limit, writes are rejected as in etcd ("too many requests"), and a follower drops
-// new entries until it has caught up; its leader then resends them.
+// Pending work takes memory, so it is bounded. Above a limit, writes wait (`WriteAdmission`) and are finally rejected as in etcd ("too many
+// requests"), and a follower drops new entries until it has caught up; its leader then resends them.
 
 import GRPC
 import Linux
@@ -32,6 +32,7 @@ package final class Proposals: ReplicaPart {
     private let leadership: Leadership
     private let log: any ReplicaLog
     private var waiters: PendingProposals<Waiter>
+    private var admission: WriteAdmission
     private var queue: [Proposal] = []
     private var queuedBytes = 0
     /// Proposals that began before this time were sent to former leaders.
@@ -42,11 +43,15 @@ package final class Proposals: ReplicaPart {
         (self.responder, self.leadership, self.log) = (responder, leadership, log)
         let milliseconds = context.loop.readWallClock() / 1_000_000
         waiters = PendingProposals(ids: RequestIDGenerator(member: context.identity.member, startMilliseconds: milliseconds))
+        admission = WriteAdmission(context.settings)
         super.init(context)
     }
 
     /// The number of callers that wait for a result.
     package var count: Int { waiters.count }
+
+    /// The number of writes that wait for admission.
+    package var delayedCount: Int { admission.waitingCount }
 
     // MARK: Proposing
 
@@ -71,7 +76,10 @@ package final class Proposals: ReplicaPart {
 
     private func add(_ kindField: UInt32, _ body: RawSpan, _ identity: AuthIdentity, _ reply: Reply, term: Term) {
         if case .fail = Failpoint.memberPropose.hit() { return responder.respond(reply, .failure(EtcdError.timeout)) }
-        guard let id = register(reply, backlog: backlog) else { return }
+        // The member's own proposals do not wait, because it repeats them when they are refused.
+        let canWait = if case .discard = reply { false } else { term == 0 }
+        let isFull = waiters.count > Self.countMax || queuedBytes > settings.entryBytesMax
+        guard let id = register(reply, backlog: isFull ? .proposals : canWait ? nil : backlog) else { return }
         var header = RequestHeader()
         header.id = id
         if !identity.user.isEmpty { (header.username, header.authRevision) = (ByteString(identity.user), identity.authRevision) }
@@ -81,6 +89,10 @@ package final class Proposals: ReplicaPart {
         guard data.count <= settings.maxRequestBytes else {
             _ = waiters.take(id)
             return responder.respond(reply, .failure(EtcdError.requestTooLarge))
+        }
+        if canWait {
+            guard !admission.isFull(forBytes: data.count) else { return refuseWaiter(id) }
+            guard admission.admit(WriteAdmission.Write(id: id, data: data, started: loop.now), capacity) else { return }
         }
         enqueue(Proposal(data: data, started: loop.now, term: term))
     }
@@ -93,9 +105,7 @@ package final class Proposals: ReplicaPart {
             return nil
         }
         if let backlog {
-            metrics.refusedWrites[backlog, default: 0] += 1
-            warn(about: backlog)
-            responder.respond(reply, .failure(EtcdError.tooManyRequests))
+            refuse(reply, backlog)
             return nil
         }
         if case .discard = reply { return waiters.anonymousID() }
@@ -110,6 +120,7 @@ package final class Proposals: ReplicaPart {
 
     /// Passes the queued proposals to Raft, as far as it accepts them.
     func offer() {
+        admitWaiting()
         dequeue { proposal in
             if proposal.term != 0, !raft.isLeader || raft.term != proposal.term { return true }
             switch proposal.kind == .normal ? raft.propose(proposal.data) : raft.proposeConfChange(proposal.data, kind: proposal.kind) {
@@ -147,6 +158,9 @@ package final class Proposals: ReplicaPart {
     }
 
     func expire() {
+        // Without a leader, writes time out as they do in etcd.
+        let (now, patience) = (loop.now, hasLeader ? settings.requestTimeout / 2 : settings.requestTimeout)
+        while let write = admission.takeWaiting(if: { $0.started + patience <= now }) { if hasLeader { refuseWaiter(write.id) } }
         dequeue { $0.started + settings.requestTimeout <= loop.now }
         for waiter in waiters.expire(now: loop.now) { fail(waiter, leadership.timeoutReason(started: waiter.started)) }
     }
@@ -163,8 +177,31 @@ package final class Proposals: ReplicaPart {
 
     // MARK: Backpressure
 
+    private func admitWaiting() {
+        // A forwarded proposal may have been lost, so it leaves the window after an election timeout.
+        admission.advanceWindow { id, since in !waiters.contains(id) || since + settings.electionTimeout <= loop.now }
+        guard admission.waitingCount > 0, hasLeader else { return }
+        let capacity = capacity
+        while queuedBytes < settings.bulkWindowBytes, let write = admission.next(capacity, now: loop.now) {
+            if waiters.contains(write.id) { enqueue(Proposal(data: write.data, started: write.started)) }
+        }
+    }
+
+    private var capacity: WriteAdmission.Capacity {
+        backlog != nil ? .none : store.waitingBytes >= settings.bulkStoreBytesMax ? .smallOnly : .all
+    }
+
+    private func refuseWaiter(_ id: UInt64) {
+        if let waiter = waiters.take(id) { refuse(waiter.reply, backlog ?? (capacity == .smallOnly ? .store : .proposals)) }
+    }
+
+    private func refuse(_ reply: Reply, _ backlog: WriteBacklogKind) {
+        metrics.refusedWrites[backlog, default: 0] += 1
+        warn(about: backlog)
+        responder.respond(reply, .failure(EtcdError.tooManyRequests))
+    }
+
     private var backlog: WriteBacklogKind? {
-        if waiters.count > Self.countMax || queuedBytes > settings.entryBytesMax { return .proposals }
         if log.isBacklogged { return .log }
         if store.isBacklogged { return .store }
         let isBehind = raft.log.committed > state.appliedIndex + Self.unappliedMax || raft.log.waitingBytes > settings.entryBytesMax

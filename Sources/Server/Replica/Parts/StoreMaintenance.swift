@@ -11,6 +11,7 @@ package final class StoreMaintenance: ReplicaPart {
     private let writer: StoreWriter
     private let scheduler: WorkScheduler
     private var compactionStarted: UInt64?
+    private var compactedBatch: UInt64 = 0
     private var compactionWaiters: [() -> Void] = []
     private var defragmentationWaiters: [((any Error)?) -> Void] = []
 
@@ -37,8 +38,12 @@ package final class StoreMaintenance: ReplicaPart {
 
     func run() {
         guard !writer.isSuspended else { return }
-        // Deletions become durable with their batch. Too many batches in the queue would delay puts.
-        if state.kv.isCompacting, !state.kv.isCompactionBlocked, writer.uncommitted.count <= 4 { compact() }
+        // Deletions become durable with their batch. Too many batches in the queue would delay puts. But an overloaded store always has
+        // a long queue and must still be compacted, so a slice also follows every batch of other writes.
+        if state.kv.isCompacting, !state.kv.isCompactionBlocked, writer.uncommitted.count <= 4 || state.kv.batch.number > compactedBatch + 1
+        {
+            compact()
+        }
         guard !state.kv.isCompacting else { return }
         if !defragmentationWaiters.isEmpty, metrics.defragmentsUnderWay == 0 { startDefragmentation() }
         guard !compactionWaiters.isEmpty else { return }
@@ -49,6 +54,7 @@ package final class StoreMaintenance: ReplicaPart {
     private func compact() {
         let (kv, started) = (state.kv, compactionStarted ?? loop.now)
         invariant(!kv.isWriting, "a compaction changes the index in the middle of an entry")
+        compactedBatch = kv.batch.number
         let took = scheduler.run("compaction", atLeast: 500_000) {
             !kv.compactionStep(budget: settings.keysPerStep) && !kv.isCompactionBlocked
         }

@@ -12,6 +12,8 @@ import Raft
 import StateMachine
 
 package final class StoreWriter: ReplicaPart {
+    private static let batchBytesMax = 2 << 20
+
     /// The last entry that is durable in the store.
     package private(set) var storedIndex: LogIndex
     /// Whether the store must not be written, because an entry is partly applied or the store is being replaced.
@@ -34,7 +36,9 @@ package final class StoreWriter: ReplicaPart {
     package func submit(force: Bool) {
         loop.assertOwner()
         guard state.hasBatch, !isSuspended else { return }
-        let isDue = loop.now &- lastSubmitted >= settings.batchInterval || state.kv.batch.operations.count >= settings.batchLimit
+        let isDue =
+            loop.now &- lastSubmitted >= settings.batchInterval || state.kv.batch.operations.count >= settings.batchLimit
+            || state.kv.batch.memoryBytes >= Self.batchBytesMax
         guard truncator.captureIfDue() || force || isDue else { return scheduleSubmit() }
         invariant(!state.kv.isWriting, "the store gets part of an entry")
         invariant(state.appliedIndex >= uncommitted.last?.index ?? storedIndex, "the store goes back to entry \(state.appliedIndex)")
