@@ -93,7 +93,7 @@ let package = Package(
         module("Compatibility", "Sources/Store/Compatibility", []),
         module("Formats", "Sources/Store/Formats", ["Digest", "Primitives"]),
         module("WAL", "Sources/Store/WAL", ["Formats", "Linux", "Primitives"]),
-        module("LMDB", "Sources/Store/LMDB", ["CLMDB", "CLinux", "Digest", "Formats", "Linux", "MVCC", "Primitives"]),
+        module("LMDB", "Sources/Store/LMDB", ["CLMDB", "CLinux", "Digest", "Formats", "Linux", "MVCC", "Primitives", "Zstandard"]),
 
         // Server
         module("RaftWire", "Sources/Server/RaftWire", ["Primitives", "Protobuf", "Raft"]),

@@ -3,6 +3,9 @@ package struct CoveyMetrics: Sendable {
     package let loopIterationDurationSeconds: Histogram
     package let refusedWritesTotal: LabelledMetric<Counter>
     package let refusedAppendsTotal: Counter
+    package let delayedWrites: Gauge
+    package let storeFileBytes: Gauge
+    package let storeDefragmentedBytes: Gauge
     package let storeWaitingBytes: Gauge
     package let storePinnedBytes: Gauge
     package let storeCheckedBytesTotal: Counter
@@ -36,6 +39,11 @@ package struct CoveyMetrics: Sendable {
             "covey_refused_writes_total", "Writes refused with 'too many requests', by overloaded component", ["reason"])
         refusedAppendsTotal = registry.counter(
             "covey_refused_appends_total", "Raft append messages dropped because too many entries were pending; the leader resends them")
+        delayedWrites = registry.gauge("covey_delayed_writes", "Writes that wait for admission because the member is overloaded")
+        storeFileBytes = registry.gauge(
+            "covey_store_file_bytes", "Disk space of the store; the quota and etcd's size metrics count values before compression")
+        storeDefragmentedBytes = registry.gauge(
+            "covey_store_defragmented_bytes", "How much of the store's size in use the running defragmentation has copied")
         storeWaitingBytes = registry.gauge(
             "covey_store_waiting_bytes", "Memory used by changes that are not yet committed to the store")
         storePinnedBytes = registry.gauge(

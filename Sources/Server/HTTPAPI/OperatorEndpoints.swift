@@ -19,6 +19,9 @@ package final class OperatorEndpoints: ClientCertificateObserver {
         .failure(StorageFormatError(description: "the member has no data yet"))
     }
 
+    /// Without authentication every client administers the cluster, so it may also finalize an upgrade.
+    package var isAuthEnabled: () -> Bool = { true }
+
     /// Per-client load since the previous call. Set as soon as clients are served.
     package var load: () -> (nanoseconds: UInt64, clients: [ClientTrafficStats]) = { (0, []) }
 
@@ -45,7 +48,8 @@ package final class OperatorEndpoints: ClientCertificateObserver {
     // MARK: Requests
 
     package func serve(_ request: HTTPRequest, _ peer: PeerIdentity) -> PlainHTTPResponse {
-        guard peer.isTLS, peer.commonName == "root" else {
+        let isOpen = request.path == "/covey/storage-format" && !isAuthEnabled()
+        guard isOpen || peer.isTLS && peer.commonName == "root" else {
             return .text(403, "this endpoint requires a client certificate with the common name root\n")
         }
         switch (request.method, request.path) {

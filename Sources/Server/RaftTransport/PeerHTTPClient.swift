@@ -40,6 +40,9 @@ package struct PeerResponse: Sendable, Equatable {
     /// The X-Etcd-Cluster-ID header, if there was one.
     package var cluster: String?
     package var body: Bytes
+    /// The format of a Covey member's data directory, which it sends with the member list.
+    package var dataFormat: Int?
+    static let dataFormatHeader = "X-Covey-Data-Format"
 
     package init(status: Int, cluster: String?, body: Bytes) {
         self.status = status
@@ -122,6 +125,7 @@ package enum PeerHTTPClient {
 
         func head(_ head: HTTPResponseHead) {
             response = PeerResponse(status: head.status, cluster: head.fields[PeerHeaders.Name.cluster], body: [])
+            response.dataFormat = head.fields[PeerResponse.dataFormatHeader].flatMap { Int($0) }
         }
 
         func body(_ bytes: RawSpan) {

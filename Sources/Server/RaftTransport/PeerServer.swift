@@ -103,7 +103,7 @@ extension PeerTransport {
         let sink: any SnapshotSink
         if let store = settings.storePath, let trees = request.header("x-covey-image-trees").flatMap({ BoltBucketPageRange.parse($0) }) {
             sink = SnapshotStoreSink(
-                "\(store).incoming-\(snapshotsSeen)", trees, sums: settings.storeHasChecksums, checks: settings.checksDatabases)
+                "\(store).incoming-\(snapshotsSeen)", trees, format: settings.storeFormat(), checks: settings.checksDatabases)
         } else {
             sink = SnapshotFileSink("\(settings.snapshotDirectory)/tmp\(Clock.wall())-\(snapshotsSeen)", checks: settings.checksDatabases)
         }
@@ -139,7 +139,8 @@ extension PeerTransport {
     private func routeEndpoint(_ path: String, _ request: HTTPRequest, _ call: ServerCall) -> (any HTTPBodyReceiver)? {
         switch path {
         case "/members":
-            if allow("GET", request, call) { dispatch(.members, call, clusterHeader) }
+            let format = (PeerResponse.dataFormatHeader, "\(settings.storeFormat().rawValue)")
+            if allow("GET", request, call) { dispatch(.members, call, clusterHeader + [format]) }
         case "/version":
             if allow("GET", request, call) { dispatch(.version, call, []) }
         case "/downgrade/enabled":

@@ -12,16 +12,15 @@ import WAL
 // Sendable: it is sent to the writing thread and used only there, one call after the other.
 final class SnapshotStoreSink: SnapshotSink, @unchecked Sendable {
     private let directory: String
-    private let sums: Bool
+    private let format: DataFormat
     private var stream: BoltStreamReader
     private var load: StoreBulkLoader?
     private var check: StoreRecordValidator?
 
-    /// `sums`: whether its records get checksums.
-    init(_ directory: String, _ trees: [BoltBucketPageRange], sums: Bool, checks: Bool) {
+    init(_ directory: String, _ trees: [BoltBucketPageRange], format: DataFormat, checks: Bool) {
         check = checks ? StoreRecordValidator() : nil
         self.directory = directory
-        self.sums = sums
+        self.format = format
         stream = BoltStreamReader(trees)
     }
 
@@ -29,7 +28,7 @@ final class SnapshotStoreSink: SnapshotSink, @unchecked Sendable {
 
     func write(_ bytes: Bytes) throws(PeerFailure) {
         try mappingErrors { () throws in
-            let load = try self.load ?? StoreBulkLoader(directory, sums: sums)
+            let load = try self.load ?? StoreBulkLoader(directory, format: format)
             self.load = load
             var failure: StoreError?
             try stream.feed(bytes.rawSpan) { bucket, key, value throws(BoltDamage) in

@@ -27,13 +27,13 @@ package enum BoltImageImporter {
     /// Builds a store in `directory` from the bbolt file at `path`, after removing the files of an interrupted load. `check` validates each
     /// record and returns a problem or nil; `adding` may add or replace records afterwards.
     package static func load(
-        _ path: String, into directory: String, sums: Bool = true, leavingOut tables: Set<StoreTable> = [],
+        _ path: String, into directory: String, format: DataFormat = .newest, leavingOut tables: Set<StoreTable> = [],
         check: (StoreTable, _ key: RawSpan, _ value: RawSpan) -> String? = { _, _, _ in nil },
         adding: (StoreBulkLoader) throws(StoreError) -> Void = { _ in }
     ) throws(BoltImageImportError) {
         try withImage(path) { image in
             StoreBulkLoader.remove(directory)
-            let load = try StoreBulkLoader(directory, sums: sums)
+            let load = try StoreBulkLoader(directory, format: format)
             for table in StoreTable.allCases where !tables.contains(table) {
                 guard let bucket = try bucket(table, image, path) else { continue }
                 var failure: StoreError?

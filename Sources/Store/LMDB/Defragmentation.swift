@@ -5,6 +5,7 @@
 // a crash or an error leaves the store as it was.
 
 import CLMDB
+import Formats
 import Glibc
 import Linux
 import MVCC
@@ -55,7 +56,7 @@ final class Defragmentation {
         do throws(StoreError) {
             try Defragmentation.removeCopy(in: source.path)
             copy = try LMDBEnvironment(
-                source.path, mapBytes: source.mapBytes, creating: true, sums: source.hasChecksums, damage: source.damage,
+                source.path, mapBytes: source.mapBytes, creating: true, format: source.writer.format, damage: source.damage,
                 fileName: Defragmentation.copyFile)
         } catch {
             // Ignore a cleanup failure and report the original error. The next defragmentation or startup removes any leftover files.
@@ -82,6 +83,7 @@ final class Defragmentation {
     /// Copies one slice and syncs it. Returns true when the copy is complete; nothing may be committed to the source after that.
     func copySlice(index: SavedKeyIndexMetadata.State) throws(DefragmentationError) -> Bool {
         try Defragmentation.checkSpace(source)
+        copy.writer.format = source.writer.format
         // Raise the budget by twice the bytes written since the last slice, so that the copy finishes under any write load.
         let budget = sliceBytes + 2 * missed.reduce(0) { $0 + $1.memoryBytes }
         do throws(StoreError) {
@@ -99,10 +101,13 @@ final class Defragmentation {
                 unsafe mdb_txn_abort(txn)
                 throw error
             }
-            try check(unsafe mdb_txn_commit(txn), "commit", copyPath)
+            try check(unsafe copy.commit(txn), "commit", copyPath)
         } catch { throw .copyFailed(error) }
         return position == nil
     }
+
+    /// The size of the copy so far, without compression.
+    var copiedBytes: Int { copy.extentBytes() + (copy.writer.savings?.bytes ?? 0) }
 
     private var copyPath: String { source.path + "/" + Defragmentation.copyFile }
 
@@ -134,7 +139,7 @@ final class Defragmentation {
                 case .delete(let table, let key):
                     guard isCopied(table, bytes.extracting(key)) else { continue }
                     code = unsafe copy.delete(txn, table, bytes.extracting(key))
-                case .clear(let table): code = unsafe mdb_drop(txn, copy.dbi(table), 0)
+                case .clear(let table): code = unsafe copy.clear(txn, table)
                 // Skipped here, because `complete` copies all compacted tombstones from the source.
                 case .compactedTombstone: break
                 }
@@ -153,6 +158,7 @@ final class Defragmentation {
     private func copyRecords(_ txn: OpaquePointer, budget: Int) throws(StoreError) {
         let reader = try source.acquireReader()
         defer { source.release(reader) }
+        reader.expansion = .stored
         var left = budget
         while left > 0, let (table, from) = position {
             var code = MDB_SUCCESS
@@ -165,8 +171,13 @@ final class Defragmentation {
                     next = Bytes(key)
                     return false
                 }
-                left -= key.byteCount + value.byteCount
-                code = unsafe copy.put(txn, table, key, value, append: true)
+                if reader.isCompressed(table, value), let record = CompressedRecord(value) {
+                    left -= key.byteCount + record.originalBytes
+                    code = unsafe copy.putCompressed(txn, key, value, append: true)
+                } else {
+                    left -= key.byteCount + value.byteCount
+                    code = unsafe copy.put(txn, table, key, value, append: true)
+                }
                 return code == MDB_SUCCESS
             }) {}
             walk.finish()

@@ -5,16 +5,20 @@
 // transaction uses it. Readers are therefore counted, and growth waits until the count is zero.
 
 import CLMDB
+import Formats
 import Glibc
 import Linux
 import MVCC
 import Primitives
+import Zstandard
 
 package struct StoreOptions: Sendable {
     /// The initial size of LMDB's memory map (virtual address space). It is doubled when necessary.
     package var mapBytes = 16 << 30
     /// The most operations in one LMDB transaction when several queued batches are committed together.
     package var operationsPerCommitMax = 10_000
+    /// The same limit in bytes. Short commits release the backlog, and so the waiting writers, in small steps.
+    package var bytesPerCommitMax = 8 << 20
     /// When the queued batches exceed this many bytes, `isBacklogged` is true.
     package var backlogBytesMax = 64 << 20
     /// A saved key index smaller than this is discarded after one start, because rebuilding it is as cheap as keeping it valid.
@@ -30,8 +34,6 @@ package struct StoreOptions: Sendable {
 // Sendable: the environment's pointer and table handles never change; LMDB allows read transactions from any thread
 // (MDB_NOTLS) and the one write transaction stays on the thread that began it; the rest is behind the mutex.
 @safe final class LMDBEnvironment: @unchecked Sendable {
-    /// The known store formats. Format 2 adds a checksum after each value. A store keeps format 1 until it is rewritten.
-    static let formats = ["1", "2"]
     static let formatKey = Bytes("covey.format".utf8)
     static let dataFile = "data.mdb"
 
@@ -43,6 +45,21 @@ package struct StoreOptions: Sendable {
     private(set) var hasChecksums: Bool
     let damage: DamageReporter
 
+    /// State that only the writing thread uses.
+    final class Writer {
+        var format = DataFormat.newest
+        /// As of the open write transaction, or the last one; nil if the store never had a compressed record.
+        var savings: CompressionSavings?
+        lazy var compressor = ZstandardFrameCompressor()
+
+        func addSavings(_ bytes: Int) {
+            let before = savings ?? CompressionSavings()
+            savings = CompressionSavings(bytes: max(0, before.bytes + bytes), peakBytes: before.peakBytes)
+        }
+    }
+
+    let writer = Writer()
+
     private struct ReaderPool: ~Copyable {
         /// The transaction ID that each active reader sees.
         var transactionIDs: [Int] = []
@@ -51,18 +68,19 @@ package struct StoreOptions: Sendable {
     }
     private let readerPool: Mutex<ReaderPool>
 
-    /// Opens or creates the environment in an existing directory. `sums`: whether a new store gets record checksums. `fileName`: a data
+    /// Opens or creates the environment in an existing directory. `format`: that of a new store. `fileName`: a data
     /// file to use instead of data.mdb, with its own lock file. `library`: the LMDB version to check; only tests override it.
     init(
-        _ path: String, mapBytes: Int, creating: Bool, sums: Bool = true, damage: DamageReporter = DamageReporter(), flags: UInt32 = 0,
+        _ path: String, mapBytes: Int, creating: Bool, format: DataFormat = .newest, damage: DamageReporter = DamageReporter(),
+        flags: UInt32 = 0,
         fileName: String? = nil, library: LMDBVersion = .loaded
     ) throws(StoreError) {
         guard library.isSupported else { throw .unsupportedLibrary(path: path, version: "\(library)") }
         self.path = path
         self.damage = damage
-        hasChecksums = sums
+        (hasChecksums, writer.format) = (format >= .checksums, format)
         let file = path + "/" + (fileName ?? LMDBEnvironment.dataFile)
-        if !creating { try LMDBEnvironment.checkFile(file) }
+        let mapBytes = max(mapBytes, creating ? 0 : 2 * (try LMDBEnvironment.checkedSize(file)))
         var made: OpaquePointer?
         try check(unsafe mdb_env_create(&made), "create", path)
         guard let made = unsafe made else { throw .failed(call: "create", path: path, code: ENOMEM) }
@@ -106,12 +124,13 @@ package struct StoreOptions: Sendable {
     // MARK: Opening
 
     /// Throws if the data file is missing or empty. LMDB would treat an empty file as a new store and overwrite it.
-    private static func checkFile(_ file: String) throws(StoreError) {
+    private static func checkedSize(_ file: String) throws(StoreError) -> Int {
         let status = try onFiles { () throws(SystemError) in
             try FileSystem.ifExists { () throws(SystemError) in try FileSystem.status(file) }
         }
         guard let status else { throw .missing(path: file) }
         if status.size == 0 { throw .damaged(path: file, what: "it is empty") }
+        return Int(status.size)
     }
 
     /// Throws if the file is truncated. This uses `pread`, because reading a mapped page beyond the end of the file raises SIGBUS.
@@ -124,9 +143,10 @@ package struct StoreOptions: Sendable {
         let txn = unsafe try begin(write: creating)
         do throws(StoreError) {
             if creating {
-                unsafe try putFormat(txn)
+                unsafe try put(writer.format, txn)
             } else {
                 unsafe try checkFormat(txn)
+                writer.savings = unsafe try readSavings(txn)
             }
             var handles: [MDB_dbi] = []
             for table in StoreTable.allCases {
@@ -152,10 +172,10 @@ package struct StoreOptions: Sendable {
         return dbi
     }
 
-    private func putFormat(_ txn: OpaquePointer) throws(StoreError) {
+    private func put(_ format: DataFormat, _ txn: OpaquePointer) throws(StoreError) {
         let dbi = unsafe try main(txn)
         let code = unsafe withValue(LMDBEnvironment.formatKey.rawSpan) { key in
-            unsafe withValue(Array(LMDBEnvironment.formats[hasChecksums ? 1 : 0].utf8).rawSpan) { value in
+            unsafe withValue(Array("\(format.rawValue)".utf8).rawSpan) { value in
                 unsafe mdb_put(txn, dbi, &key, &value, 0)
             }
         }
@@ -171,8 +191,8 @@ package struct StoreOptions: Sendable {
         if code == MDB_NOTFOUND { throw .foreign(path: path + "/" + LMDBEnvironment.dataFile) }
         try check(code, "read", path)
         let found = String(decoding: Bytes(unsafe span(value)), as: UTF8.self)
-        guard let format = LMDBEnvironment.formats.firstIndex(of: found) else { throw .newerFormat(path: path, found: found) }
-        hasChecksums = format == 1
+        guard let format = Int(found).flatMap(DataFormat.init) else { throw .newerFormat(path: path, found: found) }
+        (hasChecksums, writer.format) = (format >= .checksums, format)
     }
 
     // MARK: Transactions
@@ -181,7 +201,31 @@ package struct StoreOptions: Sendable {
         var txn: OpaquePointer?
         try check(unsafe mdb_txn_begin(handle, nil, write ? 0 : UInt32(MDB_RDONLY), &txn), "begin", path)
         guard let txn = unsafe txn else { throw .failed(call: "begin", path: path, code: ENOMEM) }
+        do throws(StoreError) {
+            // An aborted transaction may have changed the numbers in memory.
+            if write, writer.savings != nil { writer.savings = unsafe try readSavings(txn) }
+        } catch {
+            unsafe mdb_txn_abort(txn)
+            throw error
+        }
         return unsafe txn
+    }
+
+    /// Commits a transaction that has changed records, or aborts it on an error. Returns LMDB's code.
+    func commit(_ txn: OpaquePointer) -> Int32 {
+        guard var savings = writer.savings else { return unsafe mdb_txn_commit(txn) }
+        savings.peakBytes = max(savings.peakBytes, unsafe usedBytes(txn) + savings.bytes)
+        writer.savings = savings
+        do throws(StoreError) {
+            // The format is raised with the first compressed record, so that no older release reads one.
+            unsafe try put(.compression, txn)
+            unsafe try write(savings, txn)
+        } catch {
+            unsafe mdb_txn_abort(txn)
+            if case .failed(_, _, let code) = error { return code }
+            return MDB_CORRUPTED
+        }
+        return unsafe mdb_txn_commit(txn)
     }
 
     /// Returns a read transaction on the latest committed state, from the pool if possible. Give it back with `release`.

@@ -9,6 +9,7 @@
 // every later batch completes with that error.
 
 import CLMDB
+import Formats
 import Glibc
 import Linux
 import MVCC
@@ -29,8 +30,8 @@ package final class LMDBStore: OrderedStore, Sendable {
     private let thread: BackgroundThread
 
     /// Creates an empty store. A crash leaves either no store or a complete one.
-    package static func create(_ path: String, sums: Bool = true) throws(StoreError) {
-        let load = try StoreBulkLoader(path, sums: sums)
+    package static func create(_ path: String, format: DataFormat = .newest) throws(StoreError) {
+        let load = try StoreBulkLoader(path, format: format)
         try load.finish()
     }
 
@@ -108,6 +109,13 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// `saveIndex`.
     package func cancelDefragmentation() { committer.queue.push(.cancelDefragmentation) }
 
+    /// Compresses the values of later batches, after which older releases cannot open the store. A store without checksums must be copied
+    /// instead (`StoreCopy`).
+    package func enableCompression() { committer.queue.push(.enableCompression) }
+
+    /// How much of `usedBytes` the running defragmentation has copied.
+    package var defragmentedBytes: Int { committer.defragmented.load(ordering: .relaxed) }
+
     /// Reduces resident memory by releasing the mapped pages of the data file. Runs on the store's thread.
     package func releaseMappedPages() { committer.queue.push(.releaseMappedPages) }
 
@@ -153,7 +161,7 @@ package final class LMDBStore: OrderedStore, Sendable {
     package static func removeSavedIndex(_ path: String) { SavedKeyIndexFile.remove(path) }
 
     package func keepSavedIndex() -> Bool {
-        guard SavedKeyIndexFile.byteCount(path) >= committer.options.keptIndexBytesMin,
+        guard SavedKeyIndexFile.byteCount(path) >= committer.options.keptIndexBytesMin || isSlowToScan,
             let number = try? SavedKeyIndexMetadata.number(environment)
         else {
             return false
@@ -163,8 +171,11 @@ package final class LMDBStore: OrderedStore, Sendable {
     }
 
     package var committedBatch: UInt64 { committer.committed.load(ordering: .acquiring) }
-    /// The disk space of the data file. At least `usedBytes`, even on a file system that compresses.
-    package var allocatedBytes: Int { max(committer.allocated.load(ordering: .relaxed), usedBytes) }
+    /// The disk space of the data file.
+    package var fileBytes: Int { committer.allocated.load(ordering: .relaxed) }
+
+    /// The disk space that the data file would take without compression, by the store or by the file system.
+    package var allocatedBytes: Int { max(fileBytes, committer.peak.load(ordering: .relaxed), usedBytes) }
     package var openReads: Int { committer.environment.openReads }
     package var usedBytes: Int { committer.used.load(ordering: .relaxed) }
 
@@ -224,6 +235,7 @@ private enum CommitterTask: Sendable {
     case batch(StoreBatch)
     case defragment(LMDBStore.DefragmentationCompletion)
     case cancelDefragmentation
+    case enableCompression
     case releaseMappedPages
     case free(BuffersToFreeBox)
     case index(SavedKeyIndexFile, _ done: @Sendable (StoreError?) -> Void)
@@ -251,6 +263,8 @@ private final class BatchCommitter: Sendable {
     let committed = Atomic<UInt64>(0)
     let allocated = Atomic<Int>(0)
     let used = Atomic<Int>(0)
+    let peak = Atomic<Int>(0)
+    let defragmented = Atomic<Int>(0)
     /// As of the last commit: the size of the pages that cannot be reused, and the ID of the read transaction that pins them.
     private let pinned = Atomic<Int>(0)
     private let pinningTransactionID = Atomic<Int>(0)
@@ -282,9 +296,15 @@ private final class BatchCommitter: Sendable {
     func updateSizes() {
         // The sizes are only reported, so a failure is harmless.
         guard let txn = unsafe try? environment.begin(write: false) else { return }
-        unsafe used.store(environment.usedBytes(txn), ordering: .relaxed)
+        publish(usedBytes: unsafe environment.usedBytes(txn))
         unsafe mdb_txn_abort(txn)
         allocated.store(environment.allocatedBytes(), ordering: .relaxed)
+    }
+
+    private func publish(usedBytes: Int) {
+        let savings = environment.writer.savings ?? CompressionSavings()
+        used.store(usedBytes + savings.bytes, ordering: .relaxed)
+        peak.store(savings.peakBytes, ordering: .relaxed)
     }
 
     func run() {
@@ -299,6 +319,7 @@ private final class BatchCommitter: Sendable {
                 case .batch(let batch): batches.append(batch)
                 case .defragment(let done): requests.waiting.append(done)
                 case .cancelDefragmentation: requests.cancel()
+                case .enableCompression: if environment.hasChecksums { environment.writer.format = .compression }
                 // Safe here: only this thread remaps the file, so the mapping's address cannot change during the call.
                 case .releaseMappedPages: MappedPages.release(of: environment.path + "/" + LMDBEnvironment.dataFile, .data)
                 case .free(let spent): spent.memory.withLock { $0 = nil }
@@ -310,6 +331,7 @@ private final class BatchCommitter: Sendable {
             }
             commitAll(batches, copyingTo: requests.pass)
             if !requests.isEmpty { defragmentSlice(&requests, &replaced) }
+            defragmented.store(requests.pass?.copiedBytes ?? 0, ordering: .relaxed)
             for i in replaced.indices.reversed() where isKnownUniquelyReferenced(&replaced[i]) { replaced.remove(at: i) }
         }
         requests.cancel()
@@ -351,11 +373,12 @@ private final class BatchCommitter: Sendable {
 
     /// How many batches fit into one transaction; at least one.
     private func groupCount(_ batches: ArraySlice<StoreBatch>) -> Int {
-        var operations = 0
+        var (operations, bytes) = (0, 0)
         var count = 0
         for batch in batches {
             operations += batch.operations.count
-            if count > 0, operations > options.operationsPerCommitMax { break }
+            bytes += batch.bytes.count
+            if count > 0, operations > options.operationsPerCommitMax || bytes > options.bytesPerCommitMax { break }
             count += 1
         }
         return count
@@ -445,11 +468,11 @@ private final class BatchCommitter: Sendable {
             return errno
         }
         let start = Clock.monotonic()
-        let code = unsafe mdb_txn_commit(txn)
+        let code = unsafe environment.commit(txn)
         if code == MDB_SUCCESS {
             let took = Clock.monotonic() - start
             commitObserver.withLock { $0 }.observe?(took)
-            used.store(size, ordering: .relaxed)
+            publish(usedBytes: size)
             if case .fail(let errno) = Failpoint.storeCommitted.hit() { return errno }
         }
         return code

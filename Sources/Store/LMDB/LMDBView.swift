@@ -41,7 +41,7 @@ package final class LMDBView: StoreView {
         let cursor = unsafe reader.takeCursor(table)
         defer { unsafe reader.returnCursor(cursor, table) }
         if step == 0 {
-            if unsafe isNext(key, cursor, &value) { return body(reader.content(table, key, unsafe span(value))) }
+            if unsafe isNext(key, cursor, &value) { return reader.read(table, key, unsafe span(value)) { body($0) } }
             step = LMDBView.stepsAfterMiss
         } else {
             step -= 1
@@ -49,7 +49,7 @@ package final class LMDBView: StoreView {
         let code = unsafe withValue(key) { key in unsafe mdb_cursor_get(cursor, &key, &value, MDB_SET) }
         if code == MDB_NOTFOUND { return body(nil) }
         reader.mustSucceed(code, "read")
-        body(reader.content(table, key, unsafe span(value)))
+        reader.read(table, key, unsafe span(value)) { body($0) }
     }
 
     /// Reads adjacent keys by advancing the cursor, and scattered keys with a `BatchedRecordLookup`.
@@ -64,7 +64,9 @@ package final class LMDBView: StoreView {
                 let end = min(keys.byteCount, start + BatchedRecordLookup.batchMax * keyBytes)
                 let areNeighbours = finder.find(keys.extracting(start..<end), each: keyBytes) { i, stored in
                     let key = keys.extracting(start + i * keyBytes..<start + (i + 1) * keyBytes)
-                    if let stored, let content = reader.intact(table, key, stored) { return body(content) }
+                    if let stored, let content = reader.intact(table, key, stored) {
+                        return reader.expand(table, key, content) { body($0) }
+                    }
                     unsafe lookUp(table, key, cursor, body)
                 }
                 (isScattered, step, start) = (!areNeighbours, 1, end)
@@ -74,7 +76,7 @@ package final class LMDBView: StoreView {
             start += keyBytes
             if step == 0 {
                 if unsafe isNext(key, cursor, &value) {
-                    body(reader.content(table, key, unsafe span(value)))
+                    reader.read(table, key, unsafe span(value)) { body($0) }
                     continue
                 }
                 (isScattered, step) = (true, LMDBView.stepsAfterMiss)
@@ -91,7 +93,7 @@ package final class LMDBView: StoreView {
         let code = unsafe withValue(key) { key in unsafe mdb_cursor_get(cursor, &key, &value, MDB_SET) }
         if code == MDB_NOTFOUND { return body(nil) }
         reader.mustSucceed(code, "read")
-        body(reader.content(table, key, unsafe span(value)))
+        reader.read(table, key, unsafe span(value)) { body($0) }
     }
 
     private func finder(_ table: StoreTable) -> BatchedRecordLookup? {
@@ -136,6 +138,12 @@ package final class LMDBView: StoreView {
             return count
         default: return reader.entries(table)
         }
+    }
+
+    package func ignoringValues(_ body: () -> Void) {
+        let before = exchange(&reader.expansion, with: .zeroedValue)
+        body()
+        reader.expansion = before
     }
 
     package func reportDamage(_ what: String) { reader.reportDamage(what) }
@@ -262,7 +270,7 @@ package final class LMDBView: StoreView {
             nextPair = 0
             return pairs.isEmpty ? next(body) : nextLong(body)
         }
-        return body(found, content)
+        return reader.expand(table, found, content) { body(found, $0) }
     }
 
     /// Validates the pages on the path to the scan's first key. If damage hid that record, LMDB would silently start at a later page.

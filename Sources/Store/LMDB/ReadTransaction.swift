@@ -4,6 +4,7 @@
 import CLMDB
 import MVCC
 import Primitives
+import Zstandard
 
 // Sendable: only one thread uses a read transaction at a time, and the environment's pool passes it on under a mutex.
 @safe final class ReadTransaction: @unchecked Sendable {
@@ -17,6 +18,10 @@ import Primitives
     /// If set, damage only sets `hasFoundDamage` and is not reported. The caller must then discard what it has read.
     var suppressesDamageReports = false
     private(set) var hasFoundDamage = false
+    /// What reads return for a compressed record.
+    enum Expansion { case original, zeroedValue, stored }
+    var expansion = Expansion.original
+    private lazy var decompressor = ZstandardFrameDecompressor()
     /// One cached cursor per table. It is taken out while in use, so that a nested scan opens its own.
     @safe private var cursors: [OpaquePointer?]
     private var stale = [Bool](repeating: false, count: StoreTable.allCases.count)
@@ -39,6 +44,7 @@ import Primitives
     func reset() {
         suppressesDamageReports = false
         hasFoundDamage = false
+        expansion = .original
         unsafe mdb_txn_reset(txn)
         for i in stale.indices { stale[i] = true }
     }
@@ -103,6 +109,32 @@ import Primitives
         if !hasChecksums { return stored }
         if let value = RecordChecksum.verified(table, key, stored) { return value }
         return damaged(table, key, stored)
+    }
+
+    /// Calls `body` with a stored record's original value.
+    @inline(__always)
+    func read<Result>(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan, _ body: (RawSpan) -> Result) -> Result {
+        expand(table, key, content(table, key, stored), body)
+    }
+
+    /// Like `read`, for a record whose checksum was already verified and removed.
+    @inline(__always)
+    func expand<Result>(_ table: StoreTable, _ key: RawSpan, _ content: RawSpan, _ body: (RawSpan) -> Result) -> Result {
+        guard isCompressed(table, content), expansion != .stored else { return body(content) }
+        let original = expanded(key, content)
+        return body(original.rawSpan)
+    }
+
+    @inline(__always)
+    func isCompressed(_ table: StoreTable, _ content: RawSpan) -> Bool {
+        CompressedRecord.isMarked(content) && table == .key && hasChecksums
+    }
+
+    @inline(never)
+    private func expanded(_ key: RawSpan, _ record: RawSpan) -> Bytes {
+        if let original = CompressedRecord.expand(record, with: expansion == .original ? decompressor : nil) { return original }
+        if !hasFoundDamage { reportDamage("record \(Hexadecimal.encode(Bytes(key))) of the key table cannot be decompressed") }
+        return Bytes(record)
     }
 
     /// Like `content`, but returns nil on a checksum mismatch without reporting it, so that the caller can retry the lookup through LMDB.

@@ -78,6 +78,6 @@ package enum RevisionRepair {
                 }
             }
         }
-        unsafe try check(mdb_txn_commit(txn), "repair", directory)
+        unsafe try check(environment.commit(txn), "repair", directory)
     }
 }

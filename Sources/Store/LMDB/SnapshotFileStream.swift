@@ -37,6 +37,7 @@ package final class SnapshotFileStream {
         self.hashes = hashes
         reader = try environment.acquireReader()
         var plan = BoltLayoutPlanner()
+        reader.expansion = .zeroedValue
         for table in StoreTable.allCases {
             plan.open(table.bucketName)
             let walk = TableScan(reader, table, from: [])
@@ -46,6 +47,7 @@ package final class SnapshotFileStream {
             }) {}
             walk.finish()
         }
+        reader.expansion = .original
         let layout = plan.finish()
         imageBytes = layout.imageBytes
         trees = layout.trees

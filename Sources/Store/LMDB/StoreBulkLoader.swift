@@ -3,6 +3,7 @@
 
 import CLMDB
 import CLinux
+import Formats
 import Glibc
 import Linux
 import MVCC
@@ -21,8 +22,8 @@ import Primitives
     /// The most changes in one transaction, because LMDB keeps its pages in memory.
     private static let changesPerCommit = 20_000
 
-    /// Starts building a store at `path`, which must not exist. `sums`: whether records get checksums, which older releases cannot read.
-    package init(_ path: String, sums: Bool = true, mapBytes: Int = StoreOptions().mapBytes) throws(StoreError) {
+    /// Starts building a store at `path`, which must not exist.
+    package init(_ path: String, format: DataFormat = .newest, mapBytes: Int = StoreOptions().mapBytes) throws(StoreError) {
         self.path = path
         bytesPerCommit = min(64 << 20, mapBytes / 16)
         building = path + ".tmp"
@@ -31,7 +32,7 @@ import Primitives
         guard try onFiles({ [building] () throws(SystemError) in try FileSystem.makeDirectory(building) }) else {
             throw .failed(call: "mkdir", path: building, code: EEXIST)
         }
-        environment = try LMDBEnvironment(building, mapBytes: mapBytes, creating: true, sums: sums, flags: UInt32(MDB_NOSYNC))
+        environment = try LMDBEnvironment(building, mapBytes: mapBytes, creating: true, format: format, flags: UInt32(MDB_NOSYNC))
     }
 
     /// Deletes an unfinished store.
@@ -90,13 +91,13 @@ import Primitives
     }
 
     private func commit() throws(StoreError) {
-        guard let open = txn else { return }
+        guard let open = txn, let environment else { return }
         txn = nil
         pendingChanges = 0
         pendingBytes = 0
-        unsafe try check(mdb_txn_commit(open), "commit", building)
+        unsafe try check(environment.commit(open), "commit", building)
         // Starts writeback while the next pairs arrive. The final sync reports any error.
-        if let environment { _ = covey_start_writeback(try environment.descriptor()) }
+        _ = covey_start_writeback(try environment.descriptor())
     }
 
     /// Removes what an interrupted load left. If that fails, creating the directory reports why.

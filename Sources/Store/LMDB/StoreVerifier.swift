@@ -1,8 +1,10 @@
 // Verifies a whole store that is not open, and classifies the damage by its remedy: single revisions can be fetched from another member,
 // and anything else needs a whole new store. It never crashes on damage; see `LMDBPageReader`.
 
+import Formats
 import MVCC
 import Primitives
+import Zstandard
 
 /// A run of consecutive damaged revision records, and the intact keys on either side of it.
 package struct DamagedRevisions: Sendable, Equatable {
@@ -74,8 +76,9 @@ package enum StoreVerifier {
 
     private static func decodingFailure(_ key: RawSpan, _ stored: RawSpan) -> String? {
         var check = RevisionRecordValidator()
-        let value = stored.extracting(first: max(0, stored.byteCount - RecordChecksum.byteCount))
-        do throws(StoreLoadError) { _ = try check.decode(key, value) } catch { return error.cause }
+        let record = stored.extracting(first: max(0, stored.byteCount - RecordChecksum.byteCount))
+        let value = CompressedRecord.expand(record, with: ZstandardFrameDecompressor()) ?? Bytes(record)
+        do throws(StoreLoadError) { _ = try check.decode(key, value.rawSpan) } catch { return error.cause }
         return nil
     }
 
@@ -91,10 +94,10 @@ package enum StoreVerifier {
             if Bytes(key) == LMDBEnvironment.formatKey { format = Bytes(value) }
             return true
         }
-        guard let format, let number = LMDBEnvironment.formats.firstIndex(of: String(decoding: format, as: UTF8.self)) else {
+        guard let format, let number = Int(String(decoding: format, as: UTF8.self)).flatMap(DataFormat.init) else {
             throw PageDamage(page: 0, what: "has no valid store format record")
         }
-        return number > 0
+        return number >= .checksums
     }
 
     /// Adds the free pages to `taken`, so that a page that is both free and in use is detected. The next commit would overwrite it.

@@ -144,7 +144,7 @@ extension KeyValueStore {
     private func record(_ change: KeyIndex.WriteResult, _ lease: Int64, _ place: (key: Range<Int>, stored: Range<Int>)) {
         let (version, revision) = (change.after, change.after.revision)
         compactor.queues.add(change)
-        unsavedRevisions += 1
+        unsavedRevisions += StoreLoader.cost(storedBytes: place.stored.count)
         records.pending.append(
             PendingRevisions.Item(
                 revision: revision, isTombstone: version.isTombstone, batch: batch.number, stored: place.stored))

@@ -101,7 +101,8 @@ package final class KeyValueStore {
     var countCache = RangeCountCache()
     /// The revision of the key index that is saved on disk and kept valid; .max if there is none.
     package internal(set) var savedRevision: Int64 = .max
-    /// The number of revisions written since the index was saved; all revisions if there is no saved index.
+    /// The number of revisions written since the index was saved; all revisions if there is no saved index. A large revision counts
+    /// several times (`StoreLoader.cost`).
     package internal(set) var unsavedRevisions = 0
     /// Whether opening the store read every record, and so verified all checksums.
     package let hasReadAll: Bool

@@ -6,7 +6,7 @@ final class RecordStore {
     var batch: StoreBatch
     var pending = PendingRevisions()
     let diskStalls = DiskStallMeter()
-    private let store: any OrderedStore
+    let store: any OrderedStore
     private var cachedView: (any StoreView)?
     // Scratch buffers, reused between calls to avoid allocations.
     private var revisionKey = [UInt8](repeating: 0, count: RevisionKey.putCount)
@@ -43,6 +43,11 @@ final class RecordStore {
         guard let item = pending.find(revision) else { return fetch(revision, body) }
         let bytes = bytes(ofBatch: item.batch)
         body(bytes.rawSpan.extracting(item.stored))
+    }
+
+    /// Like `withStored`, but the value may be replaced with zeros.
+    func withMetadata(_ revision: Revision, _ body: (RawSpan) -> Void) {
+        if revision >= firstPending { withStored(revision, body) } else { view.ignoringValues { fetch(revision, body) } }
     }
 
     /// Appends the encoded KeyValue of a revision to `bytes`.
@@ -134,7 +139,7 @@ final class RecordStore {
     func bytesStored(_ version: KeyVersion?) -> Int {
         guard let version, !version.isTombstone else { return 0 }
         var count = Int(version.storedBytes)
-        if count == 0 { withStored(version.revision) { count = $0.byteCount } }
+        if count == 0 { withMetadata(version.revision) { count = $0.byteCount } }
         return count
     }
 
@@ -146,7 +151,7 @@ final class RecordStore {
     /// Returns the numeric fields of a stored revision. The byte ranges in the result are invalid, because the record is not retained.
     func parts(_ revision: Revision) -> StoredKeyValue {
         var parts: StoredKeyValue?
-        withStored(revision) { parts = StoredKeyValue($0) }
+        withMetadata(revision) { parts = StoredKeyValue($0) }
         guard let parts else { unreachable("stored bytes are a KeyValue") }
         return parts
     }

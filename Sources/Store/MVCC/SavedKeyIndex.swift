@@ -88,9 +88,10 @@ extension KeyValueStore {
     /// A smaller index is not saved: rebuilding it from the revisions takes less time than one commit.
     private static let savedBytesMin = 8 << 20
 
-    /// Whether to save the key index at shutdown. False if it is small, or consists mostly of free blocks, which a rebuild would release.
+    /// Whether to save the key index at shutdown. In a small store it is not if it is small, or consists mostly of free blocks, which a
+    /// rebuild would release.
     package var isIndexWorthSaving: Bool {
-        indexUsedBytes >= KeyValueStore.savedBytesMin && indexUsedBytes >= indexAllocatedBytes / 2
+        records.store.isSlowToScan || indexUsedBytes >= KeyValueStore.savedBytesMin && indexUsedBytes >= indexAllocatedBytes / 2
     }
 
     /// Saves the index, so that the next start need not rebuild it from the revisions. All batches must be committed.

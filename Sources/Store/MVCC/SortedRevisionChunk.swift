@@ -36,14 +36,16 @@ struct RevisionChunkReader: StoreChunkReader {
         var run = SortedRevisionChunk()
         var following: [UInt8]?
         var (forgotten, check) = (forgotten, check)
-        view.scan(.key, from: from, to: nil) { key, value in
-            if run.count >= revisionsPerChunk || run.keyBytes >= RevisionChunkReader.keyBytesPerChunk {
-                following = [UInt8](key)
-                return false
+        view.ignoringValues {
+            view.scan(.key, from: from, to: nil) { key, value in
+                if run.count >= revisionsPerChunk || run.keyBytes >= RevisionChunkReader.keyBytesPerChunk {
+                    following = [UInt8](key)
+                    return false
+                }
+                forgotten.move(before: key, to: &run)
+                run.add(key, value, &check)
+                return run.failure == nil
             }
-            forgotten.move(before: key, to: &run)
-            run.add(key, value, &check)
-            return run.failure == nil
         }
         if following == nil { forgotten.move(before: nil, to: &run) }
         (self.forgotten, self.check) = (forgotten, check)

@@ -36,9 +36,13 @@ struct StoreLoader {
     private(set) var currentRevision: Int64
     let compactedRevision: Int64
     let finishedCompaction: Int64
-    /// The revision of the saved index, if one was used, and the number of revisions read from the store.
+    /// The revision of the saved index, if one was used, and the `cost` of the revisions read from the store.
     let savedRevision: Int64?
     private(set) var revisionsRead = 0
+
+    /// The time to load a revision, in units of a small one.
+    @inline(__always)
+    static func cost(storedBytes: Int) -> Int { 1 + storedBytes >> 11 }
 
     /// Loads all revisions from the store, or only those after a saved index.
     init(_ store: any OrderedStore, runsOf: Int, attach: (_ key: [UInt8], _ lease: Int64) -> Void) throws(StoreLoadError) {
@@ -66,7 +70,6 @@ struct StoreLoader {
             }
             queues.orphans += run.orphans
             currentRevision = max(currentRevision, run.newestRevision)
-            revisionsRead += run.count
             failure = run.failure
             return failure == nil
         }
@@ -101,11 +104,12 @@ struct StoreLoader {
     }
 
     private mutating func load(_ run: SortedRevisionChunk, _ leases: inout [[UInt8]: Int64]) {
-        var garbage = CompactionQueues()
+        var (garbage, cost) = (CompactionQueues(), 0)
         run.forEach { key, version, storedBytes, lease in
             let change = index.restore(key, version)
             if !version.isTombstone { index.entries.setStoredBytes(change.entry, storedBytes) }
             garbage.add(change)
+            cost += Self.cost(storedBytes: storedBytes)
             if lease != 0 {
                 leases[[UInt8](key)] = lease
             } else if !leases.isEmpty && change.before != nil {
@@ -113,5 +117,6 @@ struct StoreLoader {
             }
         }
         queues.append(unsorted: garbage)
+        revisionsRead += cost
     }
 }

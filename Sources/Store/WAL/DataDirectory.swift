@@ -8,6 +8,7 @@
 // Only one process at a time can use a directory; it holds a lock on DATA/member/lock. A directory written by etcd (it has snap/db
 // and no covey.json) is refused, unless --import-etcd-data converts it.
 
+import Formats
 import Glibc
 import Linux
 import Primitives
@@ -46,10 +47,9 @@ package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvert
 }
 
 package struct DataDirectory: Sendable {
-    /// The format version of a new data directory. Format 2 adds record checksums to the store. An existing directory keeps its format, so
-    /// that an upgrade can be rolled back, until `covey finalize` raises it.
-    package static let defaultFormat = 2
-    package static let newestFormat = 2
+    /// The format of a new data directory. An existing one keeps its format, so that an upgrade can be rolled back, until `covey finalize`
+    /// raises it.
+    package static let newestFormat = DataFormat.newest.rawValue
 
     package let root: String
     /// The newest format that this release supports. Tests use higher ones.
@@ -101,9 +101,9 @@ package struct DataDirectory: Sendable {
         return lock
     }
 
-    /// Durably writes covey.json with the default format, which marks the directory as Covey's.
-    package func claim() throws(SystemError) {
-        try FileSystem.replace(formatFile, with: Array("{\"format\":\(DataDirectory.defaultFormat)}\n".utf8))
+    /// Durably writes covey.json, which marks the directory as Covey's.
+    package func claim(as format: DataFormat = .newest) throws(SystemError) {
+        try FileSystem.replace(formatFile, with: Array("{\"format\":\(format.rawValue)}\n".utf8))
     }
 
     /// Removes the temporary files of snapshot transfers that a crash interrupted. Call this only if the store is at least as new as the
@@ -152,8 +152,12 @@ package struct DataDirectory: Sendable {
         guard found <= newest else { throw .newerFormat(formatFile, found: found, known: newest, by: program) }
     }
 
-    /// Whether a new store in this directory gets record checksums, which depends on the directory's format.
-    package var storeHasChecksums: Bool { (try? format()).map { $0 > 1 } ?? true }
+    /// The format in which the store may be written.
+    package func storeFormat() throws(DataDirectoryError) -> DataFormat {
+        let (found, program) = try readFormat()
+        guard let format = DataFormat(rawValue: found) else { throw .newerFormat(formatFile, found: found, known: newest, by: program) }
+        return format
+    }
 
     /// The directory's format version, read from covey.json.
     package func format() throws(DataDirectoryError) -> Int { try readFormat().format }

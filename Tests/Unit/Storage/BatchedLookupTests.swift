@@ -1,5 +1,6 @@
 // Batched lookups return the same records as single lookups, wherever the records are in the tree.
 
+import Formats
 import MVCC
 import Primitives
 import TestSupport
@@ -15,13 +16,13 @@ import Testing
     func `adjacent, scattered and missing records`(_ count: Int, _ valueBytes: Int) throws {
         let seed = try #require(UInt64(ExternalTools.seed))
         var random = SeededRandom(seed: seed)
-        try LMDBStore.create(place("store"))
+        try LMDBStore.create(place("store"), format: .checksums)
         let store = try LMDBStore.open(place("store"))
         var batch = StoreBatch(number: 1)
         func key(_ i: Int) -> [UInt8] { RevisionKey.encode(Revision(main: Int64(i / 3), sub: Int64(i % 3))) }
         for i in 0..<count {
             let bytes = i % 50 == 7 ? 5 * valueBytes : Int.random(in: 0...valueBytes, using: &random)
-            batch.put(.key, key(i), [UInt8](repeating: UInt8(i & 0xff), count: bytes), append: true)
+            batch.put(.key, key(i), [UInt8](repeating: UInt8(i & 0xff | 8), count: bytes), append: true)
         }
         store.submit(batch)
         batch = StoreBatch(number: 2)
@@ -52,11 +53,11 @@ import Testing
     /// LMDB looks up what the finder misses, so a broken finder would otherwise only be slow.
     @Test func `the finder itself finds every record of a deep tree`() throws {
         let count = 50_000
-        try LMDBStore.create(place("store"))
+        try LMDBStore.create(place("store"), format: .checksums)
         let store = try LMDBStore.open(place("store"))
         func key(_ i: Int) -> [UInt8] { RevisionKey.encode(Revision(main: Int64(i % count))) }
         var batch = StoreBatch(number: 1)
-        for i in 0..<count { batch.put(.key, key(i), [UInt8](repeating: UInt8(i % 251), count: 1_900), append: true) }
+        for i in 0..<count { batch.put(.key, key(i), [UInt8](repeating: UInt8(i % 241 + 8), count: 1_900), append: true) }
         store.submit(batch)
         store.waitUntilCommitted()
         let reader = try store.environment.acquireReader()
@@ -68,7 +69,7 @@ import Testing
             let numbers = (first..<first + BatchedRecordLookup.batchMax).map { $0 * 7_919 % count }
             let keys = numbers.flatMap(key)
             _ = finder.find(keys.rawSpan, each: RevisionKey.putCount) { i, stored in
-                if let stored, stored[byte: 1_000] == UInt8(numbers[i] % 251) { right += 1 }
+                if let stored, stored[byte: 1_000] == UInt8(numbers[i] % 241 + 8) { right += 1 }
             }
         }
         #expect(right == count)

@@ -64,7 +64,7 @@ import Testing
             #expect(store.view().count(.key) == records / 2)
         }
         store = nil
-        try StoreCopy.write(place("store"), to: place("offline"), sums: true)
+        try StoreCopy.write(place("store"), to: place("offline"), format: .newest)
         #expect(after < before * 6 / 10)
         #expect(after <= (try #require(size("offline/data.mdb"))) * 11 / 10)
     }

@@ -332,7 +332,7 @@ import WAL
     @Test func `an older release refuses a raised format with advice, and a format is never lowered`() throws {
         let next = DataDirectory(place("data"), newest: 4)
         _ = try next.prepare()
-        #expect(try next.format() == DataDirectory.defaultFormat, "an upgrade can be undone until it is finalized")
+        #expect(try next.format() == DataDirectory.newestFormat, "an upgrade can be undone until it is finalized")
         _ = try DataDirectory(place("data")).prepare()
         try next.raiseFormat(to: 4, by: "0.9.0")
         #expect(try next.format() == 4)

@@ -1,5 +1,6 @@
 // After a process that crashed, data is read from the disk and not from the kernel's cache.
 
+import Formats
 import Glibc
 import LMDB
 import Linux
@@ -67,7 +68,7 @@ import WAL
     }
 
     @Test func `pages pinned by an old reader are counted`() throws {
-        try LMDBStore.create(place("store"))
+        try LMDBStore.create(place("store"), format: .checksums)
         let store = try LMDBStore.open(place("store"))
         func overwrite(_ rounds: ClosedRange<UInt64>) {
             for round in rounds {

@@ -1,5 +1,6 @@
 // Damage in a store's file: single bits flipped at random positions.
 
+import Formats
 import Glibc
 import LMDB
 import Linux
@@ -15,7 +16,7 @@ import WAL
 
     /// Small and long values, long names, and pages that are free again.
     private func fill(_ random: inout SeededRandom, sums: Bool = true) throws {
-        try LMDBStore.create(place("store"), sums: sums)
+        try LMDBStore.create(place("store"), format: sums ? .newest : .plain)
         let store = try LMDBStore.open(place("store"))
         var revision: Int64 = 1
         for number in 1...6 {
@@ -23,7 +24,8 @@ import WAL
             for _ in 0..<120 {
                 revision += 1
                 let value = (0..<[3, 40, 300, 9000].randomElement(using: &random)!).map { _ in UInt8.random(in: 0...255, using: &random) }
-                batch.put(.key, RevisionKey.encode(Revision(main: revision)), value, append: true)
+                let compressible = [UInt8](repeating: 1, count: revision % 5 == 0 ? 8_000 : 0)
+                batch.put(.key, RevisionKey.encode(Revision(main: revision)), value + compressible, append: true)
                 if revision % 7 == 0 { batch.delete(.key, RevisionKey.encode(Revision(main: revision / 2))) }
             }
             batch.put(.meta, bytes("consistent_index"), [UInt8(number)])

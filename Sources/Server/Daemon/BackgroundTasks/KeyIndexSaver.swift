@@ -12,7 +12,7 @@ import StateMachine
 final class KeyIndexSaver {
     /// The index is saved after this many new revisions. Each million revisions that it does not cover adds two seconds to startup.
     static let revisionsMin = 2_000_000
-    /// A smaller index (under about a million keys) is not saved, because it can be rebuilt within a second.
+    /// A smaller index (under about a million keys) of a small store is not saved, because it can be rebuilt within a second.
     static let bytesMin = 60 << 20
     private static let pollInterval: UInt64 = 1_000_000_000
     /// The number of keys saved per step, which takes 0.1 to 0.2 ms.
@@ -59,7 +59,9 @@ final class KeyIndexSaver {
         guard !member.isStopped else { return }
         let kv = member.state.kv
         // Require one new revision per four keys, so that saving the index costs less disk I/O than writing those revisions did.
-        guard !member.isInstalling, kv.indexUsedBytes >= bytesMin, kv.unsavedRevisions >= max(revisionsMin, kv.keyCount / 4) else {
+        guard !member.isInstalling, kv.indexUsedBytes >= bytesMin || member.store.isSlowToScan,
+            kv.unsavedRevisions >= max(revisionsMin, kv.keyCount / 4)
+        else {
             return schedule(Self.pollInterval)
         }
         guard let free = DiskSpace.freeBytes(member.store.lmdb.path), free >= 2 * UInt64(kv.indexAllocatedBytes) else {

@@ -211,6 +211,9 @@ final class MetricsCollector {
         own.loopIterationDurationSeconds.set(member.scheduler.times.counts, sum: Double(member.scheduler.times.sum) / 1e9)
         for (backlog, count) in member.metrics.refusedWrites { advance(own.refusedWritesTotal(backlog.rawValue), to: count) }
         advance(own.refusedAppendsTotal, to: member.metrics.refusedAppends)
+        own.delayedWrites.set(member.proposals.delayedCount)
+        own.storeFileBytes.set(member.store.lmdb.fileBytes)
+        own.storeDefragmentedBytes.set(member.store.lmdb.defragmentedBytes)
         own.storeWaitingBytes.set(member.store.waitingBytes)
         own.storePinnedBytes.set(member.store.pinnedBytes)
         advance(own.storeCheckedBytesTotal, to: member.metrics.storeCheckedBytes)

@@ -143,7 +143,8 @@ final class RunningServer {
             logOptions.bypassesCache = configuration.walDirectIO
             directory = try LockedDataDirectory(
                 configuration.dataDirectory, wal: configuration.walDirectory.isEmpty ? nil : configuration.walDirectory,
-                logOptions: logOptions, ackWatermarkFile: configuration.ackWatermarkFile, warn: { logger.warn("\($0)") })
+                logOptions: logOptions, quotaBytes: configuration.quotaBytes.map { Int($0) },
+                ackWatermarkFile: configuration.ackWatermarkFile, warn: { logger.warn("\($0)") })
         } catch let error as ServerTLS.Failure where error.concernsClientTLS {
             logger.log(.fatal, "listener failed", list: [("error", .text(GoErrorText.asGo(error.description)))])
             SystemdReporter.failed(error.description)
@@ -220,11 +221,15 @@ final class RunningServer {
                 self?.created(failure?.description) { try directory.create(identity, founders: founders, level: level) }
             }
         } else {
-            joining.join { [weak self] result in
+            joining.join { [weak self, unowned joining] result in
                 switch result {
                 case .failure(let failure): self?.created(failure.description) {}
                 case .success(let identity):
-                    self?.created(nil) { try directory.create(identity) }
+                    let format = joining.dataFormat
+                    self?.created(nil) {
+                        try directory.adopt(format)
+                        try directory.create(identity)
+                    }
                 }
             }
         }
@@ -406,7 +411,7 @@ final class RunningServer {
         settings.peerURLs = configuration.advertisePeerURLs.map(\.description)
         settings.snapshotDirectory = directory?.directory.snap.path ?? ""
         settings.storePath = directory?.directory.store
-        settings.storeHasChecksums = directory?.directory.storeHasChecksums ?? true
+        if let directory { settings.storeFormat = { directory.format } }
         settings.electionTimeout = configuration.electionMilliseconds * 1_000_000
         settings.metrics = metricsCollector?.metrics.network
         settings.skipsAddressCheck = configuration.peerTLS.skipsClientSANVerification
@@ -441,12 +446,15 @@ final class RunningServer {
         self.http = http
         http.operators = operators
         server.certificateObserver = operators
+        operators.isAuthEnabled = { [unowned member] in member.state.auth.isEnabled }
         operators.load = { [unowned server] in server.clientLoads() }
         operators.format = { [weak self] wanted in
             do throws(DataDirectoryError) {
-                guard let directory = self?.directory?.directory else { return .failure(.init(description: "the member has no data yet")) }
-                if let wanted { try directory.raiseFormat(to: wanted, by: ReleaseVersion.covey) }
-                return .success(DataFormatVersions(current: try directory.format(), newest: directory.newest))
+                guard let directory = self?.directory, let store = self?.member?.store else {
+                    return .failure(.init(description: "the member has no data yet"))
+                }
+                if let wanted { try directory.raiseFormat(to: wanted, of: store.lmdb) }
+                return .success(DataFormatVersions(current: directory.format.rawValue, newest: DataDirectory.newestFormat))
             } catch { return .failure(.init(description: "\(error)")) }
         }
         http.gateway.refusesNamedCertificates = configuration.clientTLS.requiresClientCertificate

@@ -20,25 +20,48 @@ final class LockedDataDirectory: ReplicaDisk, @unchecked Sendable {
     let isNew: Bool
     /// Receives the damage that reads find. Set before the store is opened.
     var damage = DamageReporter()
+    /// The store's memory map starts at twice the quota, because it cannot grow while a snapshot is being read.
+    private let mapBytes: Int
+    private let currentFormat: Mutex<DataFormat>
     private let logOptions: LogOptions
     private let warn: @Sendable (String) -> Void
     private let watermarkFiles: [WatermarkFile: UnsyncedNumberFile]
 
     init(
-        _ root: String, wal: String?, logOptions: LogOptions = LogOptions(), ackWatermarkFile: String = "",
+        _ root: String, wal: String?, logOptions: LogOptions = LogOptions(), quotaBytes: Int? = 0, ackWatermarkFile: String = "",
         warn: @escaping @Sendable (String) -> Void = { _ in }
     ) throws {
         (self.logOptions, self.warn) = (logOptions, warn)
+        let gibibytes = min((quotaBytes ?? .max) >> 30, 64)
+        mapBytes = 2 * gibibytes << 30
         directory = DataDirectory(root, wal: wal)
         lock = try directory.prepare()
         watermarkFiles = [.own: ackWatermarkFile, .peers: directory.peerWatermarksFile].compactMapValues {
             $0.isEmpty ? nil : UnsyncedNumberFile($0)
         }
+        currentFormat = Mutex(try directory.storeFormat())
         isNew = try !DiskLog.exists(directory.wal)
         // Undo a swap that a crash has interrupted between its two renames.
         guard try !FileSystem.entryExists(directory.store), try FileSystem.entryExists(oldStore) else { return }
         try FileSystem.rename(oldStore, to: directory.store)
         try FileSystem.syncDirectory(FileSystem.parent(of: directory.store))
+    }
+
+    var format: DataFormat { currentFormat.withLock { $0 } }
+
+    /// Gives a new member the format of its cluster, so that an upgrade that is not finalized can still be rolled back.
+    func adopt(_ format: DataFormat) throws {
+        invariant(isNew, "the format of existing data is lowered")
+        guard format != self.format else { return }
+        try directory.claim(as: format)
+        currentFormat.withLock { $0 = format }
+    }
+
+    func raiseFormat(to wanted: Int, of store: LMDBStore) throws(DataDirectoryError) {
+        try directory.raiseFormat(to: wanted, by: ReleaseVersion.covey)
+        let raised = try directory.storeFormat()
+        currentFormat.withLock { $0 = raised }
+        if raised >= .compression { store.enableCompression() }
     }
 
     private var oldStore: String { directory.store + ".old" }
@@ -55,10 +78,10 @@ final class LockedDataDirectory: ReplicaDisk, @unchecked Sendable {
         }
         try LMDBStore.removeUnfinishedCopy(directory.store)
         // After `covey finalize` has raised the format of an older directory, its store is copied once to add checksums.
-        guard directory.storeHasChecksums, hasStore, LMDBStore.lacksChecksums(directory.store) else { return }
+        guard format >= .checksums, hasStore, LMDBStore.lacksChecksums(directory.store) else { return }
         do {
             try FileSystem.removeFlatDirectory(newStore)
-            try StoreCopy.write(directory.store, to: newStore, sums: true)
+            try StoreCopy.write(directory.store, to: newStore, format: format)
             try replaceStore(with: .store(directory: newStore))
             warn("added checksums to the store's records")
         } catch { warn("failed to add checksums to the store's records; retrying at the next start: \(error)") }
@@ -74,13 +97,15 @@ final class LockedDataDirectory: ReplicaDisk, @unchecked Sendable {
     }
 
     var hasStore: Bool { FileSystem.mayExist(directory.store) }
-    func createStore() throws { try LMDBStore.create(directory.store, sums: directory.storeHasChecksums) }
+    func createStore() throws { try LMDBStore.create(directory.store, format: format) }
 
     func openStore(onCommit: @escaping @Sendable (DiskCompletion) -> Void) throws -> any ReplicaStore {
         var options = StoreOptions()
         options.damage = damage
+        options.mapBytes = max(options.mapBytes, mapBytes)
         let store = try LMDBStore.open(directory.store, options) { onCommit(($0, $1)) }
         try LMDBStore.checkFreeListAndTables(directory.store)
+        if format >= .compression { store.enableCompression() }
         return store
     }
 
@@ -125,7 +150,7 @@ final class LockedDataDirectory: ReplicaDisk, @unchecked Sendable {
     /// At every moment one of the two stores, or the image, is complete.
     func replaceStore(with database: ReceivedSnapshotDatabase) throws {
         if case .image(let path) = database {
-            try BoltImageImporter.load(path, into: newStore, sums: directory.storeHasChecksums)
+            try BoltImageImporter.load(path, into: newStore, format: format)
             return try replaceStore(with: .store(directory: newStore))
         }
         try FileSystem.removeFlatDirectory(oldStore)

@@ -58,6 +58,10 @@ package struct KeyValueReadBatch: Sendable {
 
     /// Appends everything to a response. `view`: a view of the same store, opened when the pairs were located or later.
     package func read(_ view: any StoreView, into bytes: inout [UInt8]) {
+        if keysOnly { view.ignoringValues { readAll(view, &bytes) } } else { readAll(view, &bytes) }
+    }
+
+    private func readAll(_ view: any StoreView, _ bytes: inout [UInt8]) {
         bytes.reserveCapacity(bytes.count + bytesCount + ready.count)
         var (revision, done) = (0, 0)
         for place in places {

@@ -260,6 +260,6 @@ extension RecordStore {
     @inline(__always)
     fileprivate func append(_ version: KeyVersion, _ options: RangeOptions, _ tag: UInt8, _ bytes: inout [UInt8]) {
         guard options.keysOnly else { return appendStored(version.revision, field: tag, to: &bytes) }
-        withStored(version.revision) { ProtobufFieldWriter.pairWithoutValue(tag, $0, &bytes) }
+        withMetadata(version.revision) { ProtobufFieldWriter.pairWithoutValue(tag, $0, &bytes) }
     }
 }

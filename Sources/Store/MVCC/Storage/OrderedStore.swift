@@ -88,6 +88,9 @@ package protocol StoreView: AnyObject {
     /// Calls `body` for each pair with from <= key < to in ascending order, until it returns false. `to`: nil for no end.
     func scan(_ table: StoreTable, from: [UInt8], to: [UInt8]?, _ body: (_ key: RawSpan, _ value: RawSpan) -> Bool)
 
+    /// Runs `body`, whose reads need keys, revisions and sizes, but no values. The store may replace values with zeros to save work.
+    func ignoringValues(_ body: () -> Void)
+
     /// The number of pairs in the table.
     func count(_ table: StoreTable) -> Int
 
@@ -97,6 +100,8 @@ package protocol StoreView: AnyObject {
 
 extension StoreView {
     package func reportDamage(_ what: String) {}
+
+    package func ignoringValues(_ body: () -> Void) { body() }
 
     /// Reports damage and ends the process, because the index refers to revisions that are missing from the store.
     func failMissing(_ revisions: String) -> Never {
@@ -140,12 +145,15 @@ package protocol OrderedStore: AnyObject {
     /// The number of the newest batch that is committed and durable; 0 when there is none.
     var committedBatch: UInt64 { get }
 
-    /// How much space the store takes in the file system, and how much of it contains data.
+    /// How much space the store takes in the file system, and how much of it contains data, both without compression.
     var allocatedBytes: Int { get }
     var usedBytes: Int { get }
 }
 
 extension OrderedStore {
+    /// Whether reading all records takes a second or more, so that even a small key index is worth saving.
+    package var isSlowToScan: Bool { usedBytes >= 1 << 30 }
+
     package func savedIndex() -> SavedKeyIndexSource? { nil }
     package func keepSavedIndex() -> Bool { false }
 

@@ -90,8 +90,14 @@ extension Subcommand {
             list.add(["storage format of \(host.name)", "\(format.current)", "\(newest)"], nil)
         }
         if !former.isEmpty { list.add(["rollback target", former.sorted().joined(separator: ", "), "nothing"], nil) }
+        if newest == nil {
+            let silent = members.map(\.name).filter { formats[$0] == nil }.joined(separator: ", ")
+            TerminalOutput.data(
+                "The storage format stays as it is, because \(silent) did not report one. Members that run etcd never do.\n")
+        }
         guard !list.isEmpty else {
-            TerminalOutput.data("Nothing to finalize: the data is in the newest format, and there is no rollback target.\n")
+            let format = newest == nil ? "" : "the data is in the newest format, and "
+            TerminalOutput.data("Nothing to finalize: \(format)there is no rollback target.\n")
             return 0
         }
         TerminalOutput.data(list.text)

@@ -66,8 +66,8 @@ enum DefragCommand {
     private static func rewriteStore(_ source: CoveyDataDirectory) throws(ToolError) {
         let new = source.data.store + ".defrag"
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.removeTree(new) }
-        do throws(StoreError) {
-            try StoreCopy.write(source.data.store, to: new, sums: source.data.storeHasChecksums)
+        do {
+            try StoreCopy.write(source.data.store, to: new, format: source.data.storeFormat())
         } catch { throw ToolError(.error, "\(error)") }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             try FileSystem.rename(new + "/data.mdb", to: source.data.store + "/data.mdb")
