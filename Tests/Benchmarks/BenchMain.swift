@@ -2,6 +2,7 @@
 //
 //     covey-bench                  every case, and a table of ratios
 //     covey-bench put range        the cases with these name prefixes
+//     covey-bench kubernetes       the highest number of Kubernetes nodes that each server sustains
 //     covey-bench mvcc             one part: also state, storage
 //
 // For the echo cases, covey-bench starts itself as a child process (`serve-echo`), so that the server's CPU time can be separated from the
@@ -16,6 +17,7 @@
         case "storage": StorageBench.run(directory: arguments.count > 1 ? arguments[1] : "/var/tmp")
         case "serve-echo": EchoServer.run(Array(arguments.dropFirst()))
         case "send-changes": BackupOverheadBench.run(Array(arguments.dropFirst()))
+        case _ where arguments.contains("kubernetes"): KubernetesBench.run(arguments)
         default: ServerBench.run(arguments)
         }
     }

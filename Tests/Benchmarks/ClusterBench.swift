@@ -167,15 +167,15 @@ final class ClusterBench {
     }
 }
 
-/// A cluster of three members that run the same binary.
+/// A cluster whose members run the same binary.
 final class MeasuredCluster {
     let name: String
     let members: [MeasuredServer]
 
-    init(_ name: String, _ program: String, _ extra: [String], port: Int, _ directory: String, tls: [String]) {
+    init(_ name: String, _ program: String, _ extra: [String], port: Int, _ directory: String, tls: [String]?, size: Int = 3) {
         self.name = name
-        let cluster = (1...3).map { "n\($0)=http://127.0.0.1:\(port + 3 * $0 - 2)" }.joined(separator: ",")
-        members = (1...3).map {
+        let cluster = (1...size).map { "n\($0)=http://127.0.0.1:\(port + 3 * $0 - 2)" }.joined(separator: ",")
+        members = (1...size).map {
             MeasuredServer(
                 name: "\(name) n\($0)", program: program, extra: extra, port: port + 3 * $0 - 3, directory: "\(directory)-\($0)", tls: tls,
                 member: "n\($0)", cluster: cluster)

@@ -307,7 +307,7 @@ struct LoadMethod {
         unsafe Int32(input[at] & 0x7f) << 24 | Int32(input[at + 1]) << 16 | Int32(input[at + 2]) << 8 | Int32(input[at + 3])
     }
 
-    private static func connect(_ port: Int) -> Int32? {
+    static func connect(_ port: Int) -> Int32? {
         let descriptor = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
         var address = sockaddr_in()
         address.sin_family = sa_family_t(AF_INET)

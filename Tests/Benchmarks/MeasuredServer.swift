@@ -74,18 +74,21 @@ final class MeasuredProcess {
     }
 
     /// User and system time, in seconds, of all threads.
-    var cpuSeconds: Double {
+    var cpuSeconds: Double { Self.cpuSeconds(of: pid) }
+
+    static func cpuSeconds(of pid: pid_t) -> Double {
         let fields = contents("/proc/\(pid)/stat").drop { $0 != ")" }.split(separator: " ")
         guard fields.count > 13, let user = Double(fields[12]), let system = Double(fields[13]) else { return 0 }
         return (user + system) / Double(sysconf(Int32(_SC_CLK_TCK)))
     }
 
     /// A field of /proc/PID/status, in MiB.
-    func mebibytes(_ field: String) -> Double {
-        for line in contents("/proc/\(pid)/status").split(separator: "\n") where line.hasPrefix(field + ":") {
-            return (Double(line.split { $0 == " " || $0 == "\t" }[1]) ?? 0) / 1024
-        }
-        return 0
+    func mebibytes(_ field: String) -> Double { (Self.field(field, in: "/proc/\(pid)/status") ?? 0) / 1024 }
+
+    /// The number in the line "NAME: NUMBER" of a file in /proc.
+    static func field(_ name: String, in path: String) -> Double? {
+        let line = contents(path).split(separator: "\n").first { $0.hasPrefix(name + ":") }
+        return line.flatMap { Double($0.split { $0 == " " || $0 == "\t" }[1]) }
     }
 }
 
@@ -183,6 +186,7 @@ final class MeasuredServer {
         }
     }
 
+    var pid: pid_t? { process?.pid }
     var cpuSeconds: Double { process?.cpuSeconds ?? 0 }
     func mebibytes(_ field: String) -> Double { process?.mebibytes(field) ?? 0 }
 }

@@ -25,7 +25,7 @@ struct BenchOptions {
     static let usage = """
         usage: covey-bench [--rounds N] [--seconds N] [--keys N] [--port N] [--covey BINARY] [--etcd BINARY] [--write FILE] [CASE...]
                covey-bench --attach PORT [--calls N] ... CASE: only the load, for a server under a profiler
-               covey-bench mvcc [KEYS] | state [ENTRIES] | storage [DIRECTORY]
+               covey-bench mvcc [KEYS] | state [ENTRIES] | storage [DIRECTORY] | kubernetes [--help]
         A case is one of: \(BenchCase.allCases.map(\.rawValue).joined(separator: " "))
         or a prefix of several ("put", "range"); none means all but \(BenchCase.largeStore.rawValue), which takes a quarter of
         an hour. --write puts the table into FILE, between the lines
@@ -145,21 +145,21 @@ enum ServerBench {
     }
 
     /// Parses "etcd Version: 3.5.1". Nil if the path is not an etcd binary.
-    private static func version(of etcd: String) -> String? {
+    static func version(of etcd: String) -> String? {
         guard unsafe access(etcd, X_OK) == 0 else { return nil }
         let lines = Subprocess.run(etcd, ["--version"]).output.split(separator: "\n")
         return lines.first { $0.hasPrefix("etcd Version:") }?.split(separator: " ").last.map(String.init)
     }
 
-    private static func temporaryDirectory() -> String {
+    static func temporaryDirectory() -> String {
         var template = Array("/var/tmp/covey-bench.XXXXXX".utf8CString)
         guard unsafe mkdtemp(&template) != nil else { fail("mkdtemp: errno \(errno)") }
         return String(decoding: template.dropLast().map { UInt8(bitPattern: $0) }, as: UTF8.self)
     }
 
-    private static func write(_ table: String, into file: String) {
+    static func write(_ table: String, into file: String, section: String = "bench") {
         let text = contents(file)
-        let (begin, end) = ("<!-- bench:begin -->\n", "<!-- bench:end -->")
+        let (begin, end) = ("<!-- \(section):begin -->\n", "<!-- \(section):end -->")
         guard let head = text.range(of: begin), let tail = text.range(of: end), head.upperBound <= tail.lowerBound else {
             print("covey-bench: \(file) has no lines \(begin.dropLast()) and \(end)")
             exit(1)
