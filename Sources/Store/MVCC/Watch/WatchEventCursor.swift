@@ -54,11 +54,8 @@ package final class WatchEventCursor {
     package func read(_ store: KeyValueStore, bytesMax: Int) throws(KeyValueError) -> WatchEventBlock {
         invariant(!unread.isEmpty, "as many events are read as were measured")
         var encoder = WatchEventEncoder()
-        var pair: [UInt8] = []
         unread = try visit(unread, store) { isDelete, stored, previous in
-            pair.removeAll(keepingCapacity: true)
-            if let previous { store.records.appendStored(previous.revision, to: &pair) }
-            encoder.append(isDelete: isDelete, main: revisionPin.revision + 1, stored: stored, previous: previous == nil ? nil : pair)
+            encoder.append(isDelete: isDelete, main: revisionPin.revision + 1, stored: stored, previous: previous, from: store.records)
             return encoder.bytes.count < bytesMax
         }
         return encoder.block()

@@ -51,22 +51,39 @@ struct WatchEventEncoder {
     private(set) var bytes: [UInt8] = []
     private(set) var ends: [Int] = []
 
-    /// Appends one encoded Event. `stored`: the change's record in the store. `previous`: the KeyValue for `prev_kv`, if wanted.
-    mutating func append(isDelete: Bool, main: Int64, stored: RawSpan, previous: [UInt8]?) {
+    /// Appends one encoded Event. `stored`: the change's record in the store. `previous`: the version to read for `prev_kv`, if wanted.
+    /// Returns the position of the event's fields other than `prev_kv`.
+    @discardableResult
+    mutating func append(isDelete: Bool, main: Int64, stored: RawSpan, previous: KeyVersion?, from records: RecordStore) -> Range<Int> {
+        var fields = 0..<0
+        if let previous {
+            records.withStored(previous.revision) { pair in
+                fields = begin(isDelete: isDelete, main: main, stored: stored, rest: ProtobufFieldWriter.bytesCount(pair.byteCount))
+                ProtobufFieldWriter.bytes(0x1a, pair, &bytes)
+            }
+        } else {
+            fields = begin(isDelete: isDelete, main: main, stored: stored, rest: 0)
+        }
+        ends.append(bytes.count)
+        return fields
+    }
+
+    /// Appends an event except for its last `rest` bytes.
+    private mutating func begin(isDelete: Bool, main: Int64, stored: RawSpan, rest: Int) -> Range<Int> {
         // A tombstone contains only its key, so the event adds the revision.
         let kvCount = stored.byteCount + (isDelete ? ProtobufFieldWriter.numberCount(main) : 0)
-        let count = WatchEventEncoder.size(
-            isDelete: isDelete, main: main, storedBytes: stored.byteCount,
-            previousFieldBytes: previous.map { ProtobufFieldWriter.bytesCount($0.count) } ?? 0)
+        let count = WatchEventEncoder.size(isDelete: isDelete, main: main, storedBytes: stored.byteCount, previousFieldBytes: rest)
+        // The extra bytes are for the field writer, which reserves room for the longest varint.
+        bytes.reserveAdditionalCapacity(for: count + 32)
         bytes.append(0x5a)
         ProtobufFieldWriter.varint(UInt64(count), &bytes)
+        let start = bytes.count
         if isDelete { ProtobufFieldWriter.number(0x08, 1, &bytes) }
         bytes.append(0x12)
         ProtobufFieldWriter.varint(UInt64(kvCount), &bytes)
         bytes.append(stored)
         if isDelete { ProtobufFieldWriter.number(0x18, main, &bytes) }
-        if let previous { ProtobufFieldWriter.bytes(0x1a, previous.rawSpan, &bytes) }
-        ends.append(bytes.count)
+        return start..<bytes.count
     }
 
     /// The size of an event, without its own tag and length.

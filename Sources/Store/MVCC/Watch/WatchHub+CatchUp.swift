@@ -82,18 +82,9 @@ extension WatchHub {
 
     /// The changes that one catch-up pass has read from the history, limited to those that its watchers want.
     private struct HistoryBatch {
-        struct Change {
-            var main: Int64
-            var isDelete: Bool
-            var stored: Range<Int>
-            /// The previous KeyValue; set only if a watcher requested `prev_kv`.
-            var previous: [UInt8]?
-        }
-
-        var bytes: [UInt8] = []
-        var changes: [Change] = []
+        var events = WatchEventBatch()
         /// Which watcher wants which change, in the order of changes.
-        var hits: [(watcher: Number, change: Int32)] = []
+        var hits: [WatchEventBatch.Hit] = []
         /// The last revision that was read completely.
         var through: Int64 = 0
         /// Whether reading stopped because the next revision is too large for one pass, and needs a `LargeRevisionWatcherScan`.
@@ -144,20 +135,15 @@ extension WatchHub {
             var (isWanted, options): (Bool, WatcherOptions) = (false, [])
             for number in matched
             where watchers[Int(number)].next <= main && !watchers[Int(number)].options.contains(dropped) {
-                slice.hits.append((number, Int32(slice.changes.count)))
+                slice.hits.append((number, Int32(slice.events.count)))
                 isWanted = true
                 options.formUnion(watchers[Int(number)].options)
             }
             weight += WatchHub.weight(stored.byteCount) + matched.count * (32 + stored.byteCount / 16)
-            if options.contains(.previousPairs) { weight += store.previousWeight(stored.extracting(parts.key), main) }
             if isWanted {
-                let start = slice.bytes.count
-                slice.bytes.append(stored)
-                var change = HistoryBatch.Change(main: main, isDelete: isTombstone, stored: start..<slice.bytes.count)
-                if options.contains(.previousPairs) {
-                    change.previous = store.previousPair(stored.extracting(parts.key), main, create: parts.createRevision)
-                }
-                slice.changes.append(change)
+                let key = stored.extracting(parts.key)
+                let previous = options.contains(.previousPairs) ? store.previousVersion(key, main, create: parts.createRevision) : nil
+                weight += slice.events.append(isDelete: isTombstone, main: main, stored: stored, previous: previous, from: store.records)
                 if lastWanted != main {
                     wantedMains += 1
                     lastWanted = main
@@ -178,24 +164,16 @@ extension WatchHub {
     }
 
     private func serve(_ picked: [Number], _ slice: HistoryBatch, _ store: KeyValueStore, _ sink: some WatchSink) {
-        var last: (changes: [Int32], withPrevious: Bool, block: WatchEventBlock)?
+        var events = slice.events
         for number in picked.sorted() {
             let low = slice.hits.prefixCount { $0.watcher < number }
             var high = low
             while high < slice.hits.count && slice.hits[high].watcher == number { high += 1 }
             if high > low {
-                let changes = slice.hits[low..<high].map(\.change)
-                let withPrevious = watchers[Int(number)].options.contains(.previousPairs)
-                let block: WatchEventBlock
-                if let last, last.withPrevious == withPrevious, last.changes == changes {
-                    block = last.block
-                } else {
-                    block = encode(changes, withPrevious, slice, store)
-                    last = (changes, withPrevious, block)
-                }
+                let block = events.block(slice.hits[low..<high], withPrevious: watchers[Int(number)].options.contains(.previousPairs))
                 if !deliver(block, to: number, revision: store.currentRevision, sink) {
                     // The stream is full. Resume later at the watcher's first undelivered event; it wants nothing before that.
-                    watchers[Int(number)].next = slice.changes[Int(changes[0])].main
+                    watchers[Int(number)].next = events.revision(of: slice.hits[low])
                     continue
                 }
             }
@@ -208,19 +186,5 @@ extension WatchHub {
                 addLagging(number)
             }
         }
-    }
-
-    private func encode(
-        _ changes: [Int32], _ withPrevious: Bool, _ slice: HistoryBatch, _ store: KeyValueStore
-    ) -> WatchEventBlock {
-        var encoder = WatchEventEncoder()
-        for i in changes {
-            let change = slice.changes[Int(i)]
-            let bytes = slice.bytes
-            encoder.append(
-                isDelete: change.isDelete, main: change.main, stored: bytes.rawSpan.extracting(change.stored),
-                previous: withPrevious ? change.previous : nil)
-        }
-        return encoder.block()
     }
 }

@@ -24,19 +24,18 @@ extension WatchHub {
     package func notify(_ store: KeyValueStore, _ sink: some WatchSink) {
         invariant(pendingNotifications == nil, "watchers are notified of one transaction before the next one runs")
         guard synced.count > 0, let main = store.changes.first?.revision.main else { return }
-        guard findHits(store, main) else {
+        guard var events = encodeChanges(store, main) else {
             pendingNotifications = PendingNotifications(
                 revision: main, revisionScan: LargeRevisionWatcherScan(main, store), isScanning: true)
             return
         }
-        var blocks = WatchEventBlockCache()
         var (i, left) = (0, notifiedAtOnceMax)
         var unnotified: [(watcher: Number, block: WatchEventBlock?)] = []
         while i < hits.count {
             let number = hits[i].watcher
             var j = i + 1
             while j < hits.count && hits[j].watcher == number { j += 1 }
-            let block = blocks.block(hits[i..<j], watchers[Int(number)].options.contains(.previousPairs), store)
+            let block = events.block(hits[i..<j], withPrevious: watchers[Int(number)].options.contains(.previousPairs))
             if left > 0 {
                 recordDelivery(number, main, deliver(block, to: number, revision: main, sink))
             } else {
@@ -73,56 +72,32 @@ extension WatchHub {
         if hadRoom { watchers[Int(number)].next = revision + 1 } else { unsync(number, next: revision) }
     }
 
-    /// Fills `hits` with the last transaction's changes that each watcher wants. Returns false if matching or encoding them would take more
+    /// Encodes the last transaction's changes that watchers want, and fills `hits`. Returns nil if that would take more
     /// than about a millisecond, for example because previous values must be read from disk.
-    private func findHits(_ store: KeyValueStore, _ main: Int64) -> Bool {
+    private func encodeChanges(_ store: KeyValueStore, _ main: Int64) -> WatchEventBatch? {
+        var events = WatchEventBatch()
         hits.removeAll(keepingCapacity: true)
         let isOne = store.changes.count == 1
         var weight = store.changes.count * WatchHub.weight(0)
-        for (i, change) in store.changes.enumerated() {
-            if !isOne && weight + 16 * hits.count > sliceWeight { return false }
+        for change in store.changes {
+            if !isOne && weight + 16 * hits.count > sliceWeight { return nil }
             matched.removeAll(keepingCapacity: true)
             store.withChange(change) { key, _ in synced.match(key, into: &matched) }
             let dropped: WatcherOptions = change.isDelete ? .dropsDeletes : .dropsPuts
             var wanted: WatcherOptions = []
             for number in matched where watchers[Int(number)].next <= main && !watchers[Int(number)].options.contains(dropped) {
-                hits.append((number, Int32(i)))
+                hits.append((number, Int32(events.count)))
                 wanted.formUnion(watchers[Int(number)].options)
             }
-            guard !isOne, wanted.contains(.previousPairs) else { continue }
-            store.withChange(change) { key, _ in weight += store.probePreviousWeight(key, main) }
-            if store.diskStalls.hasWaitedForDisk() { return false }
+            guard hits.last?.change == Int32(events.count) else { continue }
+            let withPrevious = wanted.contains(.previousPairs)
+            store.withChange(change) { key, stored in
+                let previous = withPrevious ? store.previousVersion(key, main, create: change.createRevision) : nil
+                weight += events.append(isDelete: change.isDelete, main: main, stored: stored, previous: previous, from: store.records)
+            }
+            if !isOne && withPrevious && store.diskStalls.hasWaitedForDisk() { return nil }
         }
         if !isOne { hits.sort { $0.watcher != $1.watcher ? $0.watcher < $1.watcher : $0.change < $1.change } }
-        return true
-    }
-}
-
-/// The event blocks of one transaction. Watchers that want the same events share a block.
-private struct WatchEventBlockCache {
-    private var made: [(changes: [Int32], withPrevious: Bool, block: WatchEventBlock)] = []
-    private static let keptMax = 8
-
-    mutating func block(
-        _ hits: ArraySlice<(watcher: WatchHub.Number, change: Int32)>, _ withPrevious: Bool, _ store: KeyValueStore
-    ) -> WatchEventBlock {
-        for known in made
-        where known.withPrevious == withPrevious && known.changes.count == hits.count
-            && zip(known.changes, hits).allSatisfy({ $0 == $1.change })
-        {
-            return known.block
-        }
-        var encoder = WatchEventEncoder()
-        for hit in hits {
-            let change = store.changes[Int(hit.change)]
-            store.withChange(change) { key, stored in
-                encoder.append(
-                    isDelete: change.isDelete, main: change.revision.main, stored: stored,
-                    previous: withPrevious ? store.previousPair(key, change.revision.main, create: change.createRevision) : nil)
-            }
-        }
-        let block = encoder.block()
-        if made.count < WatchEventBlockCache.keptMax { made.append((hits.map(\.change), withPrevious, block)) }
-        return block
+        return events
     }
 }

@@ -137,7 +137,7 @@ package final class WatchHub {
 
     // Scratch buffers, reused between calls to avoid allocations.
     var matched: [Number] = []
-    var hits: [(watcher: Number, change: Int32)] = []
+    var hits: [WatchEventBatch.Hit] = []
 
     /// `seed` randomizes the hash tables, so that clients cannot choose keys that collide.
     package init(seed: UInt64) {
@@ -408,25 +408,9 @@ package final class WatchHub {
 }
 
 extension KeyValueStore {
-    /// The KeyValue that a change at revision `main` replaced, for `prev_kv`. Nil if the change created the key, or the old value was
+    /// The version that a change at revision `main` replaced, for `prev_kv`. Nil if the change created the key, or the old value was
     /// compacted.
-    func previousPair(_ key: RawSpan, _ main: Int64, create: Int64) -> [UInt8]? {
-        if create == main || main - 1 < compactedRevision { return nil }
-        return keyValue(key, at: main - 1)
-    }
-}
-
-extension KeyValueStore {
-    /// The estimated cost, in bytes copied, of reading the previous value of a key changed at revision `main`.
-    func previousWeight(_ key: RawSpan, _ main: Int64) -> Int {
-        index.version(of: key, at: main - 1).map { 256 + WatchHub.weight(records.fieldBytes($0, keysOnly: false)) } ?? 0
-    }
-
-    /// Like `previousWeight`, but actually reads the record, so that the caller can detect a wait for the disk.
-    func probePreviousWeight(_ key: RawSpan, _ main: Int64) -> Int {
-        guard let version = index.version(of: key, at: main - 1) else { return 0 }
-        var bytes = 0
-        records.withStored(version.revision) { bytes = $0.byteCount }
-        return 256 + WatchHub.weight(ProtobufFieldWriter.bytesCount(bytes))
+    func previousVersion(_ key: RawSpan, _ main: Int64, create: Int64) -> KeyVersion? {
+        create == main || main - 1 < compactedRevision ? nil : index.version(of: key, at: main - 1)
     }
 }
