@@ -168,6 +168,13 @@ package final class ServerSession {
         if unsafe stream.pointee.outbound.isEmpty { unsafe stream.pointee.outbound = bufferPool.take() }
     }
 
+    /// Call this before queuing a message of a stream. A busy stream gives its buffer to the pool whenever it drains, and would otherwise
+    /// grow a new one in every loop iteration.
+    package func reclaimBuffer(_ slot: Int) {
+        let stream = unsafe streams.pointer(slot)
+        if unsafe stream.pointee.headSent && stream.pointee.outbound.capacity == 0 { expectLargeResponse(slot) }
+    }
+
     /// Call this before queuing the next chunk of a large response. It compacts the stream's buffer, so that the same memory is reused.
     package func expectMore(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)

@@ -98,6 +98,7 @@ final class HTTP2Responder: GRPCResponder {
 
     @inline(__always)
     func send(_ call: ServerCall, _ encode: (inout [UInt8]) -> Void) -> Int {
+        session.reclaimBuffer(Int(call.slot))
         let isWritten = write(call) { stream in
             let start = GRPCFraming.reserveHeader(in: &stream.outbound)
             encode(&stream.outbound)

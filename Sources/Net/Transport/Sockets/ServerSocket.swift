@@ -173,6 +173,8 @@ final class ServerSocket: EventHandler {
     func write(_ plain: RawSpan) -> Bool {
         invariant(!isHandshakeOffloaded, "a write while a handshake thread owns the TLS session")
         if let tls {
+            // Growing record by record would copy everything once more. A record adds less than 128 bytes to its 16 KiB.
+            if backlog.isEmpty && plain.byteCount > 16 << 10 { backlog.reserveCapacity(plain.byteCount + plain.byteCount / 128 + 128) }
             guard tls.encrypt(plain, cipher: &backlog) else {
                 notifyOwner(.gone)
                 return false
