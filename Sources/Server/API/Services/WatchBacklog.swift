@@ -1,6 +1,6 @@
-// The send queue of a watch stream that has large events. It sends them, and everything after them, in chunks as the client consumes them,
-// scheduled with the other long reads. Encoded events are shared by all streams, and the events of a large revision stay in the store, so a
-// stream only holds the chunk in flight.
+// The send queue of a watch stream that has large events, or whose transport queue is full. It sends them, and everything after them, in
+// chunks as the client consumes them, scheduled with the other long reads. Encoded events are shared by all streams, and the events of a
+// large revision stay in the store.
 //
 //     message 1: head, chunk | chunk | chunk ...    message 2: head, chunk | chunk ...      (several when the watcher wants fragments)
 
@@ -18,6 +18,11 @@ final class WatchBacklog: LongRead {
         case stored(WatchEventCursor)
     }
 
+    /// The size of all backlogs. Events count once for each stream that shares them.
+    final class Total {
+        fileprivate(set) var bytes = 0
+    }
+
     /// Sending pauses while more than this many bytes are queued for the client.
     private static let queuedMax = 64 << 10
     /// The estimated memory overhead of a queued item, excluding its events.
@@ -28,7 +33,8 @@ final class WatchBacklog: LongRead {
     private let outlet: any StreamOutlet
     private var items = Deque<(head: Bytes, events: Events, bytes: Int)>()
     /// The number of bytes of memory that the queued items retain.
-    private(set) var bytes = 0
+    private(set) var bytes = 0 { didSet { total.bytes += bytes - oldValue } }
+    private let total: Total
     /// Progress within the first item: the index of the current message, and the event bytes sent so far.
     private var message = 0
     private var sent = 0
@@ -38,9 +44,10 @@ final class WatchBacklog: LongRead {
     /// Called with nil when the queue has been sent, or with the error that prevented it.
     private var done: ((GRPCStatus?) -> Void)?
 
-    init(_ longReads: LongReads, _ outlet: any StreamOutlet, _ done: @escaping (GRPCStatus?) -> Void) {
+    init(_ longReads: LongReads, _ outlet: any StreamOutlet, _ total: Total, _ done: @escaping (GRPCStatus?) -> Void) {
         self.longReads = longReads
         self.outlet = outlet
+        self.total = total
         self.done = done
         isWaiting = true
         longReads.begin(self)
@@ -82,23 +89,41 @@ final class WatchBacklog: LongRead {
                 outlet.notifyWritable()
                 return false
             }
-            let chunkBytes = min(outlet.chunkBytes, longReads.chunkWeight)
-            switch events {
-            case .none:
-                _ = outlet.send { $0 += head }
-                dropFirst()
-            case .encoded(let block, let ends):
-                let bytes = block.bytes
-                send(bytes.rawSpan.extracting(sent..<min(ends[message], sent + chunkBytes)), head, ends)
-            case .stored(let stored):
-                do throws(GRPCStatus) { try runStep(with: stored, head, chunkBytes) } catch { return end(error) }
+            if case .stored(let stored) = events {
+                do throws(GRPCStatus) { try runStep(with: stored, head) } catch { return end(error) }
                 return true
             }
+            _ = sendChunk(bytesMax: chunkBytes)
         }
         return true
     }
 
-    private func runStep(with stored: WatchEventCursor, _ head: Bytes, _ chunkBytes: Int) throws(GRPCStatus) {
+    /// Sends up to `bytes` now, without reading the store or waiting for a short queue.
+    func sendEncoded(bytes: Int) {
+        var left = bytes
+        while left > 0, let count = sendChunk(bytesMax: min(left, chunkBytes)) { left -= count }
+        if items.isEmpty { _ = end(nil) }
+    }
+
+    private var chunkBytes: Int { min(outlet.chunkBytes, longReads.chunkWeight) }
+
+    /// Sends the next part of the first item and returns its size; nil if there is no item, or it is in the store.
+    private func sendChunk(bytesMax: Int) -> Int? {
+        guard let (head, events, _) = items.first else { return nil }
+        switch events {
+        case .none:
+            _ = outlet.send { $0 += head }
+            dropFirst()
+            return head.count
+        case .encoded(let block, let ends):
+            let (bytes, part) = (block.bytes, sent..<min(ends[message], sent + bytesMax))
+            send(bytes.rawSpan.extracting(part), head, ends)
+            return part.count
+        case .stored: return nil
+        }
+    }
+
+    private func runStep(with stored: WatchEventCursor, _ head: Bytes) throws(GRPCStatus) {
         let chunk: Bytes
         do throws(KeyValueError) {
             guard try stored.measure(longReads.member.state.kv) else { return }
@@ -142,7 +167,7 @@ final class WatchBacklog: LongRead {
     }
 
     private func end(_ failure: GRPCStatus?) -> Bool {
-        (items, revisions) = (Deque(), [:])
+        (items, revisions, bytes) = (Deque(), [:], 0)
         longReads.end(self)
         done.take()?(failure)
         return false

@@ -12,7 +12,7 @@ import Telemetry
 import Transport
 
 package final class WatchService: WatchSink {
-    /// How many bytes may wait on a stream before its watchers are paused.
+    /// How many bytes may wait on any stream. Beyond that, its watchers are paused unless `mayOverflow` allows more.
     static let queueBytesMax = 4 << 20
 
     let member: Replica
@@ -23,8 +23,9 @@ package final class WatchService: WatchSink {
     /// Delivery times are only sampled, because a member may deliver a million events per second.
     private var times = DurationSampler()
 
-    /// The event bytes copied to streams in the current loop iteration.
-    private var copied = (iteration: UInt64(0), bytes: 0)
+    /// The event bytes copied to streams for the current revision, in the current loop iteration.
+    private var copied = (iteration: UInt64(0), revision: Int64(0), bytes: 0)
+    fileprivate let backlogs = WatchBacklog.Total()
 
     init(member: Replica, longReads: LongReads) {
         self.member = member
@@ -46,12 +47,19 @@ package final class WatchService: WatchSink {
         return tag
     }
 
-    /// Whether this loop iteration has budget left to copy `bytes` of events. Small events are cheaper to copy than to defer.
-    func mayCopy(_ bytes: Int) -> Bool {
+    /// Whether there is budget left to copy `bytes` of events. Small events are cheaper to copy than to defer. Each revision has its own
+    /// budget, because the applier's time slice already limits how many there are.
+    func mayCopy(_ bytes: Int, revision: Int64) -> Bool {
         if bytes < 4 << 10 { return true }
-        if copied.iteration != member.loop.iterations { copied = (member.loop.iterations, 0) }
+        if copied.iteration != member.loop.iterations || copied.revision != revision { copied = (member.loop.iterations, revision, 0) }
         copied.bytes += bytes
         return copied.bytes <= 1 << 20
+    }
+
+    /// Whether a full stream, with `bytes` in its backlog, may keep more live events. A busy stream fills its queue in 35 ms,
+    /// and reading the events again would cost several times as much as sending them.
+    func mayOverflow(_ bytes: Int) -> Bool {
+        bytes < member.settings.watchOverflowBytes / 4 && backlogs.bytes < member.settings.watchOverflowBytes
     }
 
     func remove(_ tag: UInt64) {
@@ -208,13 +216,14 @@ final class WatchStream: StreamHandler {
 
     func deliver(_ delivery: WatchDelivery) -> Bool {
         guard !isOver else { return true }
-        guard backlog == nil ? queued < WatchService.queueBytesMax : backlogAccepts(for: delivery) else {
-            // Request a `writable` callback: `queued` may be outdated, and the queue may already have drained.
+        if backlog != nil || queued >= WatchService.queueBytesMax { queued = outlet.queuedBytes }
+        let isDirect = backlog == nil && queued < WatchService.queueBytesMax
+        guard isDirect || backlogAccepts(delivery) else {
             outlet.notifyWritable()
             return false
         }
         switch delivery.content {
-        case .progress where backlog != nil: postpone(delivery, .none)
+        case .progress where !isDirect: postpone(delivery, .none)
         case .progress: send(delivery, [], 0..<0, isFragment: false)
         case .compacted(let revision):
             var response = WatchResponse()
@@ -226,8 +235,13 @@ final class WatchStream: StreamHandler {
         case .stored(let events): postpone(delivery, .stored(events))
         case .events(let block, let cuts):
             let bytes = block.bytes
-            guard backlog == nil, bytes.count <= chunkBytes, service.mayCopy(bytes.count) else {
+            let mayCopy =
+                bytes.count <= chunkBytes && queued < WatchService.queueBytesMax
+                && service.mayCopy(bytes.count, revision: delivery.revision)
+            guard isDirect, mayCopy else {
                 postpone(delivery, .encoded(block, ends: cuts + [bytes.count]))
+                // Send more than was added. A backlog's time slices are shorter than the applier's, so they alone might never drain it.
+                if mayCopy { backlog?.sendEncoded(bytes: 2 * bytes.count) }
                 break
             }
             var start = 0
@@ -258,15 +272,15 @@ final class WatchStream: StreamHandler {
 
     static func markFragment(_ output: inout Bytes) { output.appendWire(7, UInt64(1)) }
 
-    private func backlogAccepts(for delivery: WatchDelivery) -> Bool {
-        guard let backlog else { return true }
-        if case .events(let block, _) = delivery.content, backlog.endsWith(block) { return true }
-        return backlog.bytes < WatchService.queueBytesMax
+    private func backlogAccepts(_ delivery: WatchDelivery) -> Bool {
+        if case .events(let block, _) = delivery.content, backlog?.endsWith(block) == true { return true }
+        let bytes = backlog?.bytes ?? 0
+        return queued + bytes < WatchService.queueBytesMax || !delivery.isHistory && service.mayOverflow(bytes)
     }
 
     private func postpone(_ delivery: WatchDelivery, _ events: WatchBacklog.Events) {
         if backlog == nil {
-            backlog = WatchBacklog(service.longReads, outlet) { [weak self] failure in
+            backlog = WatchBacklog(service.longReads, outlet, service.backlogs) { [weak self] failure in
                 guard let self else { return }
                 backlog = nil
                 if let failure { return end(failure) }

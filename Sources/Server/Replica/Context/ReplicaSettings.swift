@@ -39,6 +39,8 @@ package struct ReplicaSettings: Sendable {
     package var keysPerStep = 250
     /// The size of one chunk of a large response; see `RangeOptions.weight`.
     package var chunkWeight = 256 << 10
+    /// The limit for the events that wait behind the full queues of all watch streams. One stream may use a quarter.
+    package var watchOverflowBytes = 128 << 20
     /// The limit for the entries that are not applied yet.
     package var entryBytesMax = 256 << 20
     /// A write of this size is a bulk write. Those wait while the window is full, or the store has this backlog (`WriteAdmission`).

@@ -37,6 +37,8 @@ package struct WatchDelivery {
     /// The revision for the header; 0 when a watcher ends because of a compaction.
     package var revision: Int64
     package var content: Content
+    /// Whether these are events for a lagging watcher, which costs no more to serve later than now.
+    package var isHistory = false
 }
 
 /// Receives the events and notifications that `WatchHub` delivers to watch streams. It must not call back into the hub.

@@ -322,7 +322,9 @@ package final class WatchHub {
     private func deliver(_ content: WatchDelivery.Content, count: Int, to number: Number, revision: Int64, _ sink: some WatchSink) -> Bool {
         let stream = Int(watchers[Int(number)].stream)
         if streams[stream].isBlocked { return false }
-        let delivery = WatchDelivery(stream: streams[stream].tag, watchID: watchers[Int(number)].id, revision: revision, content: content)
+        let delivery = WatchDelivery(
+            stream: streams[stream].tag, watchID: watchers[Int(number)].id, revision: revision, content: content,
+            isHistory: watchers[Int(number)].state != .synced)
         if !sink.deliver(delivery) {
             streams[stream].isBlocked = true
             return false
