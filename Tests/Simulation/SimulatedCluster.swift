@@ -115,6 +115,7 @@ final class SimulatedCluster {
             (settings.bulkBytesMin, settings.bulkWindowBytes, settings.bulkStoreBytesMax) = (draw(30...80), draw(200...2_000), draw(3...8))
         }
         settings.watchOverflowBytes = Int(id.rawValue % 3) * 2_000
+        settings.isReadReplica = true
         settings.plantedDefect = breakage?.inReplica
         settings.raft.preVote = plan.mixedPreVote ? random.chance(1, in: 2) : plan.preVote
         (settings.raft.appendBytesMax, settings.raft.applyBytesMax) = (plan.appendBytesMax, plan.applyBytesMax)

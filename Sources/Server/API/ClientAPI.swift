@@ -18,6 +18,7 @@ package final class ClientAPI {
     package let clientVersions = ClientVersionCounter()
     package let longReads: LongReads
     package let limiter: ClientLimiter
+    package let learners: LearnerPolicy
     package let tracing: CallTracing
 
     // The services are owned here; their handlers in `methods` refer to them as `unowned`.
@@ -53,6 +54,7 @@ package final class ClientAPI {
         methods = MethodTable(member: member, waiters: waiters)
         longReads = LongReads(member, server)
         limiter = ClientLimiter(limits, member: member, server: server, longReads: longReads)
+        learners = LearnerPolicy(member: member)
         tracing = CallTracing(tracer: tracer, member: member, server: server)
 
         quotas = QuotaService(member: member)
@@ -121,13 +123,12 @@ package final class ClientAPI {
 
     private func route() {
         for (method, serve) in methods.unary.sorted(by: { $0.key < $1.key }) {
-            let isForLearners = ClientAPI.learnerMethods.contains(method)
             server.router.unary(method) { [unowned self] context, message in
                 let hasMetadata = !context.hasNoMetadata
                 clientVersions.unary(context, hasMetadata: hasMetadata)
                 let caller = !hasMetadata && !context.hasPeerName ? .plain : Caller(context)
                 let reply = tracing.tracer == nil ? .call(context.call) : tracing.traced(method, context, message)
-                if isRestricted, let refusal = refusal(caller, method, message, isForLearners: isForLearners) {
+                if let refusal = learners.refusal(method, message) {
                     return member.respond(reply, .failure(refusal))
                 }
                 if limiter.isEnabled, let refusal = limiter.overLimit(caller, context.call) {
@@ -138,12 +139,11 @@ package final class ClientAPI {
             }
         }
         for (method, open) in methods.streams.sorted(by: { $0.key < $1.key }) {
-            let isForLearners = ClientAPI.learnerMethods.contains(method)
             server.router.stream(method) { [unowned self] context in
                 clientVersions.stream(context)
                 let caller = Caller(context)
                 let outlet = GRPCOutlet(server, context.call)
-                if isRestricted, !isForLearners { return RejectedStream(outlet, EtcdError.notSupportedForLearner) }
+                if learners.refuses(stream: method) { return RejectedStream(outlet, EtcdError.notSupportedForLearner) }
                 if limiter.isEnabled, let refusal = limiter.overLimit(caller, context.call) { return RejectedStream(outlet, refusal) }
                 if caller.requiresLeader, !member.hasLeader { return RejectedStream(outlet, EtcdError.noLeader) }
                 let stream = open(caller, outlet)
@@ -152,24 +152,6 @@ package final class ClientAPI {
             }
         }
         watchLeader()
-    }
-
-    // MARK: Learners
-
-    private static let learnerMethods: Set<String> = [
-        "/etcdserverpb.KV/Range", "/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot",
-    ]
-
-    private var isRestricted: Bool { member.raft.isLearner }
-
-    /// The error with which a learner rejects a call, or nil. A learner may lag behind, so it only serves requests for local data.
-    private func refusal(_ caller: Caller, _ method: String, _ message: RawSpan, isForLearners: Bool) -> GRPCStatus? {
-        guard isForLearners else { return EtcdError.notSupportedForLearner }
-        guard method == "/etcdserverpb.KV/Range" else { return nil }
-        guard let request = try? RangeRequestView(decoding: message), request.serializable else {
-            return EtcdError.notSupportedForLearner
-        }
-        return nil
     }
 
     // MARK: Streams that require a leader

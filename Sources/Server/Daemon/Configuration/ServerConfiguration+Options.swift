@@ -67,6 +67,7 @@ extension ServerConfiguration {
         initialClusterState = ClusterState(rawValue: values.text("initial-cluster-state")) ?? .new
         initialClusterToken = values.text("initial-cluster-token")
         strictReconfigCheck = values.bool("strict-reconfig-check")
+        isReadReplica = values.bool("read-replica")
         preVote = values.bool("pre-vote")
         guard let mode = AutoCompaction.Mode(rawValue: values.text("auto-compaction-mode")) else {
             let text = values.text("auto-compaction-mode")

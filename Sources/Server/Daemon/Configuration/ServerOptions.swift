@@ -137,6 +137,7 @@ package enum ServerOptions {
         Option(
             "strict-reconfig-check", .bool, default: "true", "Refuse membership changes that would lose the quorum.",
             group: "Clustering"),
+        Option("read-replica", .bool, "While this member is a learner, serve watches, linearizable reads and logins.", group: "Clustering"),
         Option("pre-vote", .bool, default: "true", "Run a Raft pre-vote phase before each election.", group: "Clustering"),
         Option(
             "auto-compaction-mode", default: "periodic", "'periodic' or 'revision'.", group: "Clustering",

@@ -25,6 +25,7 @@ extension ServerConfiguration {
         settings.slowRequest = UInt64(max(0, warningUnaryRequestDuration))
         settings.slowApply = UInt64(max(0, warningApplyDuration))
         settings.raft.preVote = preVote
+        settings.isReadReplica = isReadReplica
         settings.strictReconfiguration = strictReconfigCheck
         settings.advancesFirstElection = initialElectionTickAdvance
         settings.leaseCheckpoints = gates["LeaseCheckpoint"]

@@ -109,6 +109,7 @@ final class GatewayStream: StreamOutlet, CallCancellationObserver {
     func open(_ caller: Caller, _ deadline: UInt64) {
         guard let open = api.methods.streams[method.path] else { unreachable("no service for \(method.path)") }
         callMetrics = GatewayCallMetrics(api, method, call)
+        if api.learners.refuses(stream: method.path) { return finish(EtcdError.notSupportedForLearner) }
         if let refusal = api.limiter.overLimit(caller, call) { return finish(refusal) }
         let service = open(caller, self)
         // The service may have finished the stream while opening it.

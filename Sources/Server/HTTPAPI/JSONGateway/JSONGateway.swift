@@ -122,7 +122,7 @@ package final class JSONGateway {
     ) {
         func fail(_ status: GRPCStatus) { self.fail(status, response) }
         guard let serve = api.methods.unary[method.path] else { unreachable("no service for \(method.path)") }
-        if let refusal = api.limiter.overLimit(caller, call) { return fail(refusal) }
+        if let refusal = api.learners.refusal(method.path, message.rawSpan) ?? api.limiter.overLimit(caller, call) { return fail(refusal) }
         let started = Linux.Clock.monotonic()
         let pending = PendingResponse()
         let count = GatewayCallMetrics(api, method, call)

@@ -26,6 +26,8 @@ package struct ReplicaSettings: Sendable {
     package var strictReconfiguration = true
     package var advancesFirstElection = true
     package var leaseCheckpoints = false
+    /// Whether this member serves watches and linearizable reads while it is a learner.
+    package var isReadReplica = false
     /// How long a client may stop reading a snapshot that it has requested.
     package var snapshotTimeout: UInt64 = 60_000_000_000
     /// The replica fills in the ID and the election ticks.

@@ -76,7 +76,9 @@ package final class IOThreadReadViews: ReplicaPart {
     func publish() {
         guard !views.isEmpty else { return }
         let kv = state.kv
-        guard !isStopped, !isRemovedFromCluster, !raft.isLearner, !applier.isInsideEntry else { return kv.retractIndex() }
+        guard !isStopped, !isRemovedFromCluster, !raft.isLearner || settings.isReadReplica, !applier.isInsideEntry else {
+            return kv.retractIndex()
+        }
         invariant(!kv.isWriting, "I/O threads would see part of an entry")
         let facts = PublishedReadState.ReadConditions(
             term: state.raftTerm, hasLeader: hasLeader, canReadLocally: reads.areLocal,

@@ -1,0 +1,46 @@
+// The calls that a learner serves, over gRPC and the JSON gateway. It refuses all others with the error that makes etcd's clients try
+// another endpoint.
+
+import GRPC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+
+package struct LearnerPolicy {
+    let member: Replica
+
+    /// Whether this member refuses to open a stream.
+    package func refuses(stream method: String) -> Bool {
+        guard member.raft.isLearner else { return false }
+        switch method {
+        case "/etcdserverpb.Maintenance/Snapshot": return false
+        case "/etcdserverpb.Watch/Watch", "/etcdserverpb.KV/RangeStream": return !member.settings.isReadReplica
+        default: return true
+        }
+    }
+
+    /// The error with which this member refuses a unary call, or nil.
+    package func refusal(_ method: String, _ message: RawSpan) -> GRPCStatus? {
+        guard member.raft.isLearner else { return nil }
+        do throws(GRPCStatus) { return try serves(method, message) ? nil : EtcdError.notSupportedForLearner } catch { return error }
+    }
+
+    private func serves(_ method: String, _ message: RawSpan) throws(GRPCStatus) -> Bool {
+        let isReplica = member.settings.isReadReplica
+        switch method {
+        case "/etcdserverpb.Maintenance/Status": return true
+        case "/etcdserverpb.Auth/Authenticate": return isReplica
+        case "/etcdserverpb.KV/Range": return isReplica ? true : try decodeRequest(RangeRequest.self, message).serializable
+        case "/etcdserverpb.KV/Txn": return isReplica ? try isReadOnly(txn: message) : false
+        default: return false
+        }
+    }
+
+    /// Judges the same bytes that `KVService` executes: re-encoding a request with redundant fields may change its meaning.
+    private func isReadOnly(txn message: RawSpan) throws(GRPCStatus) -> Bool {
+        if let txn = try CheckedTxn(message, operationsMax: member.settings.maxTxnOperations) { return txn.facts.isReadOnly }
+        let plain = try decodeRequest(TxnRequest.self, message).encoded()
+        return try isReadOnly(txn: plain.rawSpan)
+    }
+}
