@@ -101,7 +101,7 @@ let package = Package(
             "RaftTransport", "Sources/Server/RaftTransport",
             [
                 "CLI", "Compatibility", "Formats", "HTTP1", "LMDB", "Linux", "MVCC", "Primitives", "Raft", "RaftWire", "StateMachine",
-                "TLS", "Telemetry", "Transport", "WAL",
+                "TLS", "Telemetry", "Transport", "WAL", "Zstandard",
             ]),
         module(
             "Replica", "Sources/Server/Replica",

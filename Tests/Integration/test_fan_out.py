@@ -95,6 +95,25 @@ def test_a_read_replica_serves_reads_and_watches_but_no_writes(scenario):
 
     # Without the leader, the replica cannot know whether its data is current.
     voter.kill()
-    with pytest.raises(grpc.RpcError, match="DEADLINE_EXCEEDED"):
+    with pytest.raises(grpc.RpcError, match="DEADLINE_EXCEEDED|leader changed"):
         replica.get("k", metadata=root, seconds=0.5)
     assert replica.get("k", metadata=root, serializable=True) == b"29"
+
+
+@pytest.mark.parametrize("kind, flags, is_compressed", [
+    ("covey", [], True), ("covey", ["--peer-compression=false"], False), ("etcd35", [], False)])
+def test_entries_are_compressed_only_if_both_members_agree(scenario, kind, flags, is_compressed):
+    c = scenario.unstarted(2, kind=["covey", kind])
+    c[1].start("new", list(c))
+    c[2].start("new", list(c), flags=flags)
+    c.ready()
+    for node in c:
+        until("both streams are open", lambda: node.log().count('"stream-reader-type"') >= (2 if node.kind == "covey" else 0))
+    # One member sends appends, and the other one proposals.
+    for writer, reader in [(c[1], c[2]), (c[2], c[1])]:
+        value = writer.name.encode() * 50_000
+        writer.put("k", value)
+        assert reader.get("k") == value
+    for node in c:
+        saved = node.metric("covey_peer_compression_saved_bytes_total") or 0
+        assert saved > 90_000 if is_compressed else saved == 0

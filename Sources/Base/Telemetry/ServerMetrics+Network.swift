@@ -7,6 +7,7 @@ package struct NetworkMetrics: Sendable {
     package let clientGrpcSentBytesTotal: Counter
     package let disconnectedPeersTotal: LabelledMetric<Counter>
     package let knownPeers: LabelledMetric<Gauge>
+    package let peerCompressionSavedBytesTotal: LabelledMetric<Counter>
     package let peerReceivedBytesTotal: LabelledMetric<Counter>
     package let peerReceivedFailuresTotal: LabelledMetric<Counter>
     package let peerRoundTripTimeSeconds: LabelledMetric<Histogram>
@@ -32,6 +33,8 @@ package struct NetworkMetrics: Sendable {
         disconnectedPeersTotal = registry.counters(
             "etcd_network_disconnected_peers_total", "Count of disconnected peers", ["Local", "Remote"])
         knownPeers = registry.gauges("etcd_network_known_peers", "Current count of known peers", ["Local", "Remote"])
+        peerCompressionSavedBytesTotal = registry.counters(
+            "covey_peer_compression_saved_bytes_total", "Bytes that compression removed from the Raft entries sent to peers", ["To"])
         peerReceivedBytesTotal = registry.counters(
             "etcd_network_peer_received_bytes_total", "Count of bytes received from peers", ["From"])
         peerReceivedFailuresTotal = registry.counters(

@@ -80,7 +80,8 @@ final class Peer {
     /// Returns false if the stream is closed and the message must use another channel.
     private func write(_ message: Message, _ writer: RaftStreamWriter) -> Bool {
         switch writer.send(message) {
-        case .sent(let bytes):
+        case .sent(let bytes, let saved):
+            if saved > 0 { counters?.savedBytes.increment(by: saved) }
             counters?.sentBytes.increment(by: bytes)
             return true
         case .full:
@@ -113,8 +114,9 @@ final class Peer {
 
     // MARK: Streams opened by the peer
 
-    func attach(_ kind: RaftStreamKind, _ call: ServerCall) {
-        let writer = RaftStreamWriter(kind, call, transport.server) { [weak self] in self?.detached($0) }
+    func attach(_ kind: RaftStreamKind, _ call: ServerCall, isCompressed: Bool) {
+        let compressor = isCompressed ? transport.compressor : nil
+        let writer = RaftStreamWriter(kind, call, transport.server, compressor) { [weak self] in self?.detached($0) }
         let old: RaftStreamWriter?
         switch kind {
         case .append: (old, appendWriter) = (appendWriter, writer)

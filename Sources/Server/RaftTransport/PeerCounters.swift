@@ -5,6 +5,7 @@ import Telemetry
 
 struct PeerCounters {
     let sentBytes: Counter
+    let savedBytes: Counter
     let receivedBytes: Counter
     let sentFailures: Counter
     let receivedFailures: Counter
@@ -24,6 +25,7 @@ struct PeerCounters {
     init(_ families: NetworkMetrics, local: MemberID, remote: MemberID) {
         let (local, remote) = ("\(local)", "\(remote)")
         sentBytes = families.peerSentBytesTotal(remote)
+        savedBytes = families.peerCompressionSavedBytesTotal(remote)
         receivedBytes = families.peerReceivedBytesTotal(remote)
         sentFailures = families.peerSentFailuresTotal(remote)
         receivedFailures = families.peerReceivedFailuresTotal(remote)

@@ -14,9 +14,14 @@ struct PeerHeaders {
         static let version = "X-Server-Version"
         static let minimum = "X-Min-Cluster-Version"
         static let urls = "X-Peerurls"
+        /// Covey only: the reader of a stream offers `entryEncoding`, and the writer repeats it if it will use it.
+        static let entryEncoding = "X-Covey-Entry-Encoding"
         /// Covey only: where each bucket is in the snapshot image that follows, encoded by `BoltBucketPageRange.text`.
         static let trees = "X-Covey-Image-Trees"
     }
+
+    /// The format of `EntryCompressor`.
+    static let entryEncoding = "zstd"
 
     /// The oldest version that may be in one cluster with this server. A member that sends no version is older than that.
     static let minimumVersion = ClusterVersion(3, 0)

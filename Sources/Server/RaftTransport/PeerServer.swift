@@ -130,8 +130,10 @@ extension PeerTransport {
             return refuse(404, "error sender not found")
         }
         guard request.header("x-raft-to") == "\(identity.member)" else { return refuse(412, "to field mismatch") }
-        server.startEndless(call, status: 200, headers: own)
-        peer.attach(kind, call)
+        let isCompressed = settings.compressesEntries && request.header("x-covey-entry-encoding") == PeerHeaders.entryEncoding
+        let encoding = isCompressed ? [(name: PeerHeaders.Name.entryEncoding, value: PeerHeaders.entryEncoding)] : []
+        server.startEndless(call, status: 200, headers: own + encoding)
+        peer.attach(kind, call, isCompressed: isCompressed)
     }
 
     // MARK: Other endpoints

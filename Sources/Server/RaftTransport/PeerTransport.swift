@@ -42,6 +42,8 @@ package final class PeerTransport {
         package var skipsAddressCheck = false
         /// The source address for connections to other members; nil lets the kernel choose.
         package var ownAddress: SocketAddress?
+        /// Whether large entries are compressed on the streams to and from members that support it.
+        package var compressesEntries = true
         package var metrics: NetworkMetrics?
 
         package init() {}
@@ -65,6 +67,8 @@ package final class PeerTransport {
 
     let headers: PeerHeaders
     let client: HTTP1Client
+    let compressor = EntryCompressor()
+    let decompressor = EntryDecompressor()
     weak var owner: (any PeerTransportDelegate)?
     private let tlsServer: TLSContext?
     private let resolver: DNSResolver
@@ -216,6 +220,7 @@ package final class PeerTransport {
             guard let peer = peers[message.to], owner?.isRemoved(message.to) == false else { continue }
             peer.send(message)
         }
+        compressor.endBatch()
     }
 
     /// Writes queued data now, before a sync that would delay it.

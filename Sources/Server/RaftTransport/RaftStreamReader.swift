@@ -25,6 +25,7 @@ final class RaftStreamReader: HTTP1ResponseHandler {
     private var timer: TimerID?
     private var isStopped = false
     private var status = 0
+    private var isCompressed = false
     private var text: Bytes = []
     private var appends: AppendStreamDecoder
     private var messages = MessageStreamDecoder()
@@ -61,6 +62,7 @@ final class RaftStreamReader: HTTP1ResponseHandler {
         messages = MessageStreamDecoder()
         var fields = peer.transport.headers.outgoing
         fields.append(PeerHeaders.Name.to, "\(peer.id)")
+        if peer.transport.settings.compressesEntries { fields.append(PeerHeaders.Name.entryEncoding, PeerHeaders.entryEncoding) }
         var request = HTTP1ClientRequest(
             "GET", "/raft/stream/\(kind.rawValue)/\(peer.transport.identity.member)", fields: fields)
         request.usesPool = false
@@ -95,6 +97,7 @@ final class RaftStreamReader: HTTP1ResponseHandler {
             call?.cancel()
             return broken("the peer's version does not support Raft streams: \(head.fields[PeerHeaders.Name.version] ?? "none")")
         }
+        isCompressed = peer.transport.settings.compressesEntries && head.fields[PeerHeaders.Name.entryEncoding] == PeerHeaders.entryEncoding
         isConnected = true
         log(.info, "established TCP streaming connection with remote peer")
         peer.readerChanged(self, problem: nil)
@@ -107,10 +110,12 @@ final class RaftStreamReader: HTTP1ResponseHandler {
         }
         peer.counters?.receivedBytes.increment(by: bytes.byteCount)
         do throws(PeerWireError) {
+            var failure: PeerWireError?
             switch kind {
-            case .append: try appends.feed(bytes) { deliver($0) }
-            case .message: try messages.feed(bytes, foreign: { logSkipped($0) }) { deliver($0) }
+            case .append: try appends.feed(bytes) { deliver($0, &failure) }
+            case .message: try messages.feed(bytes, foreign: { logSkipped($0) }) { deliver($0, &failure) }
             }
+            if let failure { throw failure }
         } catch {
             if isStopped { return }
             peer.counters?.receivedFailures.increment()
@@ -119,9 +124,14 @@ final class RaftStreamReader: HTTP1ResponseHandler {
         }
     }
 
-    /// The owner's reaction to a message may stop this reader; the remaining bytes are then dropped.
-    private func deliver(_ message: Message) {
-        if !isStopped { peer.transport.deliver(message) }
+    /// The owner's reaction to a message may stop this reader; the remaining bytes are then dropped, as after a failure.
+    private func deliver(_ message: Message, _ failure: inout PeerWireError?) {
+        guard !isStopped, failure == nil else { return }
+        var message = message
+        do throws(PeerWireError) {
+            if isCompressed { try peer.transport.decompressor.decompress(&message) }
+            peer.transport.deliver(message)
+        } catch { failure = error }
     }
 
     private func logSkipped(_ error: PeerWireError) {

@@ -19,20 +19,26 @@ final class RaftStreamWriter: CallCancellationObserver {
     let kind: RaftStreamKind
     let call: ServerCall
     private let server: HTTPServer
+    /// Nil unless the member has agreed to compression.
+    private let compressor: EntryCompressor?
     private var encoder = AppendStreamEncoder()
     private let closed: (RaftStreamWriter) -> Void
 
     /// `closed` is called when the member closes the stream, but not after `close`.
-    init(_ kind: RaftStreamKind, _ call: ServerCall, _ server: HTTPServer, closed: @escaping (RaftStreamWriter) -> Void) {
+    init(
+        _ kind: RaftStreamKind, _ call: ServerCall, _ server: HTTPServer, _ compressor: EntryCompressor?,
+        closed: @escaping (RaftStreamWriter) -> Void
+    ) {
         self.kind = kind
         self.call = call
         self.server = server
+        self.compressor = compressor
         self.closed = closed
         server.observe(call, self)
     }
 
     enum SendResult: Equatable {
-        case sent(bytes: Int)
+        case sent(bytes: Int, saved: Int)
         case full
         case gone
     }
@@ -40,7 +46,8 @@ final class RaftStreamWriter: CallCancellationObserver {
     func send(_ message: Message) -> SendResult {
         guard server.isOpen(call) else { return .gone }
         guard server.queuedBytes(call) < RaftStreamWriter.queueBytesMax else { return .full }
-        var bytes = 0
+        var (message, bytes) = (message, 0)
+        let saved = compressor?.compress(&message) ?? 0
         server.sendChunk(call) { output in
             let start = output.count
             switch kind {
@@ -49,7 +56,7 @@ final class RaftStreamWriter: CallCancellationObserver {
             }
             bytes = output.count - start
         }
-        return .sent(bytes: bytes)
+        return .sent(bytes: bytes, saved: saved)
     }
 
     /// Sends a keep-alive, because a peer that receives nothing for five seconds closes the stream.

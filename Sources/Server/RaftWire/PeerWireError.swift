@@ -15,6 +15,7 @@ package enum PeerWireError: Error, Equatable, CustomStringConvertible {
     case frameType(UInt8)
     /// A full message in a msgapp stream is not an append.
     case notAnAppend
+    case compressedEntry
     case tooLarge(UInt64, limit: Int)
 
     package var description: String {
@@ -26,6 +27,7 @@ package enum PeerWireError: Error, Equatable, CustomStringConvertible {
         case .snapshotMissing: "snapshot message without a snapshot"
         case .frameType(let type): "frame of unknown type \(type)"
         case .notAnAppend: "a message other than MsgApp on the MsgApp stream"
+        case .compressedEntry: "a compressed entry is damaged"
         case .tooLarge(let size, let limit): "announced size \(size) exceeds the limit of \(limit)"
         }
     }

@@ -130,7 +130,9 @@ private func everyKind(_ from: TestMember, _ to: TestMember) -> [Message] {
         b.transport.setPeer(a.id, urls: [relay.url])
         #expect(test.run { a.hasStreams(to: b) && b.hasStreams(to: a) })
         relay.isStalled = true
-        let data = Bytes(repeating: 1, count: 1 << 20)
+        // Incompressible, so that it takes its full size in the queue.
+        var random = SeededRandom(seed: 1)
+        let data = (0..<1 << 20).map { _ in UInt8(truncatingIfNeeded: random.next()) }
         var sent = 0
         while a.unreachables.isEmpty && sent < 200 {
             var append = message(.append, a, b)

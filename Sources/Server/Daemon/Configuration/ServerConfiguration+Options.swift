@@ -68,6 +68,7 @@ extension ServerConfiguration {
         initialClusterToken = values.text("initial-cluster-token")
         strictReconfigCheck = values.bool("strict-reconfig-check")
         isReadReplica = values.bool("read-replica")
+        compressesPeerEntries = values.bool("peer-compression")
         preVote = values.bool("pre-vote")
         guard let mode = AutoCompaction.Mode(rawValue: values.text("auto-compaction-mode")) else {
             let text = values.text("auto-compaction-mode")

@@ -106,6 +106,7 @@ package struct ServerConfiguration: Sendable {
     package var initialClusterToken: String
     package var strictReconfigCheck: Bool
     package var preVote: Bool
+    package var compressesPeerEntries: Bool
     package var isReadReplica: Bool
     package var autoCompaction: AutoCompaction
     package var discovery: Discovery

@@ -138,6 +138,8 @@ package enum ServerOptions {
             "strict-reconfig-check", .bool, default: "true", "Refuse membership changes that would lose the quorum.",
             group: "Clustering"),
         Option("read-replica", .bool, "While this member is a learner, serve watches, linearizable reads and logins.", group: "Clustering"),
+        Option(
+            "peer-compression", .bool, default: "true", "Compress large Raft entries between Covey members.", group: "Clustering"),
         Option("pre-vote", .bool, default: "true", "Run a Raft pre-vote phase before each election.", group: "Clustering"),
         Option(
             "auto-compaction-mode", default: "periodic", "'periodic' or 'revision'.", group: "Clustering",

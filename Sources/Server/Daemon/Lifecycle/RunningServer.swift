@@ -415,6 +415,7 @@ final class RunningServer {
         settings.electionTimeout = configuration.electionMilliseconds * 1_000_000
         settings.metrics = metricsCollector?.metrics.network
         settings.skipsAddressCheck = configuration.peerTLS.skipsClientSANVerification
+        settings.compressesEntries = configuration.compressesPeerEntries
         settings.ownAddress = dialAddress
         return settings
     }
