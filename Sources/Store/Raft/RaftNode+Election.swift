@@ -39,10 +39,30 @@ extension RaftNode {
 
     private mutating func requestVotes(_ kind: Message.Kind, term: Term, context: Bytes) {
         for peer in confState.members where peer != id && confState.isVoter(peer) {
-            let request = Message(
-                kind, to: peer, from: id, term: term, logTerm: log.lastTerm, index: log.lastIndex, context: context)
+            let request = addingCommit(
+                to: Message(kind, to: peer, from: id, term: term, logTerm: log.lastTerm, index: log.lastIndex, context: context))
             if kind == .vote { sendWhenDurable(request) } else { send(request) }
         }
+    }
+
+    /// Adds the index and the term of the last committed entry to a vote request or rejection, in fields that etcd ignores there.
+    private func addingCommit(to message: consuming Message) -> Message {
+        (message.commit, message.rejectHint) = (log.committed, log.term(at: log.committed) ?? 0)
+        return message
+    }
+
+    /// Learns from a vote request or rejection that a configuration change is committed. Otherwise nobody might be able to win: the member
+    /// with the longest log may not know that it was promoted, or a candidate may wait for the vote of a member that was removed.
+    private mutating func learnCommit(from message: Message) {
+        guard role != .leader, !hasDiverged, log.matches(index: message.commit, term: message.rejectHint),
+            log.containsConfChange(after: log.committed, through: message.commit)
+        else { return }
+        // Leaders before the sender's term may lack the entry, so this member enters that term. A pre-vote names the one after it.
+        let senderTerm = message.kind == .preVote && message.term > term ? message.term - 1 : term
+        guard senderTerm - term <= Self.termStepMax else { return }
+        // A campaign ends, because it counts the votes of the old configuration.
+        if role != .follower || senderTerm > term { becomeFollower(term: senderTerm, leader: .none) }
+        log.commit(to: message.commit)
     }
 
     /// Called when writes up to `ticket` are durable. Counts a candidate's vote for itself, if those writes include it.
@@ -53,6 +73,7 @@ extension RaftNode {
     }
 
     mutating func receiveVoteRequest(_ message: Message) {
+        learnCommit(from: message)
         let isPreVote = message.kind == .preVote
         let mayVote =
             vote == message.from || (vote == .none && leader == .none) || (isPreVote && message.term > term)
@@ -62,7 +83,7 @@ extension RaftNode {
             || settings.injectedBugs.contains(.votesForStaleLogs)
         let response: Message.Kind = isPreVote ? .preVoteResponse : .voteResponse
         guard mayVote && isUpToDate && fencedAfter == nil else {
-            return send(Message(response, to: message.from, from: id, term: term, reject: true))
+            return send(addingCommit(to: Message(response, to: message.from, from: id, term: term, reject: true)))
         }
         let grant = Message(response, to: message.from, from: id, term: message.term)
         if isPreVote { return send(grant) }
@@ -72,6 +93,7 @@ extension RaftNode {
     }
 
     mutating func receiveVote(_ message: Message) {
+        if message.reject { learnCommit(from: message) }
         switch (role, message.kind) {
         case (.preCandidate, .preVoteResponse):
             // A granted pre-vote carries the term that it is for. Ignore one that belongs to an earlier campaign.
