@@ -59,6 +59,7 @@ final class Peer {
         for writer in writers { writer?.close() }
         pipeline.stop()
         snapshot?.stop()
+        if snapshot != nil { transport.reportSnapshot(id, ok: false) }
         prober?.stop()
         activeSince = nil
         counters?.active.set(0)

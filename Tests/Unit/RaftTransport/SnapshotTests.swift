@@ -144,6 +144,14 @@ private func memory() -> Int {
         #expect(a.unreachables.isEmpty && b.unreachables.isEmpty)
     }
 
+    @Test func `a transfer fails when its receiver is removed`() throws {
+        let test = try TestLoop()
+        let (a, b) = try test.pair()
+        a.transport.sendSnapshot(snapshot(a, b), database: RandomDatabase(1 << 20))
+        a.transport.removePeer(b.id)
+        #expect(test.run { a.snapshotResults == [false] })
+    }
+
     @Test func `an empty database is transferred`() throws {
         let test = try TestLoop()
         let (a, b) = try test.pair()
