@@ -218,6 +218,19 @@ import Testing
         #expect(context.raft.firstIndex == 17)
     }
 
+    @Test func `a learner is not in sync while it lacks many entries, however long the log is`() {
+        var restart = RaftNode.InitialState()
+        (restart.snapshotIndex, restart.snapshotTerm, restart.confState) = (1_000_000, 1, Raft.ConfState(voters: [id], learners: [other]))
+        context = ReplicaContext(settings, loop, RaftNode(settings: .init(id: id), seed: 1, restart: restart), storage.state, storage.store)
+        context.raft.isApplyPaused = true
+        context.raft.campaign()
+        drive()
+        for (match, isInSync) in [(LogIndex(950_000), false), (995_000, true)] {
+            context.raft.step(Message(.appendResponse, to: id, from: other, term: context.raft.term, index: match))
+            #expect(leadership.isInSync(other) == isInSync)
+        }
+    }
+
     @Test func `connections take turns within a time slice`() {
         lead()
         let scheduler = WorkScheduler(context)

@@ -8,6 +8,9 @@ import StateMachine
 import Telemetry
 
 package final class Leadership: ReplicaPart {
+    /// How many committed entries a learner may lack when it is promoted.
+    private static let promotionLagMax: LogIndex = 10_000
+
     /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may expire or renew leases.
     package private(set) var isEstablished = false
     /// When the current leader became known.
@@ -61,12 +64,13 @@ package final class Leadership: ReplicaPart {
         return loop.now &- since >= 5_000_000_000 ? .steady : .recent
     }
 
-    /// Whether this member leads, and a learner has at least 90 % of its log, so that it may be promoted.
+    /// Whether this member leads, and a learner may be promoted. etcd only requires 90 % of the log's indexes, which in an old cluster
+    /// admits a learner that is hours behind.
     package func isInSync(_ learner: MemberID) -> Bool {
         let status = raft.peerStatus
         guard let own = status.first(where: { $0.id == identity.member }), let other = status.first(where: { $0.id == learner })
         else { return false }
-        return Double(other.match) >= Double(own.match) * 0.9
+        return Double(other.match) >= Double(own.match) * 0.9 && other.match + Self.promotionLagMax >= raft.commitIndex
     }
 
     /// The member that could lead instead of `leader`: this one, or else the voter that has been connected longest.
