@@ -14,6 +14,8 @@ package struct NetworkMetrics: Sendable {
     package let peerSentBytesTotal: LabelledMetric<Counter>
     package let peerSentFailuresTotal: LabelledMetric<Counter>
     package let serverStreamFailuresTotal: LabelledMetric<Counter>
+    package let snapshotReceiveBytes: Gauge
+    package let snapshotReceiveExpectedBytes: Gauge
     package let snapshotReceiveFailures: LabelledMetric<Counter>
     package let snapshotReceiveInflightsTotal: LabelledMetric<Gauge>
     package let snapshotReceiveSuccess: LabelledMetric<Counter>
@@ -49,6 +51,9 @@ package struct NetworkMetrics: Sendable {
         serverStreamFailuresTotal = registry.counters(
             "etcd_network_server_stream_failures_total", "Count of stream failures from the local server",
             ["Type", "API"])
+        snapshotReceiveBytes = registry.gauge("covey_snapshot_receive_bytes", "Bytes written so far of the snapshot that is being received")
+        snapshotReceiveExpectedBytes = registry.gauge(
+            "covey_snapshot_receive_expected_bytes", "Size of the snapshot that is being received; 0 if there is none, or etcd sends it")
         snapshotReceiveFailures = registry.counters(
             "etcd_network_snapshot_receive_failures", "Count of snapshot receive failures", ["From"])
         snapshotReceiveInflightsTotal = registry.gauges(

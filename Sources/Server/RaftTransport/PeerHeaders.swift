@@ -18,6 +18,8 @@ struct PeerHeaders {
         static let entryEncoding = "X-Covey-Entry-Encoding"
         /// Covey only: where each bucket is in the snapshot image that follows, encoded by `BoltBucketPageRange.text`.
         static let trees = "X-Covey-Image-Trees"
+        /// Covey only: the size of that image, for progress reports.
+        static let imageBytes = "X-Covey-Image-Bytes"
     }
 
     /// The format of `EntryCompressor`.

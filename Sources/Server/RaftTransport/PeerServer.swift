@@ -107,7 +107,8 @@ extension PeerTransport {
         } else {
             sink = SnapshotFileSink("\(settings.snapshotDirectory)/tmp\(Clock.wall())-\(snapshotsSeen)", checks: settings.checksDatabases)
         }
-        let receiver = SnapshotReceiver(self, call, sink)
+        let expectedBytes = request.header("x-covey-image-bytes").flatMap { UInt64($0) }
+        let receiver = SnapshotReceiver(self, call, sink, expectedBytes: expectedBytes)
         snapshotsUnderWay[ObjectIdentifier(receiver)] = receiver
         return receiver
     }

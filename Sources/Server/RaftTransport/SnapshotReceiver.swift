@@ -17,6 +17,7 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     /// Backpressure limits for bytes queued for the disk: reading pauses above `aheadMax`, and resumes below `aheadLow`.
     static let aheadMax = 8 << 20
     static let aheadLow = 2 << 20
+    private static let progressInterval: UInt64 = 10_000_000_000
 
     /// Unowned: the transport holds the receiver and its connection, and results from the disk are dropped once it has stopped.
     private unowned let transport: PeerTransport
@@ -26,6 +27,8 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     private var message: Message?
     private var counters: PeerCounters.SnapshotCounters?
     private let startedAt: UInt64
+    private let expectedBytes: UInt64?
+    private var writtenBytes = 0
     private var ahead = 0
     private var isPaused = false
     private var isOver = false
@@ -34,7 +37,8 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     private var chunk: Bytes = []
     private static let chunkBytes = 256 << 10
 
-    init(_ transport: PeerTransport, _ call: ServerCall, _ sink: any SnapshotSink) {
+    init(_ transport: PeerTransport, _ call: ServerCall, _ sink: any SnapshotSink, expectedBytes: UInt64?) {
+        self.expectedBytes = expectedBytes
         self.transport = transport
         self.call = call
         self.sink = sink
@@ -90,6 +94,22 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
         transport.report(
             .info, "receiving database snapshot",
             [("remote-snapshot-sender-id", "\(message.from)"), ("snapshot-index", "\(message.snapshot?.metadata.index ?? 0)")])
+        logProgressPeriodically(from: message.from)
+    }
+
+    private func logProgressPeriodically(from sender: MemberID) {
+        transport.loop.schedule(after: Self.progressInterval) { [weak self, weak transport] in
+            guard let self, let transport, !isOver else { return }
+            let total = expectedBytes.map { [("total-bytes", "\($0)")] } ?? []
+            transport.report(
+                .info, "snapshot transfer in progress", [("remote-snapshot-sender-id", "\(sender)"), ("bytes", "\(writtenBytes)")] + total)
+            logProgressPeriodically(from: sender)
+        }
+    }
+
+    private func updateGauges() {
+        transport.settings.metrics?.snapshotReceiveBytes.set(isOver ? 0 : writtenBytes)
+        transport.settings.metrics?.snapshotReceiveExpectedBytes.set(isOver ? 0 : expectedBytes ?? 0)
     }
 
     // MARK: To the disk
@@ -107,6 +127,8 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
         transport.largestSnapshotAhead = max(transport.largestSnapshotAhead, ahead)
         onDisk({ sink throws(PeerFailure) in try sink.write(bytes) }) { [self] problem in
             ahead -= bytes.count
+            writtenBytes += bytes.count
+            updateGauges()
             if let problem { return refuse(500, "failed to save KV snapshot (\(problem))") }
             if isPaused && ahead < SnapshotReceiver.aheadLow {
                 isPaused = false
@@ -175,6 +197,7 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     private func end() {
         invariant(!isOver, "a snapshot transfer ends once")
         isOver = true
+        updateGauges()
         counters?.underWay.add(-1)
         transport.snapshotEnded(self)
     }

@@ -49,6 +49,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
         var fields = peer.transport.headers.outgoing
         fields.append("Content-Type", "application/octet-stream")
         if let trees = database?.trees { fields.append(PeerHeaders.Name.trees, BoltBucketPageRange.text(trees)) }
+        fields.append(PeerHeaders.Name.imageBytes, "\(remainingBytes)")
         var request = HTTP1ClientRequest("POST", "/raft/snapshot", fields: fields, body: .source(self))
         request.usesPool = false
         request.inactivityTimeout = SnapshotSender.responseTimeout

@@ -58,7 +58,7 @@ package final class Replica: ReplicaPart {
         views = IOThreadReadViews(context, reads, applier)
         installer = SnapshotInstaller(context, storage.loader, applier, storeWriter, truncator, transfers)
         watermarks = AckWatermarkStore(context, disk, fencedAfter: storage.fencedAfter, peers: storage.peerWatermarks)
-        peers = Peers(context, proposals, leadership, watermarks, SnapshotSource(context, storeWriter, truncator, transfers), installer)
+        peers = Peers(context, proposals, leadership, watermarks, SnapshotSource(context, storeWriter, truncator), installer)
         super.init(context)
         observe { [unowned self] in handle($0) }
         loop.atEndOfIteration { [unowned self, lifetime = context.lifetime] in if !lifetime.isOver { runIteration() } }

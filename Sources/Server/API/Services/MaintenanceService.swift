@@ -14,6 +14,8 @@ import Transport
 package final class MaintenanceService {
     private let member: Replica
     private let scans: Worker
+    /// Separate from `scans`, because preparing an image reads the whole store, which may take minutes.
+    private let snapshots = Worker(name: "snapshots")
     private var hashCount = 0
     private static let hashesMax = 1_000
 
@@ -76,7 +78,7 @@ package final class MaintenanceService {
             try downgrade(request, reply)
         }
         methods.add(stream: "/etcdserverpb.Maintenance/Snapshot") { [unowned self] caller, outlet in
-            SnapshotStream(member, scans, caller, outlet)
+            SnapshotStream(member, snapshots, caller, outlet)
         }
     }
 

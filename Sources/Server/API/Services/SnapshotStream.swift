@@ -42,7 +42,11 @@ final class SnapshotStream: StreamHandler {
                 self?.startedAt = Linux.Clock.monotonic()
                 self?.readMore()
             }
-        } catch { end(error) }
+        } catch { return end(error) }
+        member.reportPeriodically("snapshot for a client in progress") { [weak self] in
+            guard let self, !isOver else { return nil }
+            return image.map { [("bytes", "\(self.sent)"), ("total-bytes", "\($0.byteCount)")] } ?? [("stage", "preparing")]
+        }
     }
 
     private func readMore() {

@@ -106,6 +106,19 @@ package class ReplicaPart {
         loop.schedule(after: delay) { [lifetime = context.lifetime] in if !lifetime.isOver { body() } }
     }
 
+    /// Logs `message` every ten seconds, until `fields` returns nil.
+    package final func reportPeriodically(_ message: String, _ fields: @escaping () -> LogFieldList?) {
+        let began = loop.now
+        func schedule(_ part: ReplicaPart) {
+            part.after(10_000_000_000) { [unowned part] in
+                guard let current = fields() else { return }
+                part.report(message, current + [("elapsed", "\((part.loop.now - began) / 1_000_000_000)s")])
+                schedule(part)
+            }
+        }
+        schedule(self)
+    }
+
     /// Stops the replica because it must not acknowledge anything any more. `needsOperator`: a restart does not help.
     package final func halt(_ reason: String, needsOperator: Bool = false) {
         guard !isStopped else { return }

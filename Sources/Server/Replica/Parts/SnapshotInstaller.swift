@@ -77,6 +77,9 @@ final class SnapshotInstaller: ReplicaPart {
                 stage = .idle
             }
         }
+        reportPeriodically("still loading the received snapshot") { [unowned self] in
+            raft.installing == index ? [("snapshot-index", "\(index)")] : nil
+        }
         writer.suspend()
         store.cancelDefragmentation()
         writer.afterCommit { [unowned self] in

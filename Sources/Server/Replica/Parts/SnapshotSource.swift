@@ -2,6 +2,7 @@
 //
 //     POST /covey/revisions   "FROM TO" in hexadecimal   -> the records between them, as a list
 //     POST /covey/store       "MEMBER INDEX"             -> 202, and the whole store follows as a snapshot of at least that entry
+//     POST /covey/store       "MEMBER pending"           -> 202 while that store is being prepared or sent
 
 import GRPC
 import Linux
@@ -19,11 +20,12 @@ final class SnapshotSource: ReplicaPart {
 
     private let writer: StoreWriter
     private let truncator: LogTruncator
-    private let worker: Worker
+    /// Not shared, because preparing an image reads the whole store, which may take minutes.
+    private let worker = Worker(name: "snapshot-plan")
     private var startTimes: [MemberID: UInt64] = [:]
 
-    init(_ context: ReplicaContext, _ writer: StoreWriter, _ truncator: LogTruncator, _ worker: Worker) {
-        (self.writer, self.truncator, self.worker) = (writer, truncator, worker)
+    init(_ context: ReplicaContext, _ writer: StoreWriter, _ truncator: LogTruncator) {
+        (self.writer, self.truncator) = (writer, truncator)
         super.init(context)
     }
 
@@ -32,9 +34,13 @@ final class SnapshotSource: ReplicaPart {
         truncator.transferBegan()
         startTimes[message.to] = loop.now
         report("sending database snapshot", [("remote-peer-id", "\(message.to)")])
-        writer.afterCommit { [unowned self] in
-            worker.run(loop, { [store] in Result { try Self.read(store) } }, whileRunning { [unowned self] in send($0, message) })
+        var isPrepared = false
+        reportPeriodically("still reading the store to prepare a snapshot") { isPrepared ? nil : [("remote-peer-id", "\(message.to)")] }
+        let done = whileRunning { [unowned self] (result: Result<(any StoreImage, Snapshot), any Error>) in
+            isPrepared = true
+            send(result, message)
         }
+        writer.afterCommit { [unowned self] in worker.run(loop, { [store] in Result { try Self.read(store) } }, done) }
     }
 
     /// An image of the store and its description, both from one transaction.
@@ -79,6 +85,10 @@ final class SnapshotSource: ReplicaPart {
 
     func serveStore(_ body: Bytes) -> PeerEndpointResponse {
         let words = String(decoding: body, as: UTF8.self).split(separator: " ")
+        let accepted = PeerEndpointResponse(202, contentType: "text/plain", body: [])
+        if words.count == 2, words[1] == "pending", let id = MemberID(hexadecimal: String(words[0])) {
+            return startTimes[id] == nil ? .error(409, "no store is being sent to this member") : accepted
+        }
         guard words.count == 2, let id = MemberID(hexadecimal: String(words[0])), let index = LogIndex(words[1]) else {
             return .error(400, "expected a member ID and an index")
         }
@@ -89,7 +99,7 @@ final class SnapshotSource: ReplicaPart {
         message.context = Self.repairMarker
         message.snapshot = Snapshot(metadata: SnapshotMetadata(index: index, term: 0, confState: raft.confState))
         send(message)
-        return PeerEndpointResponse(202, contentType: "text/plain", body: [])
+        return accepted
     }
 }
 

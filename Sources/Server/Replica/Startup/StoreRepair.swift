@@ -175,9 +175,13 @@ package final class StoreRepair: NotReadyPeerHandler {
     private func requestStoreFromNextPeer() {
         guard !isOver else { return }
         guard peerIndex < others.count else { return retryOrGiveUp() }
-        let other = others[peerIndex]
         peerIndex += 1
-        transport?.fetch(request(other, "/covey/store", "\(identity.member) \(snapshotIndex)")) { [self] result in
+        askForStore("\(snapshotIndex)")
+    }
+
+    private func askForStore(_ argument: String) {
+        let other = others[peerIndex - 1]
+        transport?.fetch(request(other, "/covey/store", "\(identity.member) \(argument)")) { [self] result in
             guard !isOver else { return }
             if case .success(let response) = result, response.status == 202 { return wait(from: loop.now) }
             note(other, result)
@@ -185,7 +189,7 @@ package final class StoreRepair: NotReadyPeerHandler {
         }
     }
 
-    /// Waits for the peer to send its store. The timeout does not apply while a transfer is in progress.
+    /// Waits for the peer to send its store. While nothing arrives, the peer must confirm regularly that it is still preparing it.
     private func wait(from began: UInt64) {
         loop.schedule(after: settings.repairRetryInterval / 4) { [weak self] in
             guard let self, !isOver else { return }
@@ -193,7 +197,7 @@ package final class StoreRepair: NotReadyPeerHandler {
             let isComing = transport?.isReceivingSnapshot == true
             guard isComing || loop.now &- began < 5 * settings.repairRetryInterval else {
                 isIncomplete = true
-                return requestStoreFromNextPeer()
+                return askForStore("pending")
             }
             wait(from: isComing ? loop.now : began)
         }
