@@ -55,7 +55,7 @@ final class SimulatedCluster {
     struct Summary {
         enum Kind: Int, CaseIterable {
             case events, operations, entries, leaderships, pausesInsideEntries, rangeReads, installedSnapshots, repairs, defragmentations,
-                tornWrites
+                tornWrites, catchUpReads
         }
 
         private(set) var counts = Kind.allCases.map { _ in 0 }
@@ -116,6 +116,7 @@ final class SimulatedCluster {
         }
         settings.watchOverflowBytes = Int(id.rawValue % 3) * 2_000
         settings.isReadReplica = true
+        settings.largeStoreBytes = plan.largeStoreBytes
         settings.plantedDefect = breakage?.inReplica
         settings.raft.preVote = plan.mixedPreVote ? random.chance(1, in: 2) : plan.preVote
         (settings.raft.appendBytesMax, settings.raft.applyBytesMax) = (plan.appendBytesMax, plan.applyBytesMax)

@@ -230,6 +230,24 @@ final class SimulatedLog: ReplicaLog {
     }
 
     func releaseSegments(upTo index: LogIndex) { if storage.process.isAlive { storage.host.disk.releasedThrough = index } }
+
+    /// The disk has room for a limited number of entries, so that some followers fall too far behind.
+    func firstIndex(holding bytes: Int) -> LogIndex { LogIndex(max(0, storage.host.disk.durable.terms.count - min(200, bytes / 100))) }
+
+    func prepare(_ scan: WALEntryScan) -> @Sendable () throws -> WALEntryScan {
+        if storage.process.isAlive, scan.after < storage.host.disk.releasedThrough {
+            storage.world.fail("\(storage.host.id) reads entries that it has released")
+        }
+        return { [storage] in
+            let (world, disk) = (storage.world, storage.host.disk)
+            if scan.after < disk.releasedThrough || world.isFaulty && world.random.chance(1, in: 100) { throw SimulatedDiskError() }
+            var scan = scan
+            do { try scan.scan(segment: 0, file: "wal", count: disk.wal.count) { Bytes(disk.wal[$0]) } } catch { world.fail("\(error)") }
+            if !scan.isComplete { world.fail("the WAL of \(storage.host.id) lacks entries after \(scan.after)") }
+            world.summary.count(.catchUpReads)
+            return scan
+        }
+    }
 }
 
 /// Commits batches after a delay, independently of the WAL. It has no pages, so a defragmentation only takes time.

@@ -37,6 +37,7 @@ struct SimulationPlan {
     var workerDelayMax: Microseconds
     var snapshotEvery: Int
     var catchUpEntries: Int
+    var largeStoreBytes: Int
     var iterationDelayMax: Microseconds
 
     // Faults in play.
@@ -106,5 +107,6 @@ struct SimulationPlan {
         usesAuth = random.chance(1, in: 3)
         stalls = random.chance(1, in: 2)
         triggers = random.chance(1, in: 2)
+        largeStoreBytes = pick([0, 3_000, .max, .max])
     }
 }

@@ -31,6 +31,7 @@ package final class Replica: ReplicaPart {
 
     private let disk: any ReplicaDisk
     private let truncator: LogTruncator
+    private let catchUp: CatchUpReader
     private let installer: SnapshotInstaller
     private let watermarks: AckWatermarkStore
     private let slowLog: SlowRequestLog
@@ -47,6 +48,7 @@ package final class Replica: ReplicaPart {
         wal = WALWriter(context, storage.log, syncs: storage.syncs)
         slowLog = SlowRequestLog(context, wal)
         truncator = LogTruncator(context, wal, disk, transfers, restart: storage.restart)
+        catchUp = CatchUpReader(context, storage.log)
         storeWriter = StoreWriter(context, truncator, commits: storage.loader.commits)
         maintenance = StoreMaintenance(context, storeWriter, scheduler)
         leadership = Leadership(context)
@@ -186,6 +188,7 @@ package final class Replica: ReplicaPart {
         wal.write(ready.entries, ready.hardState)
         // A leader sends before it syncs, so that its disk works in parallel with its followers'. Raft withholds what must wait.
         if !ready.messages.isEmpty { peers.send(ready.messages) }
+        for read in ready.compactedReads { catchUp.start(read) }
         if let ticket = ready.ticket { sync(ticket) }
         if isStopped { return }
         for response in ready.readStates { reads.confirm(response) }
@@ -214,6 +217,7 @@ package final class Replica: ReplicaPart {
         reads.expire()
         peers.releaseRemovals()
         truncator.compactLegacyEntries(stored: storeWriter.storedIndex)
+        truncator.releaseSegments()
         leases.tick()
         after(settings.heartbeat) { [unowned self] in tick() }
     }

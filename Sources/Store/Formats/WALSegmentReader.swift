@@ -93,6 +93,9 @@ package struct WALSegmentReader: Sendable {
         window = bytes
     }
 
+    /// Continues at a record that an earlier reader has seen. `checksum` is the one that it had before that record.
+    mutating func seek(to offset: Int, checksum: UInt32?) { (validEnd, self.checksum) = (offset, checksum) }
+
     /// Provides the bytes requested in `wanted`. They replace the previously buffered bytes.
     package mutating func supply(_ bytes: Bytes) {
         guard let wanted, bytes.count == wanted.count else { unreachable("\(bytes.count) bytes for a window of \(wanted as Any)") }

@@ -1,6 +1,6 @@
 // What a leader knows about one member's log, and how fast it may send.
 //
-//            accepted append                       entries are compacted
+//            accepted append                       entries are forgotten
 //     probe ------------------> replicate      any ----------------------> snapshot
 //       ^   <------------------     |                                        |
 //       |    reject, unreachable                                             |
@@ -35,7 +35,9 @@ struct Progress {
     private(set) var sentCommit: LogIndex = 0
     /// While probing: an append was sent, and the leader waits for its response or for a heartbeat response.
     private(set) var isWaiting = false
-    private var window: InflightWindow
+    /// Whether the driver is reading compacted entries for this member.
+    var awaitsRead = false
+    private(set) var window: InflightWindow
 
     init(id: MemberID, next: LogIndex, windowMessagesMax: Int, windowBytesMax: Int) {
         self.id = id

@@ -21,6 +21,7 @@ package struct RaftLog {
     /// The index of the last compacted entry, just before the first entry in memory.
     private(set) var snapshotIndex: LogIndex
     private(set) var snapshotTerm: Term
+    var compacted: CompactedLog
 
     package private(set) var committed: LogIndex
     package private(set) var applied: LogIndex
@@ -36,6 +37,7 @@ package struct RaftLog {
         storage = entries
         self.snapshotIndex = snapshotIndex
         self.snapshotTerm = snapshotTerm
+        compacted = CompactedLog(after: snapshotIndex, term: snapshotTerm)
         let last = snapshotIndex + LogIndex(entries.count)
         var expected = snapshotIndex
         var term = snapshotTerm
@@ -174,6 +176,7 @@ package struct RaftLog {
         head = 0
         snapshotIndex = index
         snapshotTerm = term
+        compacted = CompactedLog(after: index, term: term)
         stable = min(stable, committed)
         committed = index
         written = index
@@ -189,6 +192,7 @@ package struct RaftLog {
         for position in head..<end {
             heldBytes -= storage[position].weight
             storage[position].data = nil
+            compacted.append(term: storage[position].term)
         }
         head = end
         // Shift the array only once at least half of it is compacted, so that the amortized cost per entry is constant.

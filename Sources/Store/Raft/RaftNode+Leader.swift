@@ -60,7 +60,7 @@ extension RaftNode {
         let hasEntries = peer.next <= log.lastIndex
         guard !peer.isPaused, hasEntries || peer.needsProbe || peer.sentCommit < log.committed else { return false }
         guard let previousTerm = log.term(at: peer.next - 1) else {
-            sendSnapshot(slot)
+            if peer.next > log.compacted.start { requestRead(slot) } else { sendSnapshot(slot) }
             return false
         }
         if shared?.from != peer.next {
@@ -77,7 +77,43 @@ extension RaftNode {
         return true
     }
 
-    /// Sends a snapshot, because the entries were compacted. An inactive member gets none, because snapshots are expensive.
+    /// Asks the driver for the next compacted entries. Less is in flight than usual, because a follower that cannot apply them fast enough
+    /// drops what arrives. Each heartbeat response still allows one append, since all others may have been lost.
+    private mutating func requestRead(_ slot: Int) {
+        let (appendsPerRead, appendsInFlightMax) = (4, 16)
+        let peer = peers[slot]
+        let hasRoom = peer.window.count < appendsInFlightMax
+        guard !peer.awaitsRead, hasRoom || peer.needsProbe else { return }
+        peers[slot].awaitsRead = true
+        let bytesMax = settings.appendBytesMax * (hasRoom && peer.state == .replicate ? appendsPerRead : 1)
+        compactedReads.append(CompactedRead(follower: peer.id, after: peer.next - 1, bytesMax: bytesMax, log: log.compacted))
+    }
+
+    /// Sends the entries that the driver has read, if the follower still needs them. They are committed, so they are valid in any term.
+    /// `previous`: the entry before them, if the driver has it. After a failure, the driver passes none and calls `forgetCompacted`.
+    package mutating func completeRead(_ read: CompactedRead, previous: Entry?, entries: [Entry]) {
+        guard let slot = slot(of: read.follower) else { return }
+        peers[slot].awaitsRead = false
+        guard role == .leader else { return }
+        appendsDue = true
+        var (previous, rest) = (previous, entries[...])
+        while let first = rest.first, first.index == peers[slot].next, !peers[slot].isPaused {
+            guard let previousTerm = read.log.term(at: first.index - 1) else { unreachable("entry \(first.index) was not requested") }
+            var (batch, bytes) = ([Entry](), 0)
+            while bytes < settings.appendBytesMax, let entry = rest.popFirst() {
+                batch.append(entry)
+                bytes += entry.weight
+            }
+            send(
+                Message(
+                    .append, to: read.follower, from: id, term: term, logTerm: previousTerm, index: first.index - 1, entries: batch,
+                    commit: log.committed, context: peers[slot].needsChecksum ? Self.checksum(of: previous) ?? [] : []))
+            peers[slot].sentAppend(count: batch.count, bytes: bytes, commit: log.committed)
+            previous = batch.last
+        }
+    }
+
+    /// Sends a snapshot, because the entries are gone. An inactive member gets none, because snapshots are expensive.
     private mutating func sendSnapshot(_ slot: Int) {
         guard peers[slot].isRecentlyActive else { return }
         let term = log.term(at: log.applied)
@@ -107,8 +143,11 @@ extension RaftNode {
         if message.reject {
             // If the rejection includes a term, skip back over the leader's entries with later terms, which cannot match. Without a term
             // (etcd 3.4), the hint is just the follower's last index.
-            let hint = message.rejectHint
-            let retry = message.logTerm > 0 ? log.lastIndex(notAfter: hint, termAtMost: message.logTerm) : hint
+            var retry = message.rejectHint
+            if message.logTerm > 0 {
+                retry = log.lastIndex(notAfter: retry, termAtMost: message.logTerm)
+                retry = log.compacted.lastIndex(notAfter: retry, termAtMost: message.logTerm)
+            }
             if peers[slot].rejected(message.index, retry: retry) { appendsDue = true }
             return
         }

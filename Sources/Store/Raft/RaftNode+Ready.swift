@@ -28,6 +28,7 @@ extension RaftNode {
         }
         swap(&ready.messages, &outbox)
         swap(&ready.readStates, &readStates)
+        swap(&ready.compactedReads, &compactedReads)
         return ready
     }
 
@@ -126,7 +127,14 @@ extension RaftNode {
     }
 
     /// Drops entries from memory, because there is a snapshot of the state machine at `index` or later.
-    package mutating func compact(to index: LogIndex) {
+    /// `keepingOnDisk`: the driver can still read them for followers.
+    package mutating func compact(to index: LogIndex, keepingOnDisk: Bool = false) {
         log.compact(to: index)
+        if !keepingOnDisk { forgetCompacted(through: index) }
+    }
+
+    /// Called when the driver can no longer read the entries up to `index` from its disk.
+    package mutating func forgetCompacted(through index: LogIndex) {
+        log.compacted.forget(through: index)
     }
 }

@@ -66,8 +66,10 @@ extension RaftNode {
 
     /// The CRC-32C of the entry's data; nil if the entry is not in memory or is a bootstrap entry. A leader puts the previous entry's
     /// checksum in the context of its first appends to a follower, to detect diverged logs. etcd ignores it.
-    func checksum(at index: LogIndex) -> Bytes? {
-        guard let entry = entry(at: index), entry.isReplicated else { return nil }
+    func checksum(at index: LogIndex) -> Bytes? { Self.checksum(of: entry(at: index)) }
+
+    static func checksum(of entry: Entry?) -> Bytes? {
+        guard let entry, entry.isReplicated else { return nil }
         let data = entry.data ?? []
         var checksum = CRC32C()
         checksum.update(data.rawSpan)

@@ -27,9 +27,10 @@
 //    state machine is behind, set `isApplyPaused`.
 // 4. A `snapshot` in `ready` replaces the state machine: write it, install it, `persisted`, then `applied(to: its index)`.
 // 5. `messages` may hold kind `.snapshot`: its metadata names the oldest useful index. The driver sends a snapshot at that
-//    index or later, and reports the result with `reportSnapshot`. It must not compact beyond it in the meantime.
+//    index or later, and reports the result with `reportSnapshot`. It should keep the later entries in the meantime.
 //    Messages that cannot be delivered may be dropped; `reportUnreachable` makes the node probe that member again.
 // 6. `compact(to:)` after the driver has made a snapshot of its own. Start again with `init(settings:seed:restart)`.
+//    A driver that keeps compacted entries on its disk serves `compactedReads`, until it calls `forgetCompacted`.
 //
 // A single member: propose, ready (entries, ticket), sync, persisted, ready (committed): one loop iteration, no message.
 //
@@ -120,6 +121,7 @@ package struct RaftNode: ~Copyable {
     var withheldNew: [Message] = []
     var withheld: [(ticket: WriteTicket, message: Message)] = []
     var readStates: [ReadState] = []
+    var compactedReads: [CompactedRead] = []
     var lastHardState: HardState
     var lastSoftState = SoftState()
     /// A snapshot that the next `ready` will return.

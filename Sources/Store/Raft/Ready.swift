@@ -24,6 +24,7 @@ package struct Ready {
     /// Messages that can be sent at once. Those that depend on a sync follow later.
     package var messages: [Message] = []
     package var readStates: [ReadState] = []
+    package var compactedReads: [CompactedRead] = []
 
     package init() {}
 

@@ -52,6 +52,14 @@ import Primitives
         unsafe memory.copyMemory(from: UnsafeRawBufferPointer(rebasing: memory[range]))
     }
 
+    /// Fills the buffer from a file, as far as that reaches. Returns 0 or the error number.
+    mutating func read(from descriptor: Int32, at offset: Int) -> Int32 {
+        while unsafe pread(descriptor, memory.baseAddress, memory.count, offset) < 0 {
+            if errno != EINTR { return errno }
+        }
+        return 0
+    }
+
     func withBytes<R>(_ range: Range<Int>, _ body: (UnsafeRawBufferPointer) -> R) -> R {
         check(range)
         return unsafe body(UnsafeRawBufferPointer(rebasing: memory[range]))

@@ -312,6 +312,30 @@ package final class DiskLog {
 
     package var segmentCount: Int { segments.count }
 
+    /// The index up to which the log must be released so that it takes about `bytes`, and no more than it leaves free on its disk.
+    package func firstIndex(holding bytes: Int) -> LogIndex {
+        var count = bytes / options.segmentBytes + 1
+        if let free = DiskSpace.freeBytes(directory) {
+            count = min(count, (Int(clamping: free) / options.segmentBytes + segments.count) / 2)
+        }
+        return count < segments.count ? segments[segments.count - max(1, count)].firstIndex : 0
+    }
+
+    /// Returns a function that performs a scan for durable entries. It blocks, and any thread may call it while the log is written.
+    package func prepare(_ scan: WALEntryScan) -> @Sendable () throws -> WALEntryScan {
+        let names = segments[(segments.lastIndex { $0.firstIndex <= scan.after } ?? 0)...]
+        return { [directory, options] in
+            var scan = scan
+            for name in names where !scan.isComplete {
+                var file = try DiskFile(opening: directory + "/" + name.description, O_RDONLY)
+                // A cached read that races with a direct write could leave outdated pages, which the next start would replay.
+                if options.bypassesCache { file.bypassCache() }
+                try scan.scan(segment: name.sequence, file: file.path, count: file.size()) { try file.readBlocks($0) }
+            }
+            return scan
+        }
+    }
+
     /// A write buffer is reused after a sync only if its capacity is at most this.
     private static let keptBufferBytes = 4 << 20
 

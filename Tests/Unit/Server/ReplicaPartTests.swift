@@ -26,12 +26,15 @@ import Testing
         let (directory, isBacklogged, isSyncing) = ("", false, false)
         var writtenBytes = 0
         var calls: [String] = []
+        var oldestAffordable: LogIndex = 0
         func append(term: Term, index: LogIndex, kind: UInt64, data: Bytes?) {}
         func append(_ snapshot: WALSnapshotRecord) { calls.append("snapshot \(snapshot.index)") }
         func set(_ state: WALHardState) {}
         func sync() { calls.append("sync") }
         func syncInBackground(ticket: UInt64) {}
         func releaseSegments(upTo index: LogIndex) { calls.append("release \(index)") }
+        func firstIndex(holding bytes: Int) -> LogIndex { oldestAffordable }
+        func prepare(_ scan: WALEntryScan) -> @Sendable () throws -> WALEntryScan { { scan } }
     }
 
     private let (clock, log, other) = (ManualClock(), RecordingLog(), MemberID(2))
@@ -204,16 +207,30 @@ import Testing
         #expect(log.calls == ["snapshot 11", "sync", "snapshot 12", "sync", "release 11"])
     }
 
-    @Test func `large entries are dropped from memory although there are few, but not during a transfer`() {
+    @Test func `the WAL of a large store is kept for a lagging member, as far as there is room`() {
+        (settings.snapshotCount, settings.largeStoreBytes) = (5, 0)
+        lead(learners: [other])
+        for _ in 0..<3 {
+            commit(10)
+            #expect(truncator.captureIfDue())
+            truncator.stored(through: context.state.appliedIndex)
+            advance(1)
+        }
+        #expect(log.calls.last == "sync")
+        for (match, affordable, released) in [(5, 0, 5), (5, 12, 12), (15, 12, 15), (31, 30, 21)] as [(LogIndex, LogIndex, LogIndex)] {
+            context.raft.step(Message(.appendResponse, to: id, from: other, term: context.raft.term, index: match))
+            log.oldestAffordable = affordable
+            truncator.releaseSegments()
+            #expect(log.calls.last == "release \(released)")
+        }
+    }
+
+    @Test func `large entries are dropped from memory although there are few, even during a transfer`() {
         lead()
         commit(20, bytes: 400_000)
         truncator.stored(through: 3)
         #expect(context.raft.firstIndex == 4)
         truncator.transferBegan()
-        truncator.transferEnded()
-        truncator.stored(through: 21)
-        #expect(context.raft.firstIndex == 4)
-        advance(settings.transferGrace)
         truncator.stored(through: 21)
         #expect(context.raft.firstIndex == 17)
     }

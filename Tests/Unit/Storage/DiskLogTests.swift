@@ -25,6 +25,34 @@ import WAL
         Bytes("entry \(index) ".utf8) + Bytes(repeating: UInt8(truncatingIfNeeded: index) | 1, count: count)
     }
 
+    @Test func `a scan of an open log crosses segments, skips overwritten entries and detects damage`() throws {
+        let log = try made()
+        let entries = (1...100).map { (index: LogIndex) in WALEntry(term: index < 30 ? 1 : 3, index: index, data: Self.data(index, 1_000)) }
+        let overwritten = (30...70).map { (index: LogIndex) in WALEntry(term: 2, index: index, data: Self.data(0, 1_000)) }
+        for entry in Array(entries[..<29]) + overwritten + Array(entries[29...]) {
+            log.append(entry)
+            try log.sync()
+        }
+        func scan(after: LogIndex, from position: WALEntryScan.Position?) throws -> WALEntryScan {
+            try log.prepare(WALEntryScan(after: after, bytesMax: 7_000, from: position) { $0 > 100 ? nil : $0 < 30 ? 1 : 3 })()
+        }
+        var position: WALEntryScan.Position?
+        for after in stride(from: 0, to: 100, by: 7) {
+            for start in [nil, position] {
+                let found = try scan(after: LogIndex(after), from: start)
+                #expect(found.isComplete && found.previous == entries[..<after].last)
+                #expect(found.entries == Array(entries[after...].prefix(7)))
+                position = found.position
+            }
+        }
+        let first = try DiskFile(opening: place("wal") + "/\(WALSegmentName(sequence: 0, firstIndex: 0))", O_RDWR)
+        try first.write([0xee], 0..<1, at: 600)
+        #expect(throws: LogDamage.self) { try scan(after: 0, from: nil) }
+        #expect(log.firstIndex(holding: 1 << 20) == 0)
+        log.release(upTo: log.firstIndex(holding: 32 << 10))
+        #expect(log.segmentCount == 3)
+    }
+
     @Test func `a new log holds its identity and nothing else`() throws {
         try DiskLog.create(place("wal"), identity: identity, DiskLogTests.small)
         #expect(try DiskLog.exists(place("wal")))

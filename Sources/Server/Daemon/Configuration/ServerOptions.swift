@@ -438,7 +438,7 @@ package enum ServerOptions {
             "experimental-enable-v2v3": v2,
             "log-package-levels": "use --log-level",
             "max-snapshots": "the last five snapshot files are always kept",
-            "max-wals": "only the WAL files needed by the last two snapshots are kept",
+            "max-wals": "only the WAL files needed by the last two snapshots or by a lagging member are kept",
             "memory-mlock": "the store is held in the page cache; set MemoryLow= in the systemd unit to keep it resident",
             "next-cluster-version-compatible": "only etcd 3.4 needs this flag",
             "proxy-dial-timeout": proxy, "proxy-failure-wait": proxy, "proxy-read-timeout": proxy, "proxy-refresh-interval": proxy,

@@ -187,7 +187,8 @@ final class LockedDataDirectory: ReplicaDisk, @unchecked Sendable {
 }
 
 extension DiskLog: ReplicaLog {
-    package func releaseSegments(upTo index: LogIndex) { release(upTo: index) }
+    /// One segment at a time, because the log's thread cannot sync while it deletes.
+    package func releaseSegments(upTo index: LogIndex) { release(upTo: index, keeping: segmentCount - 1) }
 }
 
 extension LMDBStore: ReplicaStore {

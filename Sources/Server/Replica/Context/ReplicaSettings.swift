@@ -51,7 +51,9 @@ package struct ReplicaSettings: Sendable {
     package var bulkStoreBytesMax = 32 << 20
     package var requestTimeoutBase: UInt64 = 5_000_000_000
     package var readRetryInterval: UInt64 = 500_000_000
-    /// How long the log is kept after a snapshot was sent, because its receiver needs the entries that follow.
+    /// From this size of the store on, lagging followers get entries from the WAL instead of a snapshot.
+    package var largeStoreBytes = 64 << 20
+    /// How long the log of a smaller store is kept after a snapshot was sent, because its receiver needs the entries that follow.
     package var transferGrace: UInt64 = 30_000_000_000
     package var repairRetryInterval: UInt64 = 2_000_000_000
     package var plantedDefect: PlantedDefect?

@@ -39,6 +39,9 @@ final class LogTruncator: ReplicaPart {
     private var bytesAtSnapshot: Int
     private var downgradeIndex: LogIndex = 0
     private var keptUntil: UInt64 = 0
+    /// The index of the second newest file. This member does not need the WAL before it.
+    private var replayStart: LogIndex = 0
+    private var releasedIndex: LogIndex = 0
 
     init(_ context: ReplicaContext, _ wal: WALWriter, _ disk: any ReplicaDisk, _ worker: Worker, restart: RaftNode.InitialState) {
         (self.wal, self.disk, self.worker, snapshotIndex) = (wal, disk, worker, restart.snapshotIndex)
@@ -48,6 +51,8 @@ final class LogTruncator: ReplicaPart {
     }
 
     private var keepsLog: Bool { transfers > 0 || loop.now < keptUntil || isInstalling }
+    /// Whether a snapshot is so expensive that followers catch up from the WAL (docs/adr/0041-catch-up-from-the-wal.md).
+    private var isStoreLarge: Bool { store.usedBytes >= settings.largeStoreBytes }
     private var hasNoV34Members: Bool { state.membership.version?.supportsV3MembershipRequests ?? false }
 
     func transferBegan() { transfers += 1 }
@@ -125,13 +130,34 @@ final class LogTruncator: ReplicaPart {
     /// Called when a snapshot record is durable. The entries after the previous one stay, because the newest file may become damaged.
     private func release(before index: LogIndex) throws {
         try disk.removeOldSnapFiles()
-        if !keepsLog, snapshotIndex > 0 { wal.log.releaseSegments(upTo: snapshotIndex) }
-        snapshotIndex = index
+        (replayStart, snapshotIndex) = (snapshotIndex, index)
+        releaseSegments()
         guard downgradeIndex > 0, index >= downgradeIndex else { return }
         downgradeIndex = 0
         guard state.membership.downgrade.isEnabled else { return }
         report(
             "The server is ready to downgrade", [("target-version", state.membership.downgrade.target), ("server-version", serverVersion)])
+    }
+
+    /// Releases the WAL that neither this member nor a follower needs. Called after each file, and at every heartbeat.
+    func releaseSegments() {
+        guard !isInstalling else { return }
+        var index = min(replayStart, followersIndex)
+        if index < replayStart {
+            // The writes during a transfer and its installation may well exceed the size of the store.
+            let bytesMax = 2 * max(store.usedBytes, settings.entryBytesMax)
+            index = min(replayStart, max(index, wal.log.firstIndex(holding: bytesMax)))
+        }
+        releasedIndex = max(releasedIndex, index)
+        guard releasedIndex > 0 else { return }
+        raft.forgetCompacted(through: releasedIndex)
+        wal.log.releaseSegments(upTo: releasedIndex)
+    }
+
+    /// The index after which followers may need the WAL. During an election, any member may be about to lead.
+    private var followersIndex: LogIndex {
+        guard isStoreLarge else { return keepsLog ? 0 : .max }
+        return hasLeader ? raft.peerStatus.lazy.map(\.match).min() ?? .max : 0
     }
 
     func versionChanged(to version: ClusterVersion, from former: ClusterVersion?, at index: LogIndex) {
@@ -148,20 +174,23 @@ final class LogTruncator: ReplicaPart {
 
     // MARK: In memory
 
-    /// Drops stored entries, keeping some for followers that were briefly disconnected. One that lags more gets a snapshot.
+    /// Drops stored entries, keeping some for followers that were briefly disconnected. One that lags more is served from the
+    /// WAL or gets a snapshot.
     private func compactMemory(stored: LogIndex) {
-        guard !keepsLog else { return }
+        guard !isInstalling else { return }
         let bytesMax = state.membership.members.count > 1 ? settings.entryBytesMax : 4 << 20
         let (kept, step) = raft.isOnlyVoter ? (64, 1_000) : (settings.catchUpEntries, min(1_000, settings.catchUpEntries))
         var last: LogIndex = stored > kept && stored - kept > raft.firstIndex + step ? stored - kept : 0
+        if keepsLog, !isStoreLarge { last = 0 }
         // Go down to half the limit, so that this does not happen for every batch.
         if raft.heldBytes > bytesMax { last = raft.firstIndex(holding: bytesMax / 2) - 1 }
         last = min(last, stored, raft.appliedIndex, raft.stableIndex)
-        if last >= raft.firstIndex { raft.compact(to: last) }
+        if last >= raft.firstIndex { raft.compact(to: last, keepingOnDisk: isStoreLarge || keepsLog) }
     }
 
     /// Drops legacy entries once all active followers have them, so that a new member gets a snapshot instead.
     func compactLegacyEntries(stored: LogIndex) {
+        if hasNoV34Members, legacyIndex < raft.firstIndex { raft.forgetCompacted(through: legacyIndex) }
         guard legacyIndex >= raft.firstIndex, hasNoV34Members, !keepsLog, legacyIndex <= min(stored, raft.appliedIndex),
             raft.peerStatus.allSatisfy({ $0.match >= legacyIndex || !$0.isRecentlyActive })
         else { return }

@@ -93,9 +93,7 @@ package struct RecoveredStorage {
     private mutating func restoreRaft(from opened: OpenedLog) throws(BootError) {
         (restart.snapshotIndex, restart.snapshotTerm) = (opened.snapshot?.index ?? 0, opened.snapshot?.term ?? 0)
         invariant(state.appliedIndex >= restart.snapshotIndex, "the log begins after the store's last entry")
-        restart.entries = opened.entries.map {
-            Entry(term: $0.term, index: $0.index, kind: Entry.Kind(rawValue: UInt8(clamping: $0.kind)) ?? .normal, data: $0.data)
-        }
+        restart.entries = opened.entries.map { Entry($0) }
         // Later membership changes are in the log, and are applied again.
         (restart.applied, restart.confState) = (state.appliedIndex, Raft.ConfState(state.membership))
         // The WAL's commit index may be stale, because it is not synced on its own. Everything that was applied must have been committed.

@@ -1,0 +1,48 @@
+"""Members of a cluster with a large store catch up from the leader's WAL (docs/adr/0041-catch-up-from-the-wal.md)."""
+
+import glob
+
+from harness.checks import expect
+from harness.cluster import Writer, until
+
+FROM_WAL = "sending entries from the WAL"
+
+
+def test_catch_up_from_the_wal(scenario):
+    # The long election timeout keeps the leader in place on a busy machine.
+    flags = ["--snapshot-count", "10", "--snapshot-catchup-entries", "5", "--election-timeout", "3000"]
+    c = scenario.cluster(3, flags={"covey": flags})
+    leader, follower = c.leader(), c.followers()[0]
+
+    def write(count, size):
+        for number in range(count):
+            leader.put("k%d" % number, scenario.random.randbytes(size))
+
+    def segments():
+        return sorted(glob.glob(leader.data + "/member/wal/*.wal"))
+
+    # A restarted follower needs no snapshot, although it has missed more than a segment.
+    write(80, 1 << 20)
+    c.same()
+    follower.stop()
+    write(70, 1 << 20)
+    writer = Writer(lambda: [leader])
+    until("the log is shortened", lambda: len(writer.acknowledged) >= 100)
+    expect(len(segments()) > 1, "the leader keeps the segment that the follower needs")
+    follower.start("existing")
+    until("the segment is released", lambda: len(segments()) == 1, 60)
+    expect(FROM_WAL in leader.log() and "sending database snapshot" not in leader.log(), "the follower is served from the WAL")
+
+    # A new member needs one snapshot, although the log in memory moves on during the transfer.
+    learner = c.add(4, learner=True, via=leader)
+    until("the transfer begins", lambda: "receiving database snapshot" in learner.log(), 60)
+    learner.pause()
+    write(100, 100)
+    learner.resume()
+    until("the snapshot is installed", lambda: "applied snapshot" in learner.log(), 60)
+    c.promote(learner)
+    writer.stop()
+    c.same()
+    expect(leader.log().count("sending database snapshot") == 1, "one snapshot is enough")
+    expect("cannot read entries" not in leader.log(), "the WAL is readable while it is written")
+    expect(learner.metric("covey_snapshot_receive_expected_bytes") == 0, "no snapshot is under way")
