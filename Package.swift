@@ -135,8 +135,9 @@ let package = Package(
         module(
             "ClusterIO", "Sources/Cluster/ClusterIO",
             [
-                "AgentAPI", "AgentProtocol", "CLI", "CLinux", "Certificates", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC",
-                "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "TLS", "Telemetry", "Transport",
+                "AgentAPI", "AgentProtocol", "BackupModel", "CLI", "CLinux", "Certificates", "Compatibility", "CoveyClient", "Crypto",
+                "Formats", "GRPC", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "TLS",
+                "Telemetry", "Transport",
             ]),
         module("Inventory", "Sources/Cluster/Inventory", ["BackupModel", "CLI", "Digest", "Formats", "JSON", "Primitives", "YAML"]),
         module(

@@ -3,6 +3,7 @@
 
 import AgentAPI
 import AgentProtocol
+import BackupModel
 import CoveyClient
 import GRPC
 import Inventory
@@ -164,8 +165,13 @@ package final class MemberClient: Sendable {
     // MARK: Reading
 
     package func hash(revision: Int64) async throws(OperationError) -> AgentPB.HashMemberResponse {
-        let response: HashKVResponse = try await call(RPC.Maintenance.hashKV, HashKVRequest(revision: revision), seconds: 55)
+        let response: HashKVResponse = try await call(RPC.Maintenance.hashKV, HashKVRequest(revision: revision), seconds: storeTimeout(55))
         return AgentPB.HashMemberResponse(hash: response.hash, compactRevision: response.compactRevision)
+    }
+
+    private func storeTimeout(_ base: Int) async throws(OperationError) -> Int {
+        let status: StatusResponse = try await call(RPC.Maintenance.status, StatusRequest())
+        return StoreTimeout.seconds(base, storeBytes: status.dbSize)
     }
 
     package func page(_ path: String) async throws(OperationError) -> [UInt8] { try await fetch(path, seconds: 3) }
@@ -220,8 +226,10 @@ package final class MemberClient: Sendable {
             let status: StatusResponse = try await call(RPC.Maintenance.status, StatusRequest())
             guard status.errors.contains(where: { $0.contains("alarm:NOSPACE") }), let revision = status.header?.revision else { return }
             let _: CompactionResponse = try await call(
-                RPC.KV.compact, CompactionRequest(revision: revision, physical: true), seconds: 1_800, accepting: EtcdError.compacted)
-        case .defragment: let _: DefragmentResponse = try await call(RPC.Maintenance.defragment, DefragmentRequest(), seconds: 1_800)
+                RPC.KV.compact, CompactionRequest(revision: revision, physical: true), seconds: storeTimeout(1_800),
+                accepting: EtcdError.compacted)
+        case .defragment:
+            let _: DefragmentResponse = try await call(RPC.Maintenance.defragment, DefragmentRequest(), seconds: storeTimeout(1_800))
         case .clearNoSpace:
             let list: AlarmResponse = try await call(RPC.Maintenance.alarm, AlarmRequest(action: .get))
             for alarm in list.alarms where alarm.alarm == .nospace {

@@ -157,9 +157,10 @@ package struct SafetyChecker: Sendable {
             let staying = zip(hosts, reports).filter { !leaving.contains($0.0) }.map(\.1)
             if staying.count > 1 { reports = staying }
             guard let revision = reports.filter({ $0.state == .healthy }).map(\.revision).min() else { break }
+            let seconds = coordinator.reader.storeTimeout(seconds: 60)
             let responses = await hosts.concurrentResults { host -> AgentPB.HashMemberResponse in
                 try await agents.call(
-                    host, RPC.Agent.hashMember, AgentPB.HashMemberRequest(revision: revision), seconds: 60, policy: .probe)
+                    host, RPC.Agent.hashMember, AgentPB.HashMemberRequest(revision: revision), seconds: seconds, policy: .probe)
             }
             result = (revision, [:])
             for case (let host, .success(let response)) in zip(hosts, responses) {

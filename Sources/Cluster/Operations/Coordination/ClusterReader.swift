@@ -2,6 +2,7 @@
 // that a stale file cannot hide the real cluster.
 
 import AgentProtocol
+import BackupModel
 import Inventory
 import Planner
 import Synchronization
@@ -19,6 +20,8 @@ package final class ClusterReader: Sendable {
     package let agents: AgentPool
     private let environment: Environment
     private let newest: Mutex<VerifiedRecord?>
+    /// The largest store that a member has reported. It is kept because a member that restarts reports nothing.
+    private let largestStore = Mutex<Int64?>(nil)
 
     package init(_ agents: AgentPool, _ environment: Environment) throws(OperationError) {
         (self.agents, self.environment) = (agents, environment)
@@ -104,6 +107,7 @@ package final class ClusterReader: Sendable {
             let report = view.agents[host] == nil ? nil : reports[host]
             view.add(report ?? AgentPB.MemberReport(state: .unknown, reason: view.unreachable[host] ?? "it was evicted"), of: host)
         }
+        noteStoreSize(view)
         await recheckLag(&view)
         return view
     }
@@ -116,8 +120,18 @@ package final class ClusterReader: Sendable {
         for (host, report) in zip(names, await names.concurrentMap { await agents.probeMember($0, isDetailed: isDetailed) }) {
             view.add(report, of: host)
         }
+        noteStoreSize(view)
         await recheckLag(&view)
         return view
+    }
+
+    private func noteStoreSize(_ view: ClusterView) {
+        if let bytes = view.storeBytes { largestStore.withLock { $0 = max($0 ?? 0, bytes) } }
+    }
+
+    /// The timeout for work on a whole store, given that for an empty one. A store of unknown size may be as large as the quota.
+    package func storeTimeout(seconds base: Int) -> Int {
+        StoreTimeout.seconds(base, storeBytes: largestStore.withLock { $0 } ?? record?.target.inventory.quotaBytes ?? 0)
     }
 
     /// Reports are not simultaneous, and a busy cluster is hundreds of entries further by the second one. A member is behind only if it

@@ -1,6 +1,7 @@
 // An operation that holds the lock. It is the only way to commit a record or to send a step, so every mutation is fenced.
 
 import AgentProtocol
+import BackupModel
 import Inventory
 import Planner
 import Protobuf
@@ -152,6 +153,16 @@ package final class OpenOperation: Sendable {
 
     // MARK: Waiting
 
+    func storeTimeout(seconds base: Int) -> Int { coordinator.reader.storeTimeout(seconds: base) }
+
+    /// How much of a snapshot the member has received; nil if it receives none, or does not say.
+    func snapshotProgress(of host: String) async -> String? {
+        // The progress is only displayed, and a member that is starting serves no metrics.
+        (try? await agents.memberPage("/metrics", of: host)).flatMap(TransferProgress.init(ofSnapshotIn:)).map {
+            "receiving a snapshot: \($0)"
+        }
+    }
+
     /// Polls until `condition` holds. If `host` is given, the wait ends early when its server keeps crashing, and shows its last error.
     package func wait(
         seconds: Int, _ what: String, of host: String? = nil, every interval: Duration = .milliseconds(100),
@@ -172,7 +183,8 @@ package final class OpenOperation: Sendable {
             }
             guard now < end else { throw OperationError(code: 4, text: "\(what) (waited \(seconds) s)\(unit?.lastLogSuffix ?? "")") }
             if runtime.isInterrupted { throw OperationError(code: 4, text: "interrupted while waiting: \(what) yet") }
-            let why = "\(what) yet" + (unit.map { "; the server is \($0.summary)\($0.lastLogSuffix)" } ?? "")
+            var why = "\(what) yet" + (unit.map { "; the server is \($0.summary)\($0.lastLogSuffix)" } ?? "")
+            if let host, unit != nil, reporter.isDue(at: now), let progress = await snapshotProgress(of: host) { why += "; \(progress)" }
             if host == nil || unit != nil, let line = reporter.line(why, at: now) {
                 console.log(line)
                 await report { $0.waiting = why }

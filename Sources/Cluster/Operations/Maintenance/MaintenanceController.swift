@@ -1,6 +1,7 @@
 // One agent's part in self-healing (ADR 33). `observe` and `act` run in two loops, so that the host keeps voting during its own operations.
 
 import AgentProtocol
+import BackupModel
 import Inventory
 import Planner
 import Synchronization
@@ -206,7 +207,10 @@ package final class MaintenanceController: Sendable {
         if let open = view.record?.openOperation {
             guard let action = open.maintenance, let seen = state.open, view.members[host]?.isHealthy == true else { return nil }
             let isOwn = open.owner == Principal.agent(host: host).description
-            let isAbandoned = now - seen.ownerSeen > .seconds(action.isReboot ? 300 : 30) || now - seen.since > .seconds(3_600)
+            // The record does not change during a compaction and the defragmentation of every member.
+            let limit = StoreTimeout.seconds(
+                3_600, storeBytes: action.isReboot ? 0 : (view.storeBytes ?? 0) * Int64(view.members.count + 1))
+            let isAbandoned = now - seen.ownerSeen > .seconds(action.isReboot ? 300 : 30) || now - seen.since > .seconds(limit)
             return isOwn || isAbandoned ? (action, view) : nil
         }
         for case .start(let action) in state.decisions {

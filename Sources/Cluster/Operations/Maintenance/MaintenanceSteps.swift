@@ -12,7 +12,7 @@ package struct MaintenanceSteps: Sendable {
     private var inventory: Inventory { operation.inventory }
 
     /// For a compaction or a defragmentation.
-    private static let timeoutSeconds = 1_800
+    private var timeoutSeconds: Int { operation.storeTimeout(seconds: 1_800) }
 
     /// The operation is closed even after a failure. Only that of a reboot stays open, until the host is back.
     package static func run(_ action: MaintenanceAction, _ coordinator: Coordinator, _ view: ClusterView) async throws(OperationError) {
@@ -50,9 +50,9 @@ package struct MaintenanceSteps: Sendable {
             let healthy = operation.voters.filter { view.members[$0]?.isHealthy == true }
             let ordered = healthy.filter { $0 != view.leader } + healthy.filter { $0 == view.leader }
             let compaction = Phase("compact", "the history is discarded") {
-                try await members.call(.compact, "compact", on: ordered.first ?? "", seconds: Self.timeoutSeconds)
+                try await members.call(.compact, "compact", on: ordered.first ?? "", seconds: timeoutSeconds)
             }
-            return (inventory.compaction == .off ? [] : [compaction]) + [.unlisted { try await waitUntilDataFits(healthy) }]
+            return (inventory.compaction == .off ? [] : [compaction]) + [.unlisted { try await waitUntilDataFits(ordered) }]
                 + ordered.map(defragmentation) + [
                     Phase("clear the alarm", "writes are accepted") {
                         try await members.call(.clearNoSpace, "alarm-disarm", on: ordered.first ?? "")
@@ -132,9 +132,12 @@ package struct MaintenanceSteps: Sendable {
             inventory.compaction == .off
             ? "spec.tuning.autoCompaction is off, so the history was kept. Compact it" : "it still does after a compaction. Delete keys"
         do throws(OperationError) {
-            try await operation.wait(seconds: inventory.compaction == .off ? 0 : 15, "the store has not shrunk") {
-                let members = await operation.probeMembers().members
-                return hosts.allSatisfy { members[$0]?.facts?.storeBytesInUse ?? .max < inventory.quotaBytes / 10 * 9 }
+            // The first member has finished its compaction, so only the others can need long.
+            for (group, seconds) in [(hosts.prefix(1), 15), (hosts[...], operation.storeTimeout(seconds: 15))] {
+                try await operation.wait(seconds: inventory.compaction == .off ? 0 : seconds, "the store has not shrunk") {
+                    let members = await operation.probeMembers().members
+                    return group.allSatisfy { members[$0]?.facts?.storeBytesInUse ?? .max < inventory.quotaBytes / 10 * 9 }
+                }
             }
         } catch {
             throw OperationError(code: 3, text: "the data takes over 90 % of the quota, and \(advice), or raise spec.storage.quota")
@@ -144,7 +147,7 @@ package struct MaintenanceSteps: Sendable {
     private func defragmentation(of host: String) -> Phase {
         Phase("defragment \(host)", "its free space is returned") {
             if inventory.engine != .covey { try await MemberRestarter(operation).prepareToStop(host) }
-            try await members.call(.defragment, "defragment", on: host, seconds: Self.timeoutSeconds)
+            try await members.call(.defragment, "defragment", on: host, seconds: timeoutSeconds)
             try await HostSteps(operation).waitUntilHealthy(host)
         }
     }

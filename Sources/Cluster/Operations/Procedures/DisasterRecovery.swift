@@ -15,8 +15,6 @@ import StateMachine
 
 package struct DisasterRecovery: EmergencyProcedure {
     package static let kind = "recover"
-    /// In seconds. A host with a lot of data needs time.
-    private static let dataTimeout = 6 * 3_600
 
     private let spec: ClusterRebuildSpec
 
@@ -111,6 +109,11 @@ package struct DisasterRecovery: EmergencyProcedure {
         try await SafetyChecker(coordinator).compareHosts([spec.host], inventory)
     }
 
+    /// In seconds. The data may be of any size up to the quota, whatever the members have now.
+    private func stagingTimeout(_ operation: OpenOperation) -> Int {
+        StoreTimeout.seconds(6 * 3_600, storeBytes: operation.inventory.quotaBytes)
+    }
+
     /// Members that cannot be stopped would keep serving the old timeline beside the new one, if they are a majority.
     private func checkLostHostsAreOff(_ view: ClusterView) throws(OperationError) {
         let voters = view.ledger?.voters ?? []
@@ -160,7 +163,8 @@ package struct DisasterRecovery: EmergencyProcedure {
                 // Once others have joined, a fresh copy would be a second cluster with the same IDs.
                 guard operation.record.membership?.members.count == 1 else { return }
                 guard
-                    try await operation.execute(StageRecoveryDataCommand(spec), on: spec.host, seconds: Self.dataTimeout).facts.bool == true
+                    try await operation.execute(StageRecoveryDataCommand(spec), on: spec.host, seconds: stagingTimeout(operation)).facts
+                        .bool == true
                 else {
                     try await hosts.clear(spec.host, reason: reason)
                     try await operation.execute(ActivateStagedDataCommand(spec), on: spec.host)
@@ -210,7 +214,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             }
             try await HostSteps(operation).upload(backup.path, sha256: backup.sha256, size: backup.bytes, from: offset, to: spec.host)
         }
-        try await operation.execute(StageRecoveryDataCommand(spec), on: spec.host, seconds: Self.dataTimeout)
+        try await operation.execute(StageRecoveryDataCommand(spec), on: spec.host, seconds: stagingTimeout(operation))
     }
 
     private func switchTimeline(_ operation: OpenOperation, _ view: ClusterView) async throws(OperationError) {

@@ -122,7 +122,7 @@ package struct EngineMigration: Procedure {
         try await hosts.stop([name])
         // The conversion takes as long as reading the database. Repeating the request returns its result.
         var reporter = WaitReporter(since: operation.runtime.monotonic)
-        let end = operation.runtime.deadline(.seconds(6 * 3_600))
+        let end = operation.runtime.deadline(.seconds(operation.storeTimeout(seconds: 6 * 3_600)))
         while true {
             do throws(OperationError) {
                 operation.console.log(

@@ -14,7 +14,8 @@ package struct RecoveryPlanner: Sendable {
     /// The state of a member's files, or of quarantined data.
     package func offlineState(_ host: String, quarantined: String = "") async throws(OperationError) -> OfflineMemberState {
         // The agent has to read the whole log, which may be long.
-        let json = try await coordinator.agents.query(OfflineStateRequest(quarantined: quarantined), of: host, seconds: 300)
+        let seconds = coordinator.reader.storeTimeout(seconds: 300)
+        let json = try await coordinator.agents.query(OfflineStateRequest(quarantined: quarantined), of: host, seconds: seconds)
         guard let state = OfflineMemberState(json), (0..<1 << 62).contains(state.revision ?? 0),
             [state.end.index, state.commit, state.applied].allSatisfy({ $0 < 1 << 48 })
         else {

@@ -1,6 +1,7 @@
 // The steps that start, stop and configure servers, and that put an inventory into effect.
 
 import AgentProtocol
+import BackupModel
 import Inventory
 import Planner
 import Protobuf
@@ -122,7 +123,7 @@ package struct HostSteps: Sendable {
 
     func waitUntilHealthy(_ host: String, seconds: Int = 120) async throws(OperationError) {
         var member: MemberView?
-        try await operation.wait(seconds: seconds, "\(host) is not healthy", of: host) {
+        try await operation.wait(seconds: operation.storeTimeout(seconds: seconds), "\(host) is not healthy", of: host) {
             member = await operation.coordinator.reader.probeMembers([host]).members[host]
             // With client certificates, a refusal is temporary.
             return member?.isHealthy == true || member?.isLoginRefused == true && operation.inventory.clientCA.isNone
@@ -134,7 +135,7 @@ package struct HostSteps: Sendable {
 
     /// Sends a file in chunks, from where an earlier attempt stopped.
     func upload(_ path: String, sha256: String, size: UInt64, from start: UInt64, to host: String) async throws(OperationError) {
-        var offset = start
+        var (offset, reporter) = (start, WaitReporter(since: operation.runtime.monotonic))
         // One attempt for each chunk, and more for those that are lost.
         for _ in 0..<4 * (size >> 20 + 2) where offset < size {
             try operation.runtime.checkInterruption(before: "completing the upload of \(path) to \(host)")
@@ -142,6 +143,9 @@ package struct HostSteps: Sendable {
             offset = try await operation.step(
                 "upload", on: host, RPC.Agent.uploadRelease, returning: AgentPB.UploadReleaseResponse.self, seconds: 30, changesHost: false
             ) { AgentPB.UploadReleaseRequest(header: $0, sha256: sha256, offset: at, data: data) }.received
+            if let line = reporter.line("uploaded \(TransferProgress(offset, of: size))", at: operation.runtime.monotonic) {
+                operation.console.log(host, line)
+            }
         }
         guard offset >= size else { throw OperationError(text: "the upload of \(path) to \(host) is not making progress") }
     }

@@ -141,7 +141,8 @@ package struct MemberRestarter: Sendable {
 
     /// Waits until the member runs as a new process, is healthy and has caught up.
     func waitUntilRejoined(_ name: String, after process: Int32) async throws(OperationError) {
-        try await operation.wait(seconds: 120, "\(name) has not rejoined", of: name, exitsMax: CanaryMonitor.exitsMax) {
+        let seconds = operation.storeTimeout(seconds: 120)
+        try await operation.wait(seconds: seconds, "\(name) has not rejoined", of: name, exitsMax: CanaryMonitor.exitsMax) {
             guard let unit = await operation.unit(of: name), unit.active == "active", ![0, process].contains(unit.mainProcess) else {
                 return false
             }

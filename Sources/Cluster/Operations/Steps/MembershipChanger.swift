@@ -112,7 +112,8 @@ package struct MembershipChanger: Sendable {
     private func promote(_ name: String, _ id: UInt64, tolerance: Int) async throws(OperationError) {
         var (timesLevel, startup, nextPoll) = (0, StartupMonitor(), UInt64(0))
         var lastSeen = operation.runtime.monotonic
-        try await converge("member-promote", "\(name) is not a voter", timeout: operation.environment.catchUpTimeout) { view, list in
+        let timeout = operation.environment.catchUpTimeout + .seconds(operation.storeTimeout(seconds: 0))
+        try await converge("member-promote", "\(name) is not a voter", timeout: timeout) { view, list in
             guard let member = list.first(where: { $0.id == id }) else {
                 throw OperationError(code: 4, text: "\(name) is no longer a member; it was removed outside this operation")
             }
@@ -130,6 +131,10 @@ package struct MembershipChanger: Sendable {
                     throw OperationError(code: 4, text: "\(name) failed to join: \(why)", cause: .catchUpFailed)
                 }
                 reason = "the server is \(unit.summary)\(unit.lastLogSuffix)"
+                if view.members.lag(of: name) ?? .max > MemberView.lagMax, let progress = await operation.snapshotProgress(of: name) {
+                    timesLevel = 0
+                    return .wait(progress)
+                }
             }
             if view.members[name]?.isLearnerWithoutLogin == true {
                 // The learner cannot report its progress, but the leader refuses to promote it too early.

@@ -32,6 +32,12 @@ package struct ClusterView: Sendable {
         throw Refusal("CLUSTER", "the cluster does not exist yet", "Create it", .apply)
     }
 
+    /// The size of the largest store; nil if no member has reported one. The quota limits what a lying host can claim.
+    package var storeBytes: Int64? {
+        guard let record, let largest = members.values.compactMap({ $0.facts?.storeBytes }).max() else { return nil }
+        return min(largest, 2 * record.inventory.inventory.quotaBytes)
+    }
+
     /// Throws if the cluster may have a record that this view lacks.
     package func checkRecordIsKnown() throws(Refusal) {
         if agents.isEmpty {

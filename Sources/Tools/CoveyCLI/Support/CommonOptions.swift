@@ -21,7 +21,8 @@ enum CommonOptions {
         Option("reason", .text, "Reason for the override, recorded with the operation."),
     ]
     static let catchUpTimeout = Option(
-        "catch-up-timeout", .duration, default: "30m0s", "How long a new member may take to catch up before it is removed again.")
+        "catch-up-timeout", .duration, default: "30m0s",
+        "How long a new member may take to catch up before it is removed again. Each GiB of the store adds 128 seconds.")
     /// The options of commands that remove members.
     static let memberRemoval =
         [
