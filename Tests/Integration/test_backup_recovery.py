@@ -1,5 +1,6 @@
 """Backups with real agents: restores against a reference history, a hostile target, recovery from a backup, and the guides' commands."""
 
+import contextlib
 import dataclasses
 import datetime
 import json
@@ -400,3 +401,24 @@ def test_every_command_of_the_guides_works(env, directory):
         highest = laptop.status()["revision"]
         until(lambda: laptop.covey("backup", "now", "--timeout", "2m", code=(0, 1, 3)).code == 0, "no backup was taken")
     assert not guides.untested
+
+
+def test_a_backup_succeeds_although_compactions_overtake_its_copy(env, directory):
+    """A large store under Kubernetes in miniature: each copy's revision is compacted before the copy ends."""
+    target = pathlib.Path(directory, "target")
+    target.mkdir()
+    cluster = Deployment(env, directory, voters=1, backup="{targets: {near: %s}, changes: 0s, rate: 1MiB}" % target).bootstrap()
+    operator, staging = cluster.operator, cluster.n1.root / "var/lib/covey-backup/main"
+    fill = "for key in a b c d; do yes | head -c 1000000 | covey ctl put $key; done"
+    operator.run("sh", "-ec", fill, variables=operator.client_variables())
+    until(lambda: list(target.glob("**/*.json")), "the first backup is not taken")
+    backup = operator.start("backup", "now")
+
+    def compact_during_copies():
+        with contextlib.suppress(FileNotFoundError):
+            if any(part.stat().st_size > 2 << 20 for part in staging.glob("*.db.part")):
+                operator.ctl("compact", json.loads(operator.ctl("put", "tick", "", "-w", "json").stdout)["header"]["revision"])
+                operator.ctl("put", "tick", "")
+        return backup.popen.poll() is not None
+    until(compact_during_copies, "the backup does not end")
+    backup.wait(0)

@@ -207,12 +207,13 @@ private let child: BackupManifest = {
 @Suite struct HealthTests {
     @Test func `one missed backup is degraded, two are at risk`() throws {
         let schedule = try BackupSchedule("hourly")
-        func level(_ verified: String?, _ now: String) -> BackupHealth.Level {
-            BackupHealth(schedule, verified: verified.map(at), since: at("2026-12-18T00:00:00Z"), now: at(now)).level
+        func level(_ verified: String?, _ now: String, bytes: Int64 = 0) -> BackupHealth.Level {
+            BackupHealth(schedule, verified: verified.map(at), since: at("2026-12-18T00:00:00Z"), now: at(now), storeBytes: bytes).level
         }
         #expect(level("2026-12-18T12:00:03Z", "2026-12-18T13:29:00Z") == .good)
         #expect(level("2026-12-18T12:00:03Z", "2026-12-18T13:31:00Z") == .missedOne)
         #expect(level("2026-12-18T12:00:03Z", "2026-12-18T14:31:00Z") == .missedTwo)
+        #expect(level("2026-12-18T12:00:03Z", "2026-12-18T13:59:00Z", bytes: 50 << 30) == .good)
         #expect(level(nil, "2026-12-18T00:59:00Z") == .good)
         #expect(level(nil, "2026-12-18T02:31:00Z") == .missedTwo)
         // Taken on a host whose clock was a year ahead.

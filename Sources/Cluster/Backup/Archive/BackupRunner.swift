@@ -219,6 +219,7 @@ package final class BackupRunner: Sendable {
             let (verified, chain) = (listing.bases(of: timeline).last, listing.chains(to: .newest, in: timeline).first)
             reportFile.update(place.name) { target in
                 (target.taken, target.verified, target.hasCAKeys) = (verified?.name, verified?.name, verified?.hasCAKeys == true)
+                target.snapshotBytes = verified?.snapshot.bytes ?? 0
                 target.storedBytes = listing.sizes.values.reduce(0) { $0 + min(max(0, $1), 1 << 44) }
                 (target.changesRevision, target.changesMoment, target.failure) = (chain?.reach.revision ?? 0, chain?.reach.moment, nil)
             }
@@ -385,21 +386,37 @@ package final class BackupRunner: Sendable {
     private func stage(_ path: String) async throws(ArchiveError) -> (StagedSnapshot, VoterHashVerifier) {
         reportFile.phase("copying the store of \(settings.host)")
         let (own, voters) = try await poller.source()
-        for isLast in [false, true] {
-            var staged = try await StagedSnapshot.take(
-                client, own, to: path, rateBytesMax: settings.backup.rateBytesMax, leavesFree: settings.bytesFree)
-            do throws(VoterHashVerifier.Failure) {
-                let verifier = try await VoterHashVerifier.collect(client, voters, revision: staged.facts.revision)
-                (staged.facts.hashKV, staged.facts.keys) = (verifier.hash, verifier.keys)
-                // Record the compaction revision too, because the hash depends on it.
-                staged.facts.compactRevision = verifier.compactRevision
-                return (staged, verifier)
-            } catch {
-                // The revision was compacted during the copy. Retry with a fresh copy.
-                guard error == .compacted, !isLast else { throw .failed("\(error)") }
+        for isRetry in [false, true] {
+            do { return try await stage(path, from: own, comparedWith: voters, isRetry: isRetry) } catch {
+                guard error as? VoterHashVerifier.Failure == .compacted else { throw error as? ArchiveError ?? .failed("\(error)") }
             }
         }
-        throw .failed("the cluster compacts faster than its store can be copied")
+        throw .failed("the cluster compacts faster than its store can be hashed")
+    }
+
+    /// A copy's revision is known only at its end, when a long copy has been overtaken by a compaction: Kubernetes keeps five minutes of
+    /// history. The members are then hashed during the copy, at the revision just before it.
+    private func stage(_ path: String, from own: String, comparedWith voters: [String], isRetry: Bool) async throws
+        -> (StagedSnapshot, VoterHashVerifier)
+    {
+        let status = try await client.maintenance.status(StatusRequest(), CallOptions(endpoint: own))
+        let (client, bytes, rate) = (client, status.dbSize, settings.backup.rateBytesMax)
+        let (isLong, before) = (isRetry || bytes / rate >= 30, status.header?.revision ?? 0)
+        async let early = isLong ? VoterHashVerifier.collect(client, voters, revision: before, storeBytes: bytes) : nil
+        var staged = try await StagedSnapshot.take(client, own, to: path, rateBytesMax: rate, leavesFree: settings.bytesFree) {
+            reportFile.phase("copying the store of \(settings.host): \($0)")
+        }
+        let verifier: VoterHashVerifier
+        if let found = try await early, found.revision <= staged.facts.revision, found.compactRevision >= staged.facts.compactRevision {
+            verifier = found
+        } else {
+            verifier = try await VoterHashVerifier.collect(client, voters, revision: staged.facts.revision, storeBytes: bytes)
+        }
+        (staged.facts.hashKV, staged.facts.keys) = (verifier.hash, verifier.keys)
+        staged.facts.hashRevision = verifier.revision == staged.facts.revision ? nil : verifier.revision
+        // Record the compaction revision too, because the hash depends on it.
+        staged.facts.compactRevision = verifier.compactRevision
+        return (staged, verifier)
     }
 
     private func send(
@@ -447,6 +464,7 @@ package final class BackupRunner: Sendable {
         place.chain.withLock { $0 = RestoreChain(.newest, base: verified, runs: []) }
         reportFile.update(place.name) { target in
             (target.verified, target.hasCAKeys, target.failure, target.damage) = (verified.name, verified.hasCAKeys, nil, nil)
+            target.snapshotBytes = verified.snapshot.bytes
             target.request = request?.number ?? target.request
             target.changesRevision = max(target.changesRevision, verified.facts.revision)
         }

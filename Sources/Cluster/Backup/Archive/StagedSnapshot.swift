@@ -27,12 +27,14 @@ package struct StagedSnapshot: Sendable {
 
     /// `rateBytesMax`: the rate limit in bytes per second, which protects the member's clients.
     package static func take(
-        _ client: Client, _ endpoint: String, to path: String, rateBytesMax: Int64, leavesFree bytesFree: Int64
+        _ client: Client, _ endpoint: String, to path: String, rateBytesMax: Int64, leavesFree bytesFree: Int64,
+        progress: (TransferProgress) -> Void
     ) async throws(ArchiveError) -> StagedSnapshot {
         let file = try HashingFileWriter(path)
         var limiter = ByteRateLimiter(bytesPerSecond: rateBytesMax)
         var check = SnapshotImageCheck()
         var taken: BackupTimestamp?
+        var (bytes, reported) = (UInt64(0), Clock.monotonic())
         let stream = client.maintenance.snapshot(SnapshotRequest(), CallOptions(endpoint: endpoint))
         while true {
             let chunk: SnapshotResponse?
@@ -47,6 +49,11 @@ package struct StagedSnapshot: Sendable {
             }
             try file.append(chunk.blob)
             check.update(chunk.blob)
+            bytes += UInt64(chunk.blob.count)
+            if case let now = Clock.monotonic(), now - reported > 10_000_000_000 {
+                reported = now
+                progress(TransferProgress(bytes, of: bytes &+ chunk.remainingBytes))
+            }
             await limiter.wait(after: chunk.blob.count)
         }
         if let damage = check.damage() { throw .failed("the snapshot of \(endpoint) \(damage)") }

@@ -18,8 +18,6 @@ package struct TestRestore {
     package var binary: String
     /// A temporary directory for the test restore. Its path must be short, because it contains sockets.
     package var directory: String
-    /// How long the member may take to start on a large store.
-    package var startSeconds: UInt64 = 900
 
     package init(binary: String, directory: String) {
         self.binary = binary
@@ -41,7 +39,7 @@ package struct TestRestore {
     /// How a member that is started on the snapshot differs from the cluster at the revision of `facts`; nil if it matches.
     package func difference(of snapshot: String, from facts: SnapshotSummary) async -> String? {
         do throws(Failure) {
-            let outcome = try await run(snapshot, revision: facts.revision, compactRevision: facts.compactRevision)
+            let outcome = try await run(snapshot, revision: facts.hashRevision ?? facts.revision, compactRevision: facts.compactRevision)
             guard outcome.compactRevision == facts.compactRevision else {
                 return "the test restore is compacted at revision \(outcome.compactRevision), the cluster at \(facts.compactRevision)"
             }
@@ -72,11 +70,15 @@ package struct TestRestore {
             ] + name)
         defer { stop(server) }
         var configuration = ClientConfiguration(endpoints: ["unix://\(directory)/c"])
-        configuration.timeout = .seconds(Int64(startSeconds))
+        let seconds: Int
+        do throws(ArchiveError) { seconds = StoreTimeout.seconds(900, storeBytes: try DatabaseFile(snapshot).bytes) } catch {
+            throw Failure("\(error)")
+        }
+        configuration.timeout = .seconds(seconds)
         let client: Client
         do throws(ClientError) { client = try Client(configuration) } catch { throw Failure("\(error)") }
         defer { client.close() }
-        try await waitUntilServing(client, server)
+        try await waitUntilServing(client, server, seconds: seconds)
         do throws(ClientError) {
             if compactRevision > 0, try await compacted(client, revision) < compactRevision {
                 _ = try await client.kv.compact(CompactionRequest(revision: compactRevision, physical: true))
@@ -93,8 +95,8 @@ package struct TestRestore {
         try await client.maintenance.hashKV(HashKVRequest(revision: revision)).compactRevision
     }
 
-    private func waitUntilServing(_ client: Client, _ server: SupervisedProcess) async throws(Failure) {
-        let end = Clock.monotonic() + startSeconds * 1_000_000_000
+    private func waitUntilServing(_ client: Client, _ server: SupervisedProcess, seconds: Int) async throws(Failure) {
+        let end = Clock.monotonic() + UInt64(seconds) * 1_000_000_000
         while Clock.monotonic() < end {
             if let exit = server.exit() { throw Failure("test restore: the member failed to start: \(exit): \(logTail("server"))") }
             // Errors are expected until the member listens, so they are ignored.
@@ -105,7 +107,7 @@ package struct TestRestore {
             }
             try? await Task.sleep(nanoseconds: 50_000_000)
         }
-        throw Failure("test restore: the member is not serving after \(startSeconds) s: \(logTail("server"))")
+        throw Failure("test restore: the member is not serving after \(seconds) s: \(logTail("server"))")
     }
 
     private func switchOffAuth(_ path: String) throws(Failure) {

@@ -31,14 +31,16 @@ package struct VoterHashVerifier: Equatable, Sendable {
     }
 
     /// Queries all reachable members, and retries if one of them compacted in between.
-    package static func collect(_ client: Client, _ endpoints: [String], revision: Int64) async throws(Failure) -> VoterHashVerifier {
+    package static func collect(_ client: Client, _ endpoints: [String], revision: Int64, storeBytes: Int64) async throws(Failure)
+        -> VoterHashVerifier
+    {
         var last = ""
+        let timeout = Duration.seconds(StoreTimeout.seconds(120, storeBytes: storeBytes))
         for _ in 0..<5 {
             var hashes: [(endpoint: String, response: HashKVResponse)] = []
-            for endpoint in endpoints {
+            for (endpoint, result) in await hash(client, endpoints, revision: revision, timeout: timeout) {
                 do throws(ClientError) {
-                    let options = CallOptions(deadline: .after(.seconds(120)), endpoint: endpoint)
-                    hashes.append((endpoint, try await client.maintenance.hashKV(HashKVRequest(revision: revision), options)))
+                    hashes.append((endpoint, try result.get()))
                 } catch {
                     if error.message.contains("has been compacted") { throw .compacted }
                     last = "\(error)"
@@ -59,6 +61,25 @@ package struct VoterHashVerifier: Equatable, Sendable {
                 endpoints: hashes.map(\.endpoint))
         }
         throw .unavailable("the members have compacted up to different revisions")
+    }
+
+    private typealias Response = (endpoint: String, result: Result<HashKVResponse, ClientError>)
+
+    /// The members hash at the same time, because all of them must finish between the same two compactions.
+    private static func hash(_ client: Client, _ endpoints: [String], revision: Int64, timeout: Duration) async -> [Response] {
+        await withTaskGroup(of: Response.self) { group in
+            for endpoint in endpoints {
+                group.addTask {
+                    let options = CallOptions(deadline: .after(timeout), endpoint: endpoint)
+                    do throws(ClientError) {
+                        return (endpoint, .success(try await client.maintenance.hashKV(HashKVRequest(revision: revision), options)))
+                    } catch { return (endpoint, .failure(error)) }
+                }
+            }
+            var responses: [Response] = []
+            for await response in group { responses.append(response) }
+            return responses.sorted { $0.endpoint < $1.endpoint }
+        }
     }
 
     private static func count(_ client: Client, _ revision: Int64) async throws(Failure) -> Int64 {

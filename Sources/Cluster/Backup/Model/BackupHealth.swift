@@ -12,7 +12,7 @@ package struct BackupHealth: Equatable, Sendable {
     /// When the next verified backup is due. The health level drops if there is none by then.
     package var due: BackupTimestamp?
 
-    /// The grace period for taking, uploading and verifying a backup; capped at half the interval between backups.
+    /// The grace period for taking, uploading and verifying a small backup; capped at half the interval between backups.
     private static let timeout: Int64 = 1800
 
     /// How much the clocks of hosts may differ. A time further ahead comes from a wrong clock and is ignored. Otherwise one wrong
@@ -24,14 +24,17 @@ package struct BackupHealth: Equatable, Sendable {
     }
 
     /// `verified`: when the last verified backup was taken. `since`: when backups were configured; earlier ones are not missed.
-    package init(_ schedule: BackupSchedule, verified: BackupTimestamp?, since: BackupTimestamp, now: BackupTimestamp) {
+    package init(
+        _ schedule: BackupSchedule, verified: BackupTimestamp?, since: BackupTimestamp, now: BackupTimestamp, storeBytes: Int64 = 0
+    ) {
         let start = [verified, since].compactMap { $0 }.filter { !Self.isOfWrongClock($0, now: now) }.max()?.seconds ?? 0
         guard let first = schedule.next(after: start) else {
             (level, due) = (.good, nil)
             return
         }
         let second = schedule.next(after: first)
-        let timeout = min(Self.timeout, second.map { ($0 - first) / 2 } ?? Self.timeout)
+        let base = min(Self.timeout, second.map { ($0 - first) / 2 } ?? Self.timeout)
+        let timeout = Int64(StoreTimeout.seconds(Int(base), storeBytes: storeBytes))
         due = BackupTimestamp(seconds: first + timeout)
         if let second, now.seconds >= second + timeout {
             level = .missedTwo

@@ -103,6 +103,8 @@ package struct SnapshotSummary: Equatable, Sendable {
     package var compactRevision: Int64
     /// The hash that HashKV returns at that revision on every member; nil until it is computed.
     package var hashKV: UInt32?
+    /// The revision of `hashKV` and `keys` if it is an earlier one, because the members were hashed during the copy.
+    package var hashRevision: Int64?
     /// The number of existing keys, and of all records in their history.
     package var keys: Int64
     package var records: Int64
@@ -141,6 +143,7 @@ extension BackupManifest {
         }
         if case .verified(let at) = state { members.append(.init("verifiedAt", .string("\(at)"))) }
         if case .suspect(let why) = state { members.append(.init("suspectBecause", .string(why))) }
+        if let revision = facts.hashRevision { members.append(.init("hashRevision", .number(revision))) }
         members += [
             .init("takenAt", .string("\(taken)")), .init("revision", .number(facts.revision)), .init("index", .number(facts.index)),
             .init("term", .number(facts.term)),
@@ -181,6 +184,7 @@ extension BackupManifest {
         else { throw ParseError(description: "\(name.manifest) is the manifest of another backup") }
         var facts = SnapshotSummary(revision: name.revision, compactRevision: try number("compactRevision"))
         facts.hashKV = json["hashKV"]?.uint64.flatMap { UInt32(exactly: $0) }
+        facts.hashRevision = json["hashRevision"]?.int64
         (facts.keys, facts.records, facts.leases) = (try number("keys"), try number("records"), try number("leases"))
         (facts.usesAuth, facts.authRevision) = (json["auth"]?.bool ?? false, try number("authRevision"))
         (facts.alarms, facts.index, facts.term) = (try texts("alarms"), json["index"]?.uint64 ?? 0, json["term"]?.uint64 ?? 0)

@@ -10,6 +10,8 @@ package struct BackupReport: Equatable, Sendable {
         package var verified: BackupName?
         package var taken: BackupName?
         package var storedBytes: Int64 = 0
+        /// The uncompressed size of the verified backup.
+        package var snapshotBytes: Int64 = 0
         /// The target has every change up to this revision, which was the newest one at `changesMoment`.
         package var changesRevision: Int64 = 0
         package var changesMoment: BackupTimestamp?
@@ -46,6 +48,10 @@ package struct BackupReport: Equatable, Sendable {
         self.cluster = cluster
         self.since = since
         self.written = written
+    }
+
+    package func health(_ schedule: BackupSchedule, now: BackupTimestamp) -> BackupHealth {
+        BackupHealth(schedule, verified: verified?.taken, since: since, now: now, storeBytes: targets.map(\.snapshotBytes).max() ?? 0)
     }
 
     // MARK: JSON
@@ -85,6 +91,7 @@ extension BackupReport.Target {
         if let verified { members.append(.init("verified", .string(verified.manifest))) }
         if let taken { members.append(.init("taken", .string(taken.manifest))) }
         members += [.init("storedBytes", .number(storedBytes)), .init("changesRevision", .number(changesRevision))]
+        if snapshotBytes > 0 { members.append(.init("snapshotBytes", .number(snapshotBytes))) }
         if let changesMoment { members.append(.init("changesMoment", .string("\(changesMoment)"))) }
         if let failure { members.append(.init("failure", .string(failure))) }
         if let changesFailure { members.append(.init("changesFailure", .string(changesFailure))) }
@@ -104,6 +111,7 @@ extension BackupReport.Target {
         }
         (verified, taken) = (backup("verified"), backup("taken"))
         storedBytes = json["storedBytes"]?.int64 ?? 0
+        snapshotBytes = json["snapshotBytes"]?.int64 ?? 0
         changesRevision = json["changesRevision"]?.int64 ?? 0
         changesMoment = json["changesMoment"]?.string.flatMap(BackupTimestamp.parse)
         failure = json["failure"]?.string

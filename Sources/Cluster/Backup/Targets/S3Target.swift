@@ -210,6 +210,8 @@ private final class S3Upload: TargetUpload {
 
     /// The maximum number of parts in an S3 multipart upload.
     private static let partsMax = 10_000
+    /// The parts grow after 62 GiB, which allows 312 GiB. They are equal until then, because some stores require that.
+    private var partBytes: Int { S3Target.chunkBytes * (tags.count < 8_000 ? 1 : 16) }
 
     init(_ target: S3Target, _ name: String) {
         self.target = target
@@ -219,16 +221,16 @@ private final class S3Upload: TargetUpload {
     func append(_ bytes: RawSpan) throws(TargetError) {
         var at = 0
         while at < bytes.byteCount {
-            let count = min(S3Target.chunkBytes - pending.count, bytes.byteCount - at)
+            let count = min(partBytes - pending.count, bytes.byteCount - at)
             pending.append(bytes.extracting(at..<at + count))
             at += count
-            if pending.count == S3Target.chunkBytes { try sendPart() }
+            if pending.count == partBytes { try sendPart() }
         }
     }
 
     private func sendPart() throws(TargetError) {
         guard tags.count < Self.partsMax else {
-            throw target.error(.failed, "\(name) is larger than \(Self.partsMax * S3Target.chunkBytes >> 30) GiB")
+            throw target.error(.failed, "\(name) needs more than \(Self.partsMax) parts")
         }
         if id == nil { id = try target.beginParts(name) }
         guard let id else { return }

@@ -21,7 +21,7 @@ enum BackupHealthCheck: HostHealthCheck {
         guard isStale || report.isTaking else { return nil }
         let level =
             report.isTaking
-            ? BackupHealth(backupSettings.schedule, verified: report.verified?.taken, since: report.since, now: now).level : .good
+            ? report.health(backupSettings.schedule, now: now).level : .good
         let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup has been verified yet"
         let problem =
             isStale

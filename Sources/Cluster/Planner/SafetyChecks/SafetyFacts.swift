@@ -101,7 +101,7 @@ package struct SafetyFacts: Sendable, Equatable {
         package var evidence: String
 
         package init(_ report: BackupReport, _ schedule: BackupSchedule, now: BackupTimestamp) {
-            level = BackupHealth(schedule, verified: report.verified?.taken, since: report.since, now: now).level
+            level = report.health(schedule, now: now).level
             evidence =
                 report.verified.map { "the last verified backup was taken at \($0.taken), revision \($0.revision)" }
                 ?? "no backup was verified yet"

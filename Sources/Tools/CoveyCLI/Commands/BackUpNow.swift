@@ -18,7 +18,9 @@ extension Subcommand {
         Command(
             "now", CommonOptions.inventory, "take a full backup, and wait until a test restore has verified it",
             options: CommonOptions.standard + [
-                Option("timeout", .duration, default: "1h0m0s", "How long to wait. The backup continues after the timeout."),
+                Option(
+                    "timeout", .duration, default: "1h0m0s",
+                    "How long to wait; by default, longer for a large store. The backup continues after the timeout."),
                 Option("pin", .bool, "Keep this backup until `covey backup unpin`, whatever the retention policy says."),
             ]
         )
@@ -26,7 +28,7 @@ extension Subcommand {
         guard command.inventory.backup != nil else {
             throw OperationError(code: 3, text: "the inventory has no backup target; add one to spec.backup.targets")
         }
-        let view = await session.reader.observe(.hosts)
+        let view = await session.reader.observe(.health)
         _ = try session.membership(view)
         session.agents.exclude(view.unreachable.keys)
         let (taker, before) = try await session.backupHost()
@@ -35,7 +37,9 @@ extension Subcommand {
             BackupRequest(host: taker, archive: try command.encryptedCAs(), pins: command.flag("pin"), number: requested), view: view)
         session.console.log(taker, "taking a backup")
         let tracker = BackupProgressTracker(before, requested: requested)
-        try await session.poll(seconds: command.values.duration("timeout") / GoDuration.second, "the backup is not verified") {
+        let given = command.values.duration("timeout") / GoDuration.second
+        let seconds = command.values.isSet("timeout") ? given : Int64(session.reader.storeTimeout(seconds: Int(given)))
+        try await session.poll(seconds: seconds, "the backup is not verified") {
             // An agent that does not respond is polled again.
             guard let json = try? await session.agents.query(BackupStatusQuery(), of: taker), let report = BackupReport(json) else {
                 return false

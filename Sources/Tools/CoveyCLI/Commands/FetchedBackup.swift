@@ -68,8 +68,10 @@ struct BackupDownloader {
         let enrollment = isForAll ? try beginEnrollment(isSameCluster ? files : nil) : nil
         let began = Clock.monotonic()
         let (used, restored): (BackupCatalog.Candidate, BackupArchive.Restored)
+        var reporter = WaitReporter(since: began)
         do {
-            (used, restored) = try source.restore(candidates, catalog, to: path) { (_, _) throws(ArchiveError) in
+            (used, restored) = try source.restore(candidates, catalog, to: path) { [events] (bytes, total) throws(ArchiveError) in
+                if let line = reporter.line("downloaded \(TransferProgress(bytes, of: total))", at: Clock.monotonic()) { events.log(line) }
                 if enrollment?.hasFailed == true { throw .cancelled }
             }
         } catch {

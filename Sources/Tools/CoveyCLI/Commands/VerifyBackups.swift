@@ -81,7 +81,7 @@ private struct BackupTrial {
             if problem == nil {
                 TerminalOutput.data(
                     "\(target.name): \(title): a member has the cluster's \(backup.facts.keys) keys and hash at "
-                        + "revision \(backup.facts.revision)\n"
+                        + "revision \(backup.facts.hashRevision ?? backup.facts.revision)\n"
                 )
             }
             return problem.map { "\(target.name): \(title): \($0)" }
@@ -104,7 +104,7 @@ private struct BackupTrial {
             let fetched = Clock.monotonic()
             let base = candidate.chain.base
             let problem = try difference(of: path, from: base)
-            let match = "PASS: the cluster's \(base.facts.keys) keys and hash at revision \(base.facts.revision)"
+            let match = "PASS: the cluster's \(base.facts.keys) keys and hash at revision \(base.facts.hashRevision ?? base.facts.revision)"
             let (download, start) = (fetched - began, Clock.monotonic() - fetched)
             if source.values.asJSON {
                 TerminalOutput.json([
