@@ -4,10 +4,12 @@ import contextlib
 import re
 import shutil
 import subprocess
+import time
 
 import pytest
 
 from drills.fleet import AGENT
+from drills.reboots import expect_turns
 from drills.shell import LAB_SETTINGS, leftovers
 from drills.suites import ANSIBLE, TUTORIAL, runs_on
 from systemdlab.processes import until
@@ -104,6 +106,48 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
     assert "member" in h3.text("ls", "/srv/trial").split()
     shell.run("covey decommission --uninstall --yes && covey context rm trial && rm cluster.yaml")
     assert [leftovers(host) for host in fleet.all_hosts] == [[]] * 4
+
+
+@runs_on(TUTORIAL)
+@pytest.mark.long
+def test_two_clusters_share_their_hosts(testbed, shell):
+    hosts, directory = testbed.cluster.all_hosts[:3], testbed.cluster.directory
+    addresses = " ".join(host.address for host in hosts)
+
+    def edit(name, old, new):
+        (directory / name).write_text((directory / name).read_text().replace(old, new))
+
+    def wait_until_healthy(name):
+        until(lambda: f"{name}  HEALTHY" in shell.run(f"(covey status -f {name}.yaml || true)"), 120, f"{name} is not healthy", pause=1)
+
+    for instance, name in enumerate(("first", "second")):
+        shell.run(f"covey init --name {name} --user admin {addresses} > {name}.yaml")
+        edit(f"{name}.yaml", "spec:\n", f"spec:\n  instance: {instance}\n{LAB_SETTINGS}")
+    shell.run("covey apply -f first.yaml")
+    edit("second.yaml", "storage: {", "storage: {dataDir: /var/lib/covey/first, ")
+    for option in ("", "--skip-preflight"):
+        assert "belongs to cluster first" in shell.run(f"covey apply -f second.yaml --yes {option}", status=3)
+    edit("second.yaml", "dataDir: /var/lib/covey/first, ", "")
+    shell.run("covey apply -f second.yaml")
+    assert ":2479" in shell.run("covey env -f second.yaml")
+    assert "also runs cluster first" in shell.run("covey host reboot kv1 -f second.yaml --yes", status=3)
+
+    for host in hosts:
+        until(lambda: host.text("systemd-inhibit", "--list").count("Covey") == 2, 30, f"an agent on {host.name} holds no inhibitor")
+    since = time.time()
+    for host, init_pid in [(host, host.reboot()) for host in hosts]:
+        host.wait_rebooted(init_pid)
+    for name in ("first", "second"):
+        wait_until_healthy(name)
+        expect_turns(hosts, f"covey-server@{name}.service", since)
+        assert " reboot " in shell.run(f"covey op ls -f {name}.yaml")
+
+    processes = [host.property("covey-server@second", "MainPID") for host in hosts]
+    assert "stays installed for second" in shell.run("covey decommission -f first.yaml --uninstall --yes")
+    wait_until_healthy("second")
+    assert processes == [host.property("covey-server@second", "MainPID") for host in hosts]
+    shell.run("covey decommission -f second.yaml --uninstall --yes && covey context rm first && covey context rm second")
+    assert [leftovers(host) for host in hosts] == [[]] * 3
 
 
 @runs_on(ANSIBLE)

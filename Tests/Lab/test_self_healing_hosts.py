@@ -1,6 +1,5 @@
 """What the agents do without an operator, under a steady writer."""
 
-import json
 import time
 
 import pytest
@@ -9,6 +8,7 @@ from drills import invariants
 from drills.cluster import UNIT
 from drills.fleet import AGENT
 from drills.gaps import longest_gap_summary
+from drills.reboots import expect_turns
 from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
 from systemdlab.processes import start_time, until
@@ -22,13 +22,6 @@ def set_policy(fleet, *settings):
     fleet.operate("apply", "--yes")
 
 
-def service_times(host, since):
-    """When the host's member began to stop, and when it served again."""
-    lines = host.text("journalctl", "-o", "json", f"--since=@{since:.3f}", f"UNIT={UNIT}", "_PID=1").splitlines()
-    entries = [json.loads(line) for line in lines]
-    return [next(int(one["__REALTIME_TIMESTAMP"]) for one in entries if one["MESSAGE"].startswith(word)) for word in ("Stopping", "Started")]
-
-
 def test_hosts_that_reboot_at_once_take_turns(testbed):
     fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()
     for host in fleet.hosts:
@@ -36,8 +29,7 @@ def test_hosts_that_reboot_at_once_take_turns(testbed):
     for host, init_pid in [(host, host.reboot()) for host in fleet.hosts]:
         host.wait_rebooted(init_pid)
     fleet.wait_status_healthy()
-    outages = sorted(service_times(host, since) for host in fleet.hosts)
-    expect(all(first[1] < second[0] for first, second in zip(outages, outages[1:])), f"two members were down at once: {outages}")
+    expect_turns(fleet.hosts, UNIT, since)
     print(longest_gap_summary(testbed, started_at))
 
 

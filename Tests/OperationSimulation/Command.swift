@@ -90,7 +90,7 @@ enum Command {
             spec.backup = .init(path: "backup", sha256: String(repeating: "0", count: 64), bytes: 1)
             if view.record == nil { spec.ended = world.backup?.cluster.token ?? "" }
             try await coordinator.run(DisasterRecovery(spec), view: view)
-        case .startAgent(let name):
+        case .startAgent(let name, _):
             guard world.host(name).isPoweredOn, !world.host(name).isAgentRunning else { throw OperationError(text: "that does not help") }
             world.host(name).restartAgent()
         case .enroll(let name):

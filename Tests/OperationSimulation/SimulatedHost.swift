@@ -65,7 +65,7 @@ final class SimulatedHost: HostSystem, @unchecked Sendable {
     func acceptor(for ballot: AgentPB.Ballot? = nil) -> RecordAcceptor {
         let key = world.defect == .noFencing ? ballot.map { "\($0.nonce)" } ?? "" : ""
         if let acceptor = acceptors[key] { return acceptor }
-        let record = HostRecord(name: name, address: enrolledAddress, port: HostRecord.defaultPort, cluster: World.name, uid: uid)
+        let record = HostRecord(name: name, address: enrolledAddress, port: AgentInstance.first.agentPort, cluster: World.name, uid: uid)
         let acceptor = RecordAcceptor(record, self, signatures)
         _ = try? acceptor.record()  // reads the files now; a failure is reported by every later call
         acceptor.objectionToReplacing = { [unowned self] name, record in

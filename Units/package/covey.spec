@@ -32,13 +32,14 @@ if [ -d /run/systemd/system ]; then
     journalctl --update-catalog || true
     systemctl daemon-reload || true
     # Members keep the old binary until a rolling restart. The agent serves no clients, so restarting it is safe.
-    systemctl try-restart covey-agent.service || true
+    systemctl try-restart covey-agent.service 'covey-agent@*.service' || true
 fi
 
 %preun
 # Removal stops Covey's services, the agent first; an upgrade stops nothing. The data stays.
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
-    systemctl stop covey-agent.service 'covey-health@*.timer' 'covey-health@*.service' 'covey-backup@*.service' || true
+    systemctl stop covey-agent.service 'covey-agent@*.service' 'covey-health@*.timer' 'covey-health@*.service' \
+        'covey-backup@*.service' || true
     systemctl stop 'covey-server@*.service' || true
 fi
 

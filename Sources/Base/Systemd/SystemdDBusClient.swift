@@ -210,6 +210,27 @@ package final class InhibitorLock {
         return try InhibitorLock(descriptor)
     }
 
+    /// The `who` of each inhibitor lock that is held.
+    package func inhibitorOwners() throws(DBusError) -> [String] {
+        var error = unsafe sd_bus_error()
+        defer { unsafe sd_bus_error_free(&error) }
+        let reply = unsafe try send("ListInhibitors", of: .login1, { _ in 0 }, &error)
+        defer { unsafe sd_bus_message_unref(reply) }
+        var owners: [String] = []
+        var result = unsafe sd_bus_message_enter_container(reply, CChar(UInt8(ascii: "a")), "(ssssuu)")
+        while result >= 0 {
+            result = unsafe sd_bus_message_enter_container(reply, CChar(UInt8(ascii: "r")), "ssssuu")
+            if result == 0 { return owners }
+            var who: UnsafePointer<CChar>?
+            if result >= 0 { result = unsafe sd_bus_message_skip(reply, "s") }
+            if result >= 0 { result = unsafe sd_bus_message_read_basic(reply, CChar(UInt8(ascii: "s")), &who) }
+            if let who = unsafe who { owners.append(unsafe String(cString: who)) }
+            if result >= 0 { result = unsafe sd_bus_message_skip(reply, "ssuu") }
+            if result >= 0 { result = unsafe sd_bus_message_exit_container(reply) }
+        }
+        throw unsafe failure(result, error, "ListInhibitors")
+    }
+
     private func logindProperty(_ name: String, _ kind: Unicode.Scalar) throws(DBusError) -> UInt64 {
         var error = unsafe sd_bus_error()
         defer { unsafe sd_bus_error_free(&error) }

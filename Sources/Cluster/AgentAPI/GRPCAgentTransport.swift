@@ -46,7 +46,7 @@ package final class GRPCAgentTransport: AgentTransport {
         channels.withLock { channels in
             let channel =
                 channels[agent]
-                ?? GRPCChannel(address: agent.address, port: HostRecord.defaultPort, serverName: agent.host, credentials: credentials)
+                ?? GRPCChannel(address: agent.address, port: agent.port, serverName: agent.host, credentials: credentials)
             channels[agent] = channel
             return channel
         }

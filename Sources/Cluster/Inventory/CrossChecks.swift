@@ -53,6 +53,10 @@ extension Inventory {
 
     private func ports() -> [InventoryProblem] {
         var found: [InventoryProblem] = []
+        for path in ["client", "peer", "metrics"].map({ "spec.network.\($0)" }) where instance != .first {
+            guard let port = resolved.find(path), port.isDefault, port.place != nil else { continue }
+            found.append(problem(path, "is the port of instance 0", "leave it out, or choose another port"))
+        }
         var taken: [String: String] = [:]
         for host in hosts {
             // The metrics port is always bound on the loopback address of the machine.

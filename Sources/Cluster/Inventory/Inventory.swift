@@ -35,6 +35,8 @@ package struct Inventory: Sendable, Equatable {
         package var clientPort: Int
         package var peerPort: Int
         package var metricsPort: Int
+        /// The same for all hosts of a cluster.
+        package var instance = AgentInstance.first
         /// The addresses to listen on; empty for the cluster's default.
         package var clientListen: [String] = []
         package var peerListen: [String] = []
@@ -123,6 +125,7 @@ package struct Inventory: Sendable, Equatable {
     /// The file's `metadata.generation`; 0 if it has none, in which case the ledger assigns generation numbers.
     package var generation: Int64
     package var supervisor: Supervisor
+    package var instance: AgentInstance
     package var engine: Engine
     /// The required version; nil for any.
     package var version: String?
@@ -239,6 +242,7 @@ extension Inventory {
         uid = resolved.textIfAny("metadata.uid")
         generation = resolved.integer("metadata.generation")
         supervisor = spec.choice("supervisor")
+        instance = AgentInstance(spec)
         engine =
             spec.text("server.engine") == "etcd"
             ? .etcd(spec.textIfAny("server.binary") ?? "/usr/bin/etcd") : .covey
@@ -295,8 +299,11 @@ extension Inventory {
 extension Inventory.Host {
     fileprivate init(_ member: ResolvedSetting.Member, _ spec: ResolvedSetting) {
         func port(_ name: String) -> Int {
-            Int(member.value.integerIfAny(name) ?? spec.integer("network.\(name)"))
+            if let own = member.value.integerIfAny(name) { return Int(own) }
+            let common = Int(spec.integer("network.\(name)"))
+            return spec.find("network.\(name)")?.isDefault == true ? AgentInstance(spec).port(common) : common
         }
+        instance = AgentInstance(spec)
         name = member.name
         address = member.value.text("address")
         zone = member.value.textIfAny("zone")
@@ -311,6 +318,10 @@ extension Inventory.Host {
         peersUseTLS = spec.text("tls.peerCA.mode") != "none"
         place = member.value.place ?? SourcePosition(line: 1, column: 1)
     }
+}
+
+extension AgentInstance {
+    fileprivate init(_ spec: ResolvedSetting) { self = Self.all[Int(spec.integer("instance"))] }
 }
 
 extension Inventory.Artifact {

@@ -37,6 +37,9 @@ package enum InventorySchema {
         SettingDefinition(
             "supervisor", .choice(["systemd", "processes"]), default: "systemd",
             "What runs the members: systemd on separate hosts, or the agents of `covey up` on this machine."),
+        SettingDefinition(
+            "instance", .integer(AgentInstance.numbers), default: "0", becomes: "the unit covey-agent@INSTANCE",
+            "Clusters that share hosts need different numbers. Each step adds 100 to all default ports. It cannot be changed later."),
         SettingDefinition("server", .record(server), "The server that the members run."),
         SettingDefinition(
             "hosts", .table(key: .name, .shorthand("address", host), count: 1...64), required: true,

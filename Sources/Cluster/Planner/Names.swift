@@ -14,8 +14,6 @@ package struct HostRecord: Sendable, Equatable {
     package var cluster: String
     package var uid: String
 
-    package static let defaultPort = 2378
-
     package init(name: String, address: String, port: Int, cluster: String, uid: String) {
         self.name = name
         self.address = address

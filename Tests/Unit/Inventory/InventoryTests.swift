@@ -25,7 +25,7 @@ import Testing
     static let wrong: [Case] = [
         Case(
             "", "c.yaml:1:1: error: metadata: is missing; it must be a group with the keys generation, name, uid",
-            "c.yaml:1:1: error: spec: is missing; it must be a group with the keys auth, backup, hooks, hosts, limits, log, maintenance, network, policy, server, ssh, storage, supervisor, tls, tuning"
+            "c.yaml:1:1: error: spec: is missing; it must be a group with the keys auth, backup, hooks, hosts, instance, limits, log, maintenance, network, policy, server, ssh, storage, supervisor, tls, tuning"
         ),
         Case("a: [1\nb", "c.yaml:3:1: error: did not find expected ',' or ']'"),
         Case("- a", "c.yaml:1:1: error: a list is not a group with the keys apiVersion, kind, metadata, spec"),

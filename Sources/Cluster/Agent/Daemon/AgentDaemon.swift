@@ -14,7 +14,7 @@ import Transport
 
 final class AgentDaemon {
     struct Settings: Sendable {
-        var root: String
+        var directories: AgentPaths
         /// Empty: systemd, if it runs this machine.
         var supervisor: String
         /// HOST:PORT; empty: the agent's address with the usual port; `off`: none.
@@ -29,7 +29,7 @@ final class AgentDaemon {
         var refusal: @Sendable ([UInt8]) -> String? = { _ in nil }
 
         var inventoryPath: String? {
-            inventory == "off" ? nil : inventory.isEmpty ? AgentPaths(root: root).root + InventoryWatcher.defaultPath : inventory
+            inventory == "off" ? nil : inventory.isEmpty ? directories.followedInventory : inventory
         }
     }
 
@@ -64,7 +64,7 @@ final class AgentDaemon {
     }
 
     private init(_ settings: Settings) throws {
-        let directories = AgentPaths(root: settings.root)
+        let directories = settings.directories
         guard let host = try HostRecord(in: directories) else {
             throw AgentError(
                 .failed,
@@ -144,7 +144,7 @@ final class AgentDaemon {
     /// Served without TLS, as exporters do. The page contains no secrets, and requests can only read.
     private func serveMetrics(_ host: HostRecord) throws {
         guard settings.metrics != "off" else { return }
-        let usual = "\(AddressText.inURL(host.address)):\(HostMetrics.port)"
+        let usual = "\(AddressText.inURL(host.address)):\(paths.agent.instance.metricsPort)"
         let wanted = settings.metrics.isEmpty ? usual : settings.metrics
         guard let address = try SocketAddress.listening(at: wanted) else {
             throw AgentError(.failed, "--metrics \(wanted): expected HOST:PORT or off")

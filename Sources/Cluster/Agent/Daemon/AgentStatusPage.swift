@@ -30,7 +30,7 @@ final class AgentStatusPage {
     /// returned.
     func listen(_ wanted: String) throws -> String? {
         let usual = AddressText.isLoopback(host.address) ? host.address : "127.0.0.1"
-        let place = wanted.isEmpty ? "\(AddressText.inURL(usual)):\(HostMetrics.browserPort)" : wanted
+        let place = wanted.isEmpty ? "\(AddressText.inURL(usual)):\(directories.instance.statusPagePort)" : wanted
         guard let address = try SocketAddress.listening(at: place) else {
             throw AgentError(.failed, "--status-page \(wanted): expected HOST:PORT or off")
         }

@@ -4,6 +4,7 @@ import CLI
 import ClusterIO
 import Glibc
 import Host
+import Inventory
 import Linux
 import Planner
 
@@ -16,22 +17,24 @@ package enum AgentSubcommands {
                     "agent", "", "run the per-host daemon that manages members and executes operations",
                     description: "To give a host its agent's identity, run `covey enroll` on the operator's machine.",
                     options: [
-                        root,
+                        root, instance,
                         Option(
                             "supervisor", .text,
                             "What supervises the members: systemd or processes. Default: systemd if the host runs it.",
                             choices: ["systemd", "processes"]),
                         Option(
                             "metrics", .text,
-                            "HOST:PORT to serve /metrics on. Default: the host's address and port \(HostMetrics.port); or off."),
+                            "HOST:PORT to serve /metrics on. Default: the host's address and port "
+                                + "\(AgentInstance.first.metricsPort); or off."
+                        ),
                         Option(
                             "status-page", .text,
                             "HOST:PORT to serve the status page on, or off. Remote access needs an operator certificate. "
-                                + "Default: 127.0.0.1:\(HostMetrics.browserPort)."),
+                                + "Default: 127.0.0.1:\(AgentInstance.first.statusPagePort)."),
                         Option(
                             "inventory", .text,
                             "Inventory file to reconcile automatically once all hosts have the same one, or off. Default: "
-                                + "\(InventoryWatcher.defaultPath)."),
+                                + "/etc/covey/inventory.yaml, or inventory.INSTANCE.yaml there."),
                         Option("soak", .duration, default: "30s", "How long to wait after restarting each member."),
                         parent,
                     ]),
@@ -39,11 +42,14 @@ package enum AgentSubcommands {
             ) { typed in
                 let values = typed.values
                 if values.isSet("parent"), !SupervisedProcess.endWithParent(Int32(clamping: values.integer("parent")), SIGTERM) { return 1 }
-                return AgentDaemon.run(
-                    .init(
-                        root: values.text("root"), supervisor: values.text("supervisor"), metrics: values.text("metrics"),
-                        page: values.text("status-page"), inventory: values.text("inventory"), soak: .nanoseconds(values.duration("soak")),
-                        refusal: refusal))
+                return withAgent(typed) { paths in
+                    AgentDaemon.run(
+                        .init(
+                            directories: paths, supervisor: values.text("supervisor"), metrics: values.text("metrics"),
+                            page: values.text("status-page"), inventory: values.text("inventory"),
+                            soak: .nanoseconds(values.duration("soak")),
+                            refusal: refusal))
+                }
             },
             backups,
         ]
@@ -62,6 +68,19 @@ package enum AgentSubcommands {
     private static let root = Option("root", .text, "Root directory to prefix all paths with, as `covey up` does.")
     private static let parent = Option("parent", .integer(bits: 32), default: "0", "Exit when this process exits (PID).")
 
+    private static let instance = Option(
+        "instance", .text, default: "0", "The cluster's spec.instance, on a host with several clusters.",
+        choices: AgentInstance.all.map { String($0.number) })
+
+    /// Runs a command on the agent that its options select.
+    private static func withAgent(_ typed: ParsedCommand, _ body: (AgentPaths) -> Int32) -> Int32 {
+        guard let instance = Int64(typed.values.text("instance")).flatMap(AgentInstance.init(number:)) else {
+            TerminalOutput.problem("--instance must be a number from 0 to \(AgentInstance.numbers.upperBound)", of: typed.name)
+            return 2
+        }
+        return body(AgentPaths(root: typed.values.option("root") == nil ? "" : typed.values.text("root"), instance: instance))
+    }
+
     private static let install = Subcommand(
         Command(
             "install", "", "install this binary and its systemd units on this host (as root)",
@@ -77,13 +96,17 @@ package enum AgentSubcommands {
             "uninstall", "", "remove Covey and its keys from a host that has no member (as root)",
             description: "Quarantined data, backups and audit logs are kept. A package is left for the package manager to remove.",
             options: [
+                instance,
                 Option("uid", .text, "Refuse if the host belongs to another cluster than the one with this UID."),
                 Option(
                     "abandon-member", .bool, "For a host that missed its member's removal: stop its server, and leave its data in place."),
             ])
     ) { typed in
-        HostInstallation.reporting(typed.name) {
-            try HostInstallation.uninstall(uid: typed.values.text("uid"), abandonsMember: typed.values.bool("abandon-member"))
+        withAgent(typed) { paths in
+            HostInstallation.reporting(typed.name) {
+                try HostInstallation.uninstall(
+                    paths.instance, uid: typed.values.text("uid"), abandonsMember: typed.values.bool("abandon-member"))
+            }
         }
     }
 
@@ -96,7 +119,7 @@ package enum AgentSubcommands {
                 Option("token", .text, "The one-time token; - reads it from standard input.", required: true),
                 Option("ca-pin", .text, "Fingerprint of the agent CA: sha256:...", required: true),
                 Option("release", .text, "For a host enrolled with another CA or cluster: the token that `covey agent release` printed."),
-                root,
+                root, instance,
             ])
     ) { typed in
         let values = typed.values
@@ -107,10 +130,12 @@ package enum AgentSubcommands {
             token = String(decoding: (try? TerminalInput.read()) ?? [], as: UTF8.self)
             token = String(token.prefix { !$0.isWhitespace })
         }
-        return TokenJoinCommand(
-            directories: AgentPaths(root: values.text("root")), server: values.text("server"), host: values.text("host"),
-            token: token, pin: values.text("ca-pin"), release: values.text("release")
-        ).run()
+        return withAgent(typed) { paths in
+            TokenJoinCommand(
+                directories: paths, server: values.text("server"), host: values.text("host"),
+                token: token, pin: values.text("ca-pin"), release: values.text("release")
+            ).run()
+        }
     }
 
     private static let release = Subcommand(
@@ -120,21 +145,24 @@ package enum AgentSubcommands {
                 An enrolled host accepts a new enrollment only from the same CA, so that a cluster cannot be taken over by mistake.
                 Use this command if that CA has been lost.
                 """,
-            options: [root])
+            options: [root, instance])
     ) { typed in
         FileSystem.distrustOtherUsers()
-        return TrustAnchorPin(AgentPaths(root: typed.values.text("root"))).release()
+        return withAgent(typed) { TrustAnchorPin($0).release() }
     }
 
     /// The internal commands that `covey enroll` and `covey adopt` run over ssh. Nil for any other command line.
-    package static func runInternalCommand(_ words: [String]) -> Int32? {
+    package static func runInternalCommand(_ line: [String]) -> Int32? {
+        // The option comes first, so that a release without instances refuses the command instead of ignoring the option.
+        let instance = AgentInstance.all.first { $0.arguments == Array(line.dropFirst().prefix(1)) } ?? .first
+        let words = line.filter { !instance.arguments.contains($0) }
         let root = ChildProcess.environment.first { $0.hasPrefix("COVEY_AGENT_ROOT=") }?.dropFirst(17) ?? ""
         if words.starts(with: ["agent", "adopt"]) {
             FileSystem.distrustOtherUsers()
-            return HostAdoptionSubcommand(directories: AgentPaths(root: String(root))).run(words.last ?? "")
+            return HostAdoptionSubcommand(directories: AgentPaths(root: String(root), instance: instance)).run(words.last ?? "")
         }
         guard words.starts(with: ["agent", "join", "request"]) || words.starts(with: ["agent", "join", "install"]) else { return nil }
         FileSystem.distrustOtherUsers()
-        return JoinCommand(directories: AgentPaths(root: String(root))).run(words[2])
+        return JoinCommand(directories: AgentPaths(root: String(root), instance: instance)).run(words[2])
     }
 }

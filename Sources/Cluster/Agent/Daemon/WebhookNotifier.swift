@@ -120,7 +120,7 @@ struct WebhookNotifier: Sendable {
 
     private func receipts(of hosts: [Inventory.Host]) async -> [String: [WebhookQueue.Receipt]] {
         let responses = await hosts.concurrentMap { [http] in
-            await http.send($0.address, HostMetrics.port, WebhookReceiptPage.path, isTLS: false, timeoutSeconds: 2)
+            await http.send($0.address, $0.instance.metricsPort, WebhookReceiptPage.path, isTLS: false, timeoutSeconds: 2)
         }
         var found: [String: [WebhookQueue.Receipt]] = [:]
         for case (let peer, .success(let page)) in zip(hosts, responses) where page.status == 200 && page.body.count < 65_536 {

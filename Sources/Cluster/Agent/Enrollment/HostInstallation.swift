@@ -63,15 +63,19 @@ enum HostInstallation {
             if isFirst { for file in files { FileSystem.removeBestEffort(file.path) } }
             throw error
         }
-        if !isFirst { try run("systemctl", "try-restart", "covey-agent.service") }
+        if !isFirst { try run("systemctl", "try-restart", "covey-agent.service", "covey-agent@*.service") }
     }
 
-    static func uninstall(uid: String, abandonsMember: Bool) throws {
-        let paths = AgentPaths(root: "")
+    /// The binary and the units stay while another cluster needs them.
+    static func uninstall(_ instance: AgentInstance, uid: String, abandonsMember: Bool) throws {
+        let paths = AgentPaths(root: "", instance: instance)
+        let others = try OtherClusters(than: paths).agents.map(\.host.cluster)
         let host = try EnrolledHost(paths)
         let isManaged = try host?.storedRecord() != nil
         for name in try FileSystem.namesIfExists(in: "/etc/covey") where !isManaged || name != host?.machine.cluster {
-            guard try FileSystem.isDirectory("/etc/covey/\(name)"), try FileSystem.entryExists("/etc/covey/\(name)/server.yaml") else {
+            guard !others.contains(name), try FileSystem.isDirectory("/etc/covey/\(name)"),
+                try FileSystem.entryExists("/etc/covey/\(name)/server.yaml")
+            else {
                 continue
             }
             throw Refusal(
@@ -86,17 +90,17 @@ enum HostInstallation {
             try host.checkHasNoMember(
                 to: "be uninstalled",
                 otherwise: ". If the host was down when its member was removed or the cluster was decommissioned, run on it: "
-                    + "sudo covey agent uninstall --abandon-member")
+                    + (["sudo covey agent uninstall --abandon-member"] + instance.arguments).joined(separator: " "))
         }
         let member = abandonsMember ? try host?.machine.unit().mainProcess : nil
-        if let process = try runningServer(except: member) {
+        if others.isEmpty, let process = try runningServer(except: member) {
             throw Refusal(
                 description: "process \(process) is a server that runs from \(binary). Nothing was changed. Check the host's address")
         }
         if let host {
             let cluster = host.machine.cluster
             // The agent stops first, because it would start the others again.
-            try run("systemctl", "disable", "--now", "covey-agent.service")
+            try run("systemctl", "disable", "--now", instance.unit + ".service")
             try run("systemctl", "stop", "covey-health@\(cluster).timer", "covey-backup@\(cluster).service")
             if abandonsMember {
                 try run("systemctl", "stop", "covey-server@\(cluster).service")
@@ -111,6 +115,10 @@ enum HostInstallation {
             try host.moveStateAside()
             // The identity goes last, so that an interrupted run can be repeated.
             for path in generated + dropIns.map({ "\(units)/\($0)" }) + [paths.identity] { try FileSystem.removeTree(path) }
+        }
+        guard others.isEmpty else {
+            try reloadSystemd()
+            return TerminalOutput.data("unenrolled; Covey stays installed for \(others.joined(separator: ", "))\n")
         }
         let (isPackaged, ansibleCopy) = (try FileSystem.entryExists(packageMarker), "/usr/local/lib/covey/covey")
         if !isPackaged { for path in supportFiles.map(\.path) + [ansibleCopy, binary] { try FileSystem.remove(path) } }

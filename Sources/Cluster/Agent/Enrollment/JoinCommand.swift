@@ -58,6 +58,15 @@ struct JoinCommand {
 
     /// Checks that the host may get this identity. Returns whether it is reclaimed: root may give a cluster a new agent CA without a token.
     private func check(_ host: HostRecord, release: String, reclaim: Bool) throws -> Bool {
+        guard host.port == directories.instance.agentPort else {
+            throw Refusal(description: "--instance differs from spec.instance of cluster \(host.cluster). Nothing was changed")
+        }
+        // Units and directories are named after the cluster.
+        for (other, paths) in try OtherClusters(than: directories).agents where other.cluster == host.cluster || other.uid == host.uid {
+            throw Refusal(
+                description: "this host has cluster \(other.cluster) (\(other.uid)) as instance \(paths.instance.number). Nothing was "
+                    + "changed. Another cluster needs its own name and UID, and a cluster's spec.instance cannot be changed")
+        }
         guard let enrolled = try EnrolledHost(directories) else { return false }
         let old = enrolled.machine.host
         guard old.uid == host.uid else {
@@ -65,8 +74,8 @@ struct JoinCommand {
                 throw Refusal(
                     description:
                         "this host belongs to cluster \(old.cluster) (\(old.uid)), not to \(host.cluster) (\(host.uid)). "
-                        + "Nothing was changed. Check its address in the inventory. If it is no longer used there, run as root on "
-                        + "this host: covey agent release"
+                        + "Nothing was changed. Check its address in the inventory. To run both clusters here, give the new one another "
+                        + "spec.instance. If it is no longer used there, run as root on this host: \(TrustAnchorPin(directories).command)"
                 )
             }
             try TrustAnchorPin(directories).check(release: release)
@@ -149,9 +158,9 @@ struct JoinCommand {
         try FileSystem.syncParent(of: directories.key)
         guard SystemdDBusClient.isPresent && directories.root.isEmpty else { return false }
         let bus = try SystemdDBusClient()
-        try bus.enable("covey-agent.service")
+        try bus.enable(directories.instance.unit + ".service")
         try bus.reload()
-        try bus.restart("covey-agent.service")
+        try bus.restart(directories.instance.unit + ".service")
         return true
     }
 }

@@ -19,6 +19,8 @@ struct TrustAnchorPin {
 
     init(_ directories: AgentPaths) { self.directories = directories }
 
+    /// The command line that prints a token.
+    var command: String { (["covey agent release"] + directories.instance.arguments).joined(separator: " ") }
     private var tokens: EnrollmentTokens { EnrollmentTokens(directory: directories.identity + "/releases") }
     private var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
 
@@ -64,8 +66,8 @@ struct TrustAnchorPin {
                 was changed.
                 To manage its cluster from another machine, run there: covey operator request
                 To enroll it again, run on the machine that has this CA: covey enroll
-                If the host missed a rotation of that CA, run on this host: covey agent release
-                If that CA is lost: covey kit import FILE, or covey enroll --reclaim, or on this host: covey agent release
+                If the host missed a rotation of that CA, run on this host: \(command)
+                If that CA is lost: covey kit import FILE, or covey enroll --reclaim, or on this host: \(command)
                 """)
     }
 
@@ -77,7 +79,7 @@ struct TrustAnchorPin {
             case .notValid, .otherHost: "was not created on this host"
             case .records(let reason): "cannot be checked: \(reason)"
             }
-        return JoinCommand.Refusal(description: "the --release token \(text); create a new one on this host: covey agent release")
+        return JoinCommand.Refusal(description: "the --release token \(text); create a new one on this host: \(command)")
     }
 
     /// Runs `covey agent release` and returns the exit code.

@@ -36,7 +36,9 @@ extension HostActor {
         run { host in
             let machine = host.machine
             let hosts = machine.knownRecord?.hosts ?? (machine.renderedInventory ?? machine.inventoryFile?.document?.inventory)?.hosts ?? []
-            return hosts.filter { $0.name != machine.name }.map { AgentAddress(uid: machine.host.uid, host: $0.name, address: $0.address) }
+            return hosts.filter { $0.name != machine.name }.map {
+                AgentAddress(uid: machine.host.uid, host: $0.name, address: $0.address, port: machine.host.port)
+            }
         }
     }
 }

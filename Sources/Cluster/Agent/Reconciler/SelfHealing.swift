@@ -50,7 +50,8 @@ struct SelfHealing: Sendable {
     }
 
     private func publish() async {
-        let inhibitor = usesSystemd ? ShutdownInhibitor(controller) : nil
+        let instance = await agent.run { $0.machine.paths.agent.instance }
+        let inhibitor = usesSystemd ? ShutdownInhibitor(controller, instance) : nil
         await repeatForever {
             let (isWanted, isApproved) = await agent.run { host in
                 (host.machine.knownRecord?.inventory.inventory.maintenance.coordinatesReboots != false, host.isRebootApproved)
@@ -77,13 +78,16 @@ private actor ShutdownInhibitor {
 
     private let executor = ThreadExecutor(name: "logind")
     private let controller: MaintenanceController
+    private let instance: AgentInstance
     private var bus: SystemdDBusClient?
     private var lock = InhibitorLock()
     private var lastPending = ContinuousClock.now
     /// The number of updates in a row that have found a problem.
     private var failures = 0
 
-    init(_ controller: MaintenanceController) { self.controller = controller }
+    init(_ controller: MaintenanceController, _ instance: AgentInstance) { (self.controller, self.instance) = (controller, instance) }
+
+    private static func owner(_ instance: AgentInstance) -> String { "Covey" + instance.suffix }
 
     nonisolated var unownedExecutor: UnownedSerialExecutor { unsafe executor.asUnownedSerialExecutor() }
 
@@ -101,13 +105,17 @@ private actor ShutdownInhibitor {
         let bus = if let bus { bus } else { try SystemdDBusClient() }
         self.bus = bus
         if try bus.isPreparingForShutdown() {
+            // The clusters of a host approve in a fixed order. Otherwise two hosts could each get one approval and wait for the other,
+            // until logind reboots both.
+            let earlier = AgentInstance.all.prefix(instance.number).map(Self.owner)
+            if !earlier.isEmpty, try bus.inhibitorOwners().contains(where: earlier.contains) { return nil }
             (controller.isShutdownPending, lastPending) = (true, .now)
             return nil
         }
         // An approved shutdown keeps the reboot slot until it has evidently failed.
         guard !controller.mayShutDown || lastPending.duration(to: .now) > .seconds(300) else { return nil }
         controller.isShutdownPending = false
-        if lock == nil { lock = try bus.delayShutdown(who: "Covey", why: "The cluster must keep its quorum") }
+        if lock == nil { lock = try bus.delayShutdown(who: Self.owner(instance), why: "The cluster must keep its quorum") }
         guard case let limit = try bus.shutdownDelayLimit(), limit < Self.delayMin else { return nil }
         // logind may have been started before Covey's drop-in was installed.
         if failures % 600 == 1 { try bus.reloadLogind() }

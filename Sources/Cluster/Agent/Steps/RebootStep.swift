@@ -20,6 +20,11 @@ struct RebootStep: JSONCommandStep, SynchronousStep {
     }
 
     func act() throws(AgentError) -> String {
+        // This operation has checked only its own cluster, and holds that lock out of the order in which clusters approve a reboot.
+        if let other = try machine.perform({ try OtherClusters(than: machine.paths.agent) }).agents.first {
+            throw AgentError(
+                .refused, "\(machine.name) also runs cluster \(other.host.cluster). To wait for all clusters, run there: systemctl reboot")
+        }
         try machine.perform {
             let bus = try SystemdDBusClient()
             if try !bus.isPreparingForShutdown() { try bus.reboot() }

@@ -29,6 +29,11 @@ struct RenderFilesStep: SynchronousStep {
         guard let ledger = request.step.record.membership else {
             throw AgentError(.refused, "\(machine.name) has nothing to render: \(machine.cluster) has no members")
         }
+        if machine.renderedInventory?.digest != inventory.digest,
+            let conflict = try machine.perform({ try OtherClusters(than: machine.paths.agent).conflict(with: inventory, me) })
+        {
+            throw AgentError(.refused, "\(machine.name): \(conflict)")
+        }
         try checkEngine(inventory)
         try host.adoptedUnit.change(to: isMember(ledger) ? inventory.adoptedUnit(of: me.name) : nil)
         try RevocationLists(machine).write(request.step.record.revoked)

@@ -13,7 +13,7 @@ package enum AgentMetricsScraper {
         // If all hosts share one machine, there is no single local agent.
         guard !inventory.hosts.contains(where: { AddressText.isLoopback($0.address) }) else { return nil }
         let response = await memberHTTP.send(
-            "127.0.0.1", HostMetrics.browserPort, "/status.json", isTLS: false, timeoutSeconds: timeoutSeconds)
+            "127.0.0.1", inventory.instance.statusPagePort, "/status.json", isTLS: false, timeoutSeconds: timeoutSeconds)
         guard case .success(let page) = response, page.status == 200 else { return nil }
         let cluster = page.json?["clusters"]?.array?.first { $0["status"]?["cluster"]?.string == inventory.name }
         return HostFindingMessages(cluster?["host"])
@@ -26,7 +26,7 @@ package enum AgentMetricsScraper {
             for host in hosts {
                 group.addTask {
                     let response = await memberHTTP.send(
-                        host.address, HostMetrics.port, target, isTLS: false, timeoutSeconds: timeoutSeconds)
+                        host.address, host.instance.metricsPort, target, isTLS: false, timeoutSeconds: timeoutSeconds)
                     guard case .success(let page) = response, page.status == 200 else { return (host.name, nil) }
                     return (host.name, HostMetrics(String(decoding: page.body, as: UTF8.self), of: cluster))
                 }

@@ -122,7 +122,7 @@ struct RevocationCheck: Sendable {
 
     /// An agent may complete the handshake and refuse each request, so a real request is made.
     private func callAgent(_ credentials: TLSCredentials, on host: Inventory.Host) async -> Outcome {
-        let channel = GRPCChannel(address: host.address, port: HostRecord.defaultPort, serverName: host.name, credentials: credentials)
+        let channel = GRPCChannel(address: host.address, port: host.instance.agentPort, serverName: host.name, credentials: credentials)
         let envelope = AgentPB.Envelope(clusterUid: cas.inventory.uid ?? "", host: host.name)
         do throws(GRPCChannel.Failure) {
             // The deadline is shorter than the channel's connect timeout, so that silence is never taken for a rejection.

@@ -7,6 +7,8 @@
 //     /var/lib/covey-agent/CLUSTER/             record, promise, journal, audit/
 //     /var/lib/covey/versions/                  one directory for each installed release
 //     /var/lib/covey/CLUSTER                    the member's data; beside it CLUSTER.identity.json and quarantine/
+//
+// Instance N of the agent has agent.N, inventory.N.yaml, versions.N and quarantine.N.
 
 import AgentAPI
 import Backup
@@ -16,10 +18,13 @@ import Inventory
 package struct AgentPaths: Sendable, Equatable {
     /// Empty for `/`.
     package let root: String
+    package let instance: AgentInstance
 
-    package init(root: String) { self.root = root.hasSuffix("/") ? String(root.dropLast()) : root }
+    package init(root: String, instance: AgentInstance = .first) {
+        (self.root, self.instance) = (root.hasSuffix("/") ? String(root.dropLast()) : root, instance)
+    }
 
-    package var identity: String { root + "/etc/covey/agent" }
+    package var identity: String { root + "/etc/covey/agent" + instance.suffix }
     package var hostFile: String { identity + "/host.json" }
     package var certificate: String { identity + "/agent.crt" }
     package var key: String { identity + "/agent.key" }
@@ -27,11 +32,12 @@ package struct AgentPaths: Sendable, Equatable {
     /// The revocation list for the agent's own port.
     package var revokedIdentities: String { identity + "/revoked.crl" }
     package var credentials: TLSCredentials { TLSCredentials(trustedCA: ca, certificate: certificate, key: key) }
+    package var followedInventory: String { "\(configurations)/inventory\(instance.suffix).yaml" }
     /// kubeadm's configuration directory.
     package var kubernetes: String { root + "/etc/kubernetes" }
     var state: String { root + "/var/lib/covey-agent" }
     var configurations: String { root + "/etc/covey" }
-    var versions: String { root + "/var/lib/covey/versions" }
+    var versions: String { root + "/var/lib/covey/versions" + instance.suffix }
     var releaseKeys: String { root + "/etc/covey/release-keys.d" }
 
     package subscript(cluster: String) -> ClusterPaths { ClusterPaths(agent: self, cluster: cluster) }

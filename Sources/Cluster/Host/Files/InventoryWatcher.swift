@@ -16,8 +16,6 @@ package struct InventoryWatcher: Sendable {
         package var document: InventoryDocument? { if case .good(let document) = self { document } else { nil } }
     }
 
-    package static let defaultPath = "/etc/covey/inventory.yaml"
-
     let path: String
     package private(set) var state = State.none
     private var stamp: [Int64] = []

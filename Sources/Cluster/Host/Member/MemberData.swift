@@ -23,6 +23,12 @@ package struct MemberData {
     package func read(fallback: Inventory? = nil) -> AgentPB.MemberData {
         do {
             let inventory = try machine.renderedInventory ?? machine.record()?.target.inventory ?? fallback
+            // Another cluster's data must never be taken for a leftover, and quarantined.
+            if let inventory, machine.renderedInventory == nil,
+                let conflict = try OtherClusters(than: machine.paths.agent).conflict(directoriesOf: inventory)
+            {
+                return AgentPB.MemberData(state: .unknown, reason: conflict)
+            }
             let directory = machine.paths.data(inventory)
             guard try FileSystem.namesIfExists(in: directory).contains("member") else { return AgentPB.MemberData(state: .absent) }
             let owner = try WALMemberIdentity(log: machine.paths.separateLog(inventory) ?? directory + "/member/wal")

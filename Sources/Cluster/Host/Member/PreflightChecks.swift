@@ -134,6 +134,11 @@ package struct PreflightChecks {
 
     /// The advice never touches data that a server is using.
     private func emptyDataCheck(_ path: String, isInUse: Bool) -> AgentPB.Check {
+        do {
+            if let conflict = try OtherClusters(than: machine.paths.agent).conflict(directories: [String(machine.displayPath(path))]) {
+                return check("data.empty", .fail, conflict, "set spec.storage.dataDir to a directory of its own")
+            }
+        } catch { return check("data.empty", .fail, "\(error)") }
         guard FileSystem.mayExist(path + "/member") else { return foreignFilesCheck(path) }
         let owner: String
         do throws(SystemError) { owner = try WALMemberIdentity(log: path + "/member/wal").map { "the data of \($0)" } ?? "data" } catch {
@@ -161,6 +166,11 @@ package struct PreflightChecks {
     }
 
     private func port(_ port: Int, _ address: String) -> AgentPB.Check {
+        do {
+            if let conflict = try OtherClusters(than: machine.paths.agent).conflict(port: port) {
+                return check("port.\(port)", .fail, "\(address): \(conflict)", "choose another port in spec.network")
+            }
+        } catch { return check("port.\(port)", .fail, "\(address): \(error)") }
         do throws(SystemError) {
             guard let place = try SocketAddress.resolve(host: address, port: String(port), passive: true).first else {
                 return check("port.\(port)", .fail, "\(address) is not a valid address")

@@ -35,7 +35,9 @@ package struct Quarantine {
 
     /// In the order of preference. Only above the default data directory is there a directory of Covey's.
     private func directories(_ data: String) -> [String] {
-        (data == machine.paths.data(nil) ? [FileSystem.parent(of: data), data] : [data]).map { $0 + "/quarantine" }
+        (data == machine.paths.data(nil) ? [FileSystem.parent(of: data), data] : [data]).map {
+            $0 + "/quarantine" + machine.paths.agent.instance.suffix
+        }
     }
 
     private func indexedLocations() throws -> [Location] {

@@ -49,7 +49,7 @@ package final class ProcessBackend: ServiceBackend {
         }
     }
 
-    private var file: String { directories.state + "/services.json" }
+    private var file: String { directories.state + "/services\(directories.instance.suffix).json" }
 
     private func save() throws(SupervisorError) {
         let json = JSONValue.object(

@@ -9,6 +9,7 @@ package enum UnitFiles {
     package static let all: [RenderedFile] = [
         RenderedFile(path: "systemd/covey-server@.service", text: server),
         RenderedFile(path: "systemd/covey-agent.service", text: agent),
+        RenderedFile(path: "systemd/covey-agent@.service", text: agentInstance),
         RenderedFile(path: "systemd/covey-health@.service", text: health),
         RenderedFile(path: "systemd/covey-health@.timer", text: healthTimer),
         RenderedFile(path: "systemd/covey-backup@.service", text: backup),
@@ -80,7 +81,7 @@ package enum UnitFiles {
         """
 
     static let agent = """
-        # The agent reconciles this host with the inventories of its clusters.
+        # The agent reconciles this host with the inventory of its cluster.
         [Unit]
         Description=Covey cluster agent
         Documentation=man:covey-agent(8)
@@ -130,6 +131,10 @@ package enum UnitFiles {
         WantedBy=multi-user.target
 
         """
+
+    static let agentInstance =
+        "# For a further cluster on this host; the instance is the cluster's spec.instance.\n"
+        + agent.replacing("covey agent\n", with: "covey agent --instance=%i\n").replacing("cluster agent\n", with: "cluster agent %i\n")
 
     static let health = """
         # This unit fails while the cluster is not healthy, so that monitoring of failed units notices.

@@ -61,7 +61,7 @@ package struct ConnectivityProber: Sendable {
     /// Connects from every host to the others' agents, and to the ports that their members use or will use.
     package func probePorts(_ hosts: [Inventory.Host]) async -> [Result] {
         await probe(among: hosts) { host in
-            [(HostRecord.defaultPort, Self.agentRole), (host.clientPort, Self.portRole), (host.peerPort, Self.portRole)].map {
+            [(host.instance.agentPort, Self.agentRole), (host.clientPort, Self.portRole), (host.peerPort, Self.portRole)].map {
                 AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64($0), role: $1)
             }
         }

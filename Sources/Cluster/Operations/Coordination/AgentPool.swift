@@ -11,11 +11,12 @@ package final class AgentPool: Sendable {
     package let uid: String
     /// The cluster's name.
     package let cluster: String
+    let instance: AgentInstance
     private let transport: any AgentTransport
     private let state: Mutex<(addresses: [String: String], excluded: Set<String>)>
 
     package init(uid: String, _ inventory: Inventory, _ transport: any AgentTransport) {
-        (self.uid, cluster, self.transport) = (uid, inventory.name, transport)
+        (self.uid, cluster, instance, self.transport) = (uid, inventory.name, inventory.instance, transport)
         state = Mutex((Dictionary(inventory.hosts.map { ($0.name, $0.address) }) { first, _ in first }, []))
     }
 
@@ -36,7 +37,8 @@ package final class AgentPool: Sendable {
             throw OperationError(text: "\(host) does not take part in this operation", cause: .unreachable)
         }
         return try await transport.call(
-            AgentAddress(uid: uid, host: host, address: address), method, request, seconds: seconds, policy: policy)
+            AgentAddress(uid: uid, host: host, address: address, port: instance.agentPort), method, request, seconds: seconds,
+            policy: policy)
     }
 
     /// Sends a request that changes nothing, and therefore needs no lock.

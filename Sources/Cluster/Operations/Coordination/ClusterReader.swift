@@ -68,6 +68,7 @@ package final class ClusterReader: Sendable {
         -> ClusterView
     {
         var view = ClusterView()
+        view.instance = agents.instance
         var reports: [String: AgentPB.MemberReport] = [:]
         var (pending, tried) = (agents.hosts, [String: Set<String>]())
         let (agents, text) = (agents, inventory?.text ?? "")
@@ -115,6 +116,7 @@ package final class ClusterReader: Sendable {
     /// Probes only the members of the known record, or those in `hosts`.
     package func probeMembers(_ hosts: [String]? = nil, isDetailed: Bool = false) async -> ClusterView {
         var view = ClusterView()
+        view.instance = agents.instance
         view.record = record
         let (agents, names) = (agents, hosts ?? view.ledger?.members.map(\.name) ?? [])
         for (host, report) in zip(names, await names.concurrentMap { await agents.probeMember($0, isDetailed: isDetailed) }) {

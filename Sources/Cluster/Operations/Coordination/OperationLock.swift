@@ -122,7 +122,7 @@ actor OperationLock {
         guard acceptors.count - missing.count < needed else { return }
         let stopped = missing.filter { !record.evicted.contains($0) }
         let remedies =
-            stopped.prefix(1).map { view.agents[$0] == nil ? Remedy.startAgent(host: $0) : .checkDisk(host: $0) }
+            stopped.prefix(1).map { view.agents[$0] == nil ? Remedy.startAgent(host: $0, agents.instance) : .checkDisk(host: $0) }
             + (request.requiresAllHosts ? [] : [.recover])
         throw OperationError(
             code: 3,

@@ -36,8 +36,11 @@ package struct AgentAddress: Sendable, Hashable {
     package var uid: String
     package var host: String
     package var address: String
+    package var port: Int
 
-    package init(uid: String, host: String, address: String) { (self.uid, self.host, self.address) = (uid, host, address) }
+    package init(uid: String, host: String, address: String, port: Int) {
+        (self.uid, self.host, self.address, self.port) = (uid, host, address, port)
+    }
 }
 
 package enum CallPolicy: Sendable {

@@ -131,7 +131,7 @@ struct Bootstrap: Sendable {
         let inventory = operation.inventory
         let problems = try await inventory.voters.concurrently { host -> [String] in
             let request = AgentPB.DescribeRequest(
-                cluster: inventory.name, ports: [host.clientPort, host.peerPort].map { UInt64($0) },
+                cluster: inventory.name, ports: [host.clientPort, host.peerPort, host.metricsPort].map { UInt64($0) },
                 address: inventory.listenAddress ?? host.address, dataDirectory: inventory.dataDirectory)
             let response: AgentPB.DescribeResponse = try await operation.agents.call(host.name, RPC.Agent.describe, request, seconds: 30)
             return response.checks.filter { $0.name.hasPrefix("port.") && $0.verdict == .fail }

@@ -51,7 +51,8 @@ package struct DisasterRecovery: EmergencyProcedure {
         try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
         let hosts = participants(coordinator.inventory, view)
         guard hosts.contains(spec.host) else {
-            throw OperationError(code: 3, text: "the agent on \(spec.host) is unreachable", remedies: [.startAgent(host: spec.host)])
+            throw OperationError(
+                code: 3, text: "the agent on \(spec.host) is unreachable", remedies: [.startAgent(host: spec.host, view.instance)])
         }
         try coordinator.checking {
             for host in coordinator.inventory.hosts where hosts.contains(host.name) { try view.checkAddress(of: host) }
@@ -125,7 +126,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             text:
                 "the members on \(running.map(\.name).joined(separator: ", ")) are serving, but cannot be stopped because their agents are "
                 + "unreachable. Nothing was changed.\nStart their agents, or switch the hosts off.",
-            remedies: running.map { .startAgent(host: $0.name) })
+            remedies: running.map { .startAgent(host: $0.name, view.instance) })
     }
 
     package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {

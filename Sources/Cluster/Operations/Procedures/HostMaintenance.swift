@@ -52,7 +52,9 @@ package struct HostReboot: Procedure {
         let reboot = Phase("reboot \(host)", "it has booted") {
             if !operation.hasPassed("reboot") {
                 try await MemberRestarter(operation).prepareToStop(host)
-                try await operation.execute(RebootCommand(bootID: boot), on: host)
+                do throws(OperationError) { try await operation.execute(RebootCommand(bootID: boot), on: host) } catch {
+                    throw error.cause == .refused ? OperationError(code: 3, text: error.text, cause: .rolledBack) : error
+                }
                 // With one or two voters, nothing can be committed until the host is back.
                 if operation.voters.count > 2 { try await operation.pass("reboot") }
             }

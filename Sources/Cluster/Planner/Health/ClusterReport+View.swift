@@ -123,7 +123,7 @@ extension ClusterReport {
                     advise("other members know \(name) at another address. If it has moved, correct the inventory", [.enroll(host: name)])
                 }
                 // A replacement needs a quorum.
-                let remedies = [.startAgent(host: name)] + (level == .noQuorum ? [] : replacement)
+                let remedies = [.startAgent(host: name, inventory.instance)] + (level == .noQuorum ? [] : replacement)
                 advise("\(name) may be down, or cut off from this machine", remedies)
                 continue
             }

@@ -305,7 +305,7 @@ package struct ClusterReport: Sendable, Equatable {
         (ledger?.members ?? []).compactMap { member in
             guard !inventory.hosts.contains(where: { $0.peerURL == member.peerURL || $0.name == member.name }) else { return nil }
             var host = member.host(clientPort: inventory.hosts.first?.clientPort ?? 2379)
-            host.clientsUseTLS = !inventory.clientCA.isNone
+            (host.clientsUseTLS, host.instance) = (!inventory.clientCA.isNone, inventory.instance)
             return host
         }
     }
@@ -408,7 +408,8 @@ package struct ClusterReport: Sendable, Equatable {
         let who = unseen.count == 1 ? "the agent on \(unseen[0]) is" : "the agents on \(unseen.joined(separator: ", ")) are"
         worsen(
             .degraded,
-            "\(who) unreachable, so disks, files and certificates there are not monitored", .startAgent(host: unseen[0]))
+            "\(who) unreachable, so disks, files and certificates there are not monitored",
+            .startAgent(host: unseen[0], rows[0].host.instance))
     }
 
     private mutating func assess(_ row: Row, _ inventory: Inventory) {

@@ -7,6 +7,8 @@ import Inventory
 package struct ClusterView: Sendable {
     /// Nil if neither a host nor this machine has a valid one.
     package var record: VerifiedRecord?
+    /// The agents that were asked.
+    package var instance = AgentInstance.first
     /// The timelines of verified records that compete with `record`.
     package var forks: [AgentPB.Timeline] = []
     /// The highest ballot that is known to be genuine.
@@ -44,7 +46,8 @@ package struct ClusterView: Sendable {
             let (host, reason) = unreachable.min { $0.key < $1.key } ?? ("", "")
             throw Refusal(
                 "AGENTS", "no agent is reachable, so the cluster's state is unknown (\(host): \(reason))",
-                "Check this machine's network. Enroll the hosts, or start their agents", .enroll(host: host), .startAgent(host: host))
+                "Check this machine's network. Enroll the hosts, or start their agents", .enroll(host: host),
+                .startAgent(host: host, instance))
         }
         if record == nil, let (host, agent) = agents.filter({ !$0.value.recordProblem.isEmpty }).min(by: { $0.key < $1.key }) {
             throw Refusal("RECORD", "\(host): \(agent.recordProblem)", "Check its disks", .checkDisk(host: host))

@@ -15,11 +15,6 @@ package struct HostMetrics: Sendable, Equatable {
     /// The remaining validity of the member's certificate that expires first, in seconds.
     package var certificate: Int64?
 
-    /// The port of every agent's public metrics endpoint.
-    package static let port = 2377
-    /// The port of the status page, which is reachable only from the host itself.
-    package static let browserPort = 2374
-
     package static let syncFamily = "covey_member_fsync_seconds"
     package static let problemFamily = "covey_member_problem"
     package static let differenceFamily = "covey_member_differences"

@@ -65,6 +65,9 @@ package struct ChangePlanner {
                 "Give a reinstalled host a new name, or fetch the inventory that is in effect", .pull)
         }
         let current = record.inventory.inventory
+        guard inventory.instance == current.instance else {
+            throw Refusal("INSTANCE", "spec.instance cannot be changed", "Set it to \(current.instance.number) again")
+        }
         guard record.activeMembership != nil, inventory.digest != current.digest else { return }
         let what: String
         if inventory.generation < current.generation {
@@ -103,7 +106,7 @@ package struct ChangePlanner {
         guard let agent = view.agents[name] else {
             var refusal = Refusal(
                 "AGENTS", "the agent on \(name) is unreachable: \(view.unreachable[name] ?? "it was not contacted")",
-                "Start the agent, or enroll the host", .startAgent(host: name), .enroll(host: name))
+                "Start the agent, or enroll the host", .startAgent(host: name, view.instance), .enroll(host: name))
             // After a recovery, the inventory still has the hosts that were lost.
             let lost = (view.record?.inventory.inventory.voters ?? []).map(\.name).filter { voter in
                 view.agents[voter] == nil && view.record?.activeMembership.map { $0.member(named: voter) == nil } == true
@@ -306,14 +309,14 @@ package struct ChangePlanner {
             throw Refusal(
                 "QUORUM", "\(healthy.count) of \(voters.count) voters are healthy: membership cannot be changed",
                 "Bring back one of \((absent.isEmpty ? missing : absent).joined(separator: ", ")). If that is impossible",
-                view.agents[first] == nil ? .startAgent(host: first) : .verifyConnections, .recover)
+                view.agents[first] == nil ? .startAgent(host: first, view.instance) : .verifyConnections, .recover)
         }
         guard !desired.overrides.checks.contains(SafetyCheck.quorum.rawValue),
             let name = remaining.first(where: { !healthy.contains($0.memberID) })?.name
         else { return }
         throw Refusal(
             "QUORUM", "\(name) should stay a member, but is \(view.members[name]?.health.text ?? "unknown")", "Repair or remove it first",
-            view.agents[name] == nil ? .startAgent(host: name) : .rebuild(host: name), .remove(hosts: missing))
+            view.agents[name] == nil ? .startAgent(host: name, view.instance) : .rebuild(host: name), .remove(hosts: missing))
     }
 
     private mutating func planMembership(
@@ -436,7 +439,7 @@ package struct ChangePlanner {
                 guard view.agents[name] != nil else {
                     throw Refusal(
                         "AGENTS", "the agent on \(name) is unreachable, so its member cannot be upgraded to \(release.name)", "Start it",
-                        .startAgent(host: name))
+                        .startAgent(host: name, view.instance))
                 }
                 if plan.kind != .change { plan.kind = .roll }
                 append(.roll(name, release: release.name), losses: restarting.losses, tolerance: during)

@@ -77,7 +77,11 @@ package struct ClusterRecord: Sendable, Equatable {
 
     /// The members' hosts, at the addresses of their peer URLs.
     package var memberHosts: [Inventory.Host] {
-        membership?.members.map { $0.host(clientPort: target.inventory.hosts.first?.clientPort ?? 2379) } ?? []
+        (membership?.members ?? []).map { member in
+            var host = member.host(clientPort: target.inventory.hosts.first?.clientPort ?? 2379)
+            host.instance = target.inventory.instance
+            return host
+        }
     }
 
     /// Hosts report the revision, so it is limited to a value that cannot keep a later recovery from bumping it.

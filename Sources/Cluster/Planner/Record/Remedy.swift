@@ -1,6 +1,8 @@
 // The advice that comes with a finding or a refusal, as a value. People get it as a command line, and the simulator executes it. Remedies
 // are chosen on the operator's machine: a host reports what is wrong, but never what to run.
 
+import Inventory
+
 package enum Remedy: Sendable, Hashable {
     case apply
     /// Replace the inventory file with the one in effect.
@@ -22,7 +24,7 @@ package enum Remedy: Sendable, Hashable {
     case verifyConnections
     case exportRecoveryKit
     // These are carried out on the host.
-    case startAgent(host: String)
+    case startAgent(host: String, AgentInstance)
     case synchronizeClock(host: String)
     case checkDisk(host: String)
 
@@ -58,7 +60,7 @@ package enum Remedy: Sendable, Hashable {
         case .repairCertificates(let host): words = "certs repair \(host)"
         case .verifyConnections: words = "certs verify"
         case .exportRecoveryKit: words = "kit export"
-        case .startAgent(let host): return "systemctl restart covey-agent (on \(host))"
+        case .startAgent(let host, let instance): return "systemctl restart \(instance.unit) (on \(host))"
         case .synchronizeClock(let host): return "timedatectl set-ntp true (on \(host))"
         case .checkDisk(let host): return "df -h /var/lib/covey /var/lib/covey-agent /etc/covey (on \(host))"
         }

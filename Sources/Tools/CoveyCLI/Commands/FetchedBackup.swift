@@ -232,7 +232,8 @@ struct BackupDownloader {
         let end = Clock.monotonic() + Self.agentNanoseconds
         while let unreachable = outsiders.first(where: { !isEnrolled($0) }) {
             guard Clock.monotonic() < end else {
-                throw OperationError(text: "the agent on \(unreachable.name) is unreachable; on that host, run: journalctl -u covey-agent")
+                throw OperationError(
+                    text: "the agent on \(unreachable.name) is unreachable; on that host, run: journalctl -u \(unreachable.instance.unit)")
             }
             usleep(100_000)
         }
@@ -249,6 +250,6 @@ struct BackupDownloader {
         var probe = HandshakeProbe(trustedCA: ca ?? "", certificate: "", key: "", usesHTTP2: true)
         (probe.timeout, probe.verifies) = (1_000_000_000, ca != nil)
         // A host that fails is enrolled, and the enrollment reports what is wrong or refuses a host that is in use.
-        return (try? probe.handshake(host.address, HostRecord.defaultPort, name: host.name, confirmed: false)) != nil
+        return (try? probe.handshake(host.address, host.instance.agentPort, name: host.name, confirmed: false)) != nil
     }
 }

@@ -14,8 +14,8 @@ struct NetworkChecks {
     static func run(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
         let hosts = (view.record?.hosts ?? session.inventory.hosts).filter { !session.agents.excluded.contains($0.name) }
         let targets = hosts.flatMap { host in
-            let ports = [HostRecord.defaultPort, host.clientPort, host.peerPort].map { ($0, ConnectivityProber.portRole) }
-            let agent = view.agents[host.name] == nil ? [(HostRecord.defaultPort, ConnectivityProber.agentRole)] : []
+            let ports = [view.instance.agentPort, host.clientPort, host.peerPort].map { ($0, ConnectivityProber.portRole) }
+            let agent = view.agents[host.name] == nil ? [(view.instance.agentPort, ConnectivityProber.agentRole)] : []
             return (ports + agent).map { AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64($0.0), role: $0.1) }
         }
         let (prober, names) = (ConnectivityProber(session.agents, session.inventory), hosts.map(\.name).sorted())
@@ -65,8 +65,8 @@ struct NetworkChecks {
             let source = sources.isEmpty ? "" : " (seen from \(Set(sources).sorted().joined(separator: ", ")))"
             return AgentPB.Check(name: "network." + name, verdict: .fail, evidence: evidence + source, remedy: remedy)
         }
-        let here = "check this machine's route to port \(HostRecord.defaultPort) of \(host), and its certificate: covey certs ls"
-        let there = "on \(host): systemctl status covey-agent, and check its firewall"
+        let here = "check this machine's route to port \(view.instance.agentPort) of \(host), and its certificate: covey certs ls"
+        let there = "on \(host): systemctl status \(view.instance.unit), and check its firewall"
         guard !witnesses.isEmpty else {
             return check("unknown", "no agent responds, so \(host) may be down or only unreachable from here", [], here)
         }

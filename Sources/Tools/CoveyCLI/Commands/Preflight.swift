@@ -75,7 +75,7 @@ extension ClusterCommand {
                 }
             case .failure(let error):
                 let remedy =
-                    "check that the host is up, then run there: systemctl status covey-agent; if it was never enrolled: "
+                    "check that the host is up, then run there: systemctl status \(host.instance.unit); if it was never enrolled: "
                     + Remedy.enroll(host: host.name).command(file: file.path)
                 found.append((host.name, AgentPB.Check(name: "agent", verdict: .fail, evidence: error.text, remedy: remedy)))
             }

@@ -24,7 +24,7 @@ extension Subcommand {
 
             """
         for host in command.inventory.hosts {
-            text += "      - targets: [\"\(AddressText.inURL(host.address)):\(HostMetrics.port)\"]\n"
+            text += "      - targets: [\"\(AddressText.inURL(host.address)):\(host.instance.metricsPort)\"]\n"
             text += "        labels: {cluster: \"\(cluster)\", host: \"\(host.name)\"}\n"
         }
         if command.values.asJSON { TerminalOutput.json(["configuration": .string(text)]) } else { TerminalOutput.data(text) }

@@ -159,7 +159,7 @@ struct EnrollCommand: Sendable {
         let probe = HandshakeProbe(trustedCA: own.trustedCA, certificate: own.certificate, key: own.key, usesHTTP2: true)
         func serial(_ host: Inventory.Host) -> [UInt8]? {
             do throws(HandshakeProbe.Failure) {
-                return try probe.handshake(host.address, HostRecord.defaultPort, name: host.name, confirmed: false).serial
+                return try probe.handshake(host.address, host.instance.agentPort, name: host.name, confirmed: false).serial
             } catch {
                 // The old address of a host that has moved does not respond either, so this cannot be a refusal.
                 if error.isTimeout {
@@ -193,7 +193,7 @@ struct EnrollCommand: Sendable {
         for host in file.inventory.hosts where !excluded.contains(host.name) {
             let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 1_000_000_000, usesHTTP2: true, verifies: false)
             // A host without a running agent is expected here. If it is enrolled, it refuses the new CA itself.
-            guard let shown = try? probe.handshake(host.address, HostRecord.defaultPort, name: host.address, confirmed: false),
+            guard let shown = try? probe.handshake(host.address, host.instance.agentPort, name: host.address, confirmed: false),
                 shown.commonName.hasPrefix(AgentIdentity.commonName(""))
             else { continue }
             throw OperationError(
@@ -230,7 +230,7 @@ struct EnrollCommand: Sendable {
                 .init("pin", .string(Hexadecimal.encode(caSet.agents.certificate.fingerprint))),
             ])
         try caSet.noteEnrollment(of: host.name, with: leaf)
-        ProgressLog(file.inventory).log(host.name, "enrolled: agent on \(host.address) port \(HostRecord.defaultPort)")
+        ProgressLog(file.inventory).log(host.name, "enrolled: agent on \(host.address) port \(host.instance.agentPort)")
         return result["started"]?.string == "systemd" ? leaf : nil
     }
 
@@ -241,7 +241,7 @@ struct EnrollCommand: Sendable {
         var (reason, reporter) = ("", WaitReporter(since: Clock.monotonic()))
         while Clock.monotonic() < end {
             do throws(HandshakeProbe.Failure) {
-                let shown = try probe.handshake(host.address, HostRecord.defaultPort, name: host.name, confirmed: true)
+                let shown = try probe.handshake(host.address, host.instance.agentPort, name: host.name, confirmed: true)
                 if shown.serial == certificate.serial { return }
                 reason = "it still presents its previous certificate"
             } catch { reason = error.description }
@@ -251,8 +251,8 @@ struct EnrollCommand: Sendable {
             usleep(100_000)
         }
         throw OperationError(
-            text: "\(host.name) was enrolled, but its agent is unreachable on \(host.address) port \(HostRecord.defaultPort): \(reason)\n"
-                + "Check the firewall, and on that host: journalctl -u covey-agent")
+            text: "\(host.name) was enrolled, but its agent is unreachable on \(host.address) port \(host.instance.agentPort): \(reason)\n"
+                + "Check the firewall, and on that host: journalctl -u \(host.instance.unit)")
     }
 
     private func join(_ host: Inventory.Host, _ phase: String, _ input: [JSONValue.Member]) throws -> JSONValue {
@@ -264,7 +264,7 @@ struct EnrollCommand: Sendable {
 extension HostRecord {
     init(_ host: Inventory.Host, in inventory: Inventory) throws(OperationError) {
         guard let uid = inventory.uid else { throw OperationError(code: 3, text: "the inventory of \(inventory.name) has no metadata.uid") }
-        self.init(name: host.name, address: host.address, port: Self.defaultPort, cluster: inventory.name, uid: uid)
+        self.init(name: host.name, address: host.address, port: inventory.instance.agentPort, cluster: inventory.name, uid: uid)
     }
 }
 

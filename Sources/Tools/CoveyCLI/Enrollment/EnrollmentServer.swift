@@ -48,7 +48,7 @@ final class EnrollmentServer {
             let place = advertise.isEmpty ? try server.advertisedAddress(for: host) : advertise
             let command =
                 "covey agent join --server \(place) --host \(host.name) --token \(token) --ca-pin "
-                + CAFingerprint.of(caSet.agents.certificate)
+                + ([CAFingerprint.of(caSet.agents.certificate)] + host.instance.arguments).joined(separator: " ")
             commands.append(.object([.init("host", .string(host.name)), .init("command", .string(command))]))
             TerminalOutput.data("# on \(host.name), as root, within \(CertificateExpiryWarning.span(seconds)):\n\(command)\n")
         }

@@ -50,7 +50,7 @@ extension Inventory.Host {
     func hasAgent() -> Bool {
         let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 2_000_000_000, usesHTTP2: true, verifies: false)
         do throws(HandshakeProbe.Failure) {
-            _ = try probe.handshake(address, HostRecord.defaultPort, name: address, confirmed: false)
+            _ = try probe.handshake(address, instance.agentPort, name: address, confirmed: false)
             return true
         } catch {
             // The enrollment looks at the host itself, and refuses one that belongs elsewhere.

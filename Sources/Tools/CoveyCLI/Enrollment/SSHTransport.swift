@@ -51,7 +51,7 @@ struct SSHTransport: Sendable {
 
     /// Runs `covey agent WORDS`, whose response is one JSON value.
     func run(_ host: Inventory.Host, _ words: [String], _ input: JSONValue) throws -> JSONValue {
-        try JSONValue(parsing: run(host, ["covey", "agent"] + words, input: Array(input.text().utf8)))
+        try JSONValue(parsing: run(host, ["covey", "agent"] + host.instance.arguments + words, input: Array(input.text().utf8)))
     }
 
     func run(name: ValidatedName, address: ValidatedAddress, _ words: [String], _ input: JSONValue) throws -> JSONValue {

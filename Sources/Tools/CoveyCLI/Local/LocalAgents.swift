@@ -26,7 +26,7 @@ final class LocalAgents {
         treeLock = try waitForProcesses()
         for host in command.inventory.hosts {
             let ports = [
-                ("agent", host.address, HostRecord.defaultPort), ("client", host.address, host.clientPort),
+                ("agent", host.address, host.instance.agentPort), ("client", host.address, host.clientPort),
                 ("peer", host.address, host.peerPort), ("metrics", "127.0.0.1", host.metricsPort),
             ]
             for (kind, address, port) in ports {
@@ -62,7 +62,8 @@ final class LocalAgents {
     /// Enrolls the hosts that are new, and starts the agents that do not run.
     func start() throws {
         let hosts = command.inventory.hosts
-        let new = try hosts.filter { try !FileSystem.exists(command.directory.localHost($0.name) + "/etc/covey/agent/host.json") }
+        let hostFile = "/etc/covey/agent\(command.inventory.instance.suffix)/host.json"
+        let new = try hosts.filter { try !FileSystem.exists(command.directory.localHost($0.name) + hostFile) }
         if !new.isEmpty { try command.enroll(new.map(\.name)) }
         for host in hosts {
             let root = command.directory.localHost(host.name)
@@ -73,7 +74,7 @@ final class LocalAgents {
             LogTail.rotate(root + ".log", atBytes: 16 << 20)
             let options = ["--supervisor=processes", "--status-page=off", "--inventory=off", "--root=\(root)", "--parent=\(getpid())"]
             let process = try SupervisedProcess.start(
-                FileSystem.linkTarget("/proc/self/exe"), ["covey", "agent"] + options, log: root + ".log")
+                FileSystem.linkTarget("/proc/self/exe"), ["covey", "agent"] + host.instance.arguments + options, log: root + ".log")
             processes[host.name] = process
             events.log(host.name, "started its agent (pid \(process.id))")
         }

@@ -18,7 +18,7 @@ import Protobuf
 final class StatusPageFeed: @unchecked Sendable {
     struct Refusal: Error { var text: String }
 
-    static let defaultPort = HostMetrics.browserPort
+    static let defaultPort = AgentInstance.first.statusPagePort
     private static let watchedInterval: UInt64 = 1_000_000_000
 
     private let loop: EventLoop

@@ -23,7 +23,7 @@ extension ClusterCommand {
         case "engine.binary": "apt install etcd-server, or set spec.server.binary to another binary"
         case "member.libraries": Remedy.restart(host: host).command(file: file.path)
         case _ where check.hasPrefix("port."): "check the address, or find the process that uses the port: ss -ltnp"
-        case _ where check.hasPrefix("backup."): "covey backup now; on \(host): journalctl -u covey-agent"
+        case _ where check.hasPrefix("backup."): "covey backup now; on \(host): journalctl -u \(file.inventory.instance.unit)"
         default: ""
         }
     }

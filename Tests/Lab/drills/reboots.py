@@ -1,0 +1,17 @@
+"""Checks in the journals that hosts have rebooted one at a time."""
+
+import json
+
+from harness.checks import expect
+
+
+def service_times(host, unit, since):
+    """When the host's member began to stop, and when it served again."""
+    lines = host.text("journalctl", "-o", "json", f"--since=@{since:.3f}", f"UNIT={unit}", "_PID=1").splitlines()
+    entries = [json.loads(line) for line in lines]
+    return [next(int(one["__REALTIME_TIMESTAMP"]) for one in entries if one["MESSAGE"].startswith(word)) for word in ("Stopping", "Started")]
+
+
+def expect_turns(hosts, unit, since):
+    outages = sorted(service_times(host, unit, since) for host in hosts)
+    expect(all(first[1] < second[0] for first, second in zip(outages, outages[1:])), f"two members were down at once: {outages}")
