@@ -19,17 +19,17 @@ extension Subcommand {
                     "output-dir", .text, default: "kubeadm-etcd",
                     "Directory for ca.crt and apiserver-etcd-client.*"),
                 Option("skip-check", .bool, "Skip kubeadm's preflight checks, for example if this machine cannot reach the members."),
-            ])
+            ] + KubeadmOverride.options)
     ) { command in
         command.reportingFailureSync { () throws(OperationError) in
             // A name alone must not select the CA of a hosted cluster.
             if ClusterCAs.areOnThisMachine(command.directory) { _ = try command.uid }
-            return kubeadm(command, endpoints: try command.memberEndpoints())
+            return kubeadm(command, endpoints: try command.memberEndpoints(), overrides: try KubeadmOverride.all(command))
         }
     }
 
     /// Writes the files that kubeadm expects for an external etcd. They belong in /etc/kubernetes/pki on every control plane node.
-    private static func kubeadm(_ command: ClusterCommand, endpoints: [String]) -> Int32 {
+    private static func kubeadm(_ command: ClusterCommand, endpoints: [String], overrides: [KubeadmOverride]) -> Int32 {
         let (inventory, directory, output) = (command.inventory, command.directory, command.values.text("output-dir"))
         guard ClusterCAs.areOnThisMachine(directory) else {
             TerminalOutput.problem(
@@ -40,7 +40,7 @@ extension Subcommand {
         }
         do throws(PKIError) {
             let key = try PrivateKey.generate()
-            let (trusted, leaf) = try issueFromClusterCA(inventory, directory, key)
+            let (trusted, leaf) = try issueFromClusterCA(inventory, directory, key, overrides)
             try PKIFileSystem.makeDirectories(output)
             try PKIFileSystem.write(trusted, to: output + "/ca.crt", mode: 0o644)
             try PKIFileSystem.write(key.pem, to: output + "/apiserver-etcd-client.key", mode: 0o600)
@@ -49,17 +49,28 @@ extension Subcommand {
             TerminalOutput.problem("\(error)", of: "kubeadm")
             return 1
         }
-        let refusals = command.values.bool("skip-check") ? [] : KubeadmPreflight(endpoints: endpoints, certificates: output).refusals()
+        let checks =
+            [KubeadmPreflight(endpoints: endpoints, certificates: output, readsKey: false)]
+            + overrides.map { KubeadmPreflight(endpoints: $0.endpoints, certificates: output, readsKey: true) }
+        let refusals = command.values.bool("skip-check") ? [] : checks.flatMap { $0.refusals() }
+        let flag = overrides.map(\.entry).joined(separator: ",")
         if TerminalOutput.isJSONMode.isSet {
+            let argument = JSONValue.object([.init("name", .string("etcd-servers-overrides")), .init("value", .string(flag))])
+            let apiServer = flag.isEmpty ? [] : [JSONValue.Member("apiServer", .object([.init("extraArgs", .array([argument]))]))]
+            let common: [JSONValue.Member] = [
+                .init("apiVersion", .string("kubeadm.k8s.io/v1beta4")), .init("kind", .string("ClusterConfiguration")),
+                .init("etcd", .object([.init("external", external(endpoints))])),
+            ]
             TerminalOutput.json([
                 "files": .string(output), "refusals": .array(refusals.map { .string($0) }),
-                "configuration": .object([
-                    .init("apiVersion", .string("kubeadm.k8s.io/v1beta4")), .init("kind", .string("ClusterConfiguration")),
-                    .init("etcd", .object([.init("external", external(endpoints))])),
-                ]),
+                "configuration": .object(common + apiServer),
             ])
-        } else {
+        } else if flag.isEmpty {
             TerminalOutput.data(configuration(endpoints, files: output))
+        } else if refusals.isEmpty {
+            // kubeadm does not check the overrides, so a configuration that cannot work is not printed.
+            let apiServer = "apiServer:\n  extraArgs:\n    - name: etcd-servers-overrides\n      value: \"\(flag)\"\n"
+            TerminalOutput.data(configuration(endpoints, files: output) + apiServer)
         }
         guard !refusals.isEmpty else { return 0 }
         TerminalOutput.problem(
@@ -99,7 +110,9 @@ extension Subcommand {
     /// The CAs to trust, and the API server's certificate.
     private typealias Issued = ([UInt8], Certificate)
 
-    private static func issueFromClusterCA(_ inventory: Inventory, _ directory: StateDirectory, _ key: PrivateKey) throws(PKIError)
+    private static func issueFromClusterCA(
+        _ inventory: Inventory, _ directory: StateDirectory, _ key: PrivateKey, _ overrides: [KubeadmOverride]
+    ) throws(PKIError)
         -> Issued
     {
         let caSet = try ClusterCAs(directory, inventory)
@@ -114,7 +127,12 @@ extension Subcommand {
             throw .library(what: "spec.tls.clientCA", reason: reason)
         }
         let leaf = try clients.issue(profile(now: caSet.now), for: key)
+        var trusted = try Certificate.chain(pem: caSet.bundle(.client), source: "the client CA")
+        for other in overrides {
+            try other.checkTrusts(leaf, now: caSet.now)
+            for ca in other.trusted where !trusted.contains(where: { $0.fingerprint == ca.fingerprint }) { trusted.append(ca) }
+        }
         try caSet.recordIssued(leaf, .client, LocalCertificateIssuer.kubeadmOwner)
-        return (caSet.bundle(.client), leaf)
+        return (trusted.flatMap(\.pem), leaf)
     }
 }

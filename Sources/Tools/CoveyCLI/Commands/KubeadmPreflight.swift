@@ -6,6 +6,7 @@ import Compatibility
 import CoveyClient
 import Linux
 import Operations
+import Protobuf
 
 struct KubeadmPreflight: Sendable {
     /// The highest minimum version that kubeadm 1.31 to 1.36 demands.
@@ -14,6 +15,8 @@ struct KubeadmPreflight: Sendable {
     let endpoints: [String]
     /// The directory with ca.crt and apiserver-etcd-client.*.
     let certificates: String
+    /// Also checks that the certificate may read Kubernetes' keys, in case authentication is on.
+    let readsKey: Bool
 
     /// Everything that kubeadm would object to, one line for each endpoint; empty when it would accept the cluster.
     func refusals() -> [String] {
@@ -30,8 +33,12 @@ struct KubeadmPreflight: Sendable {
         do throws(ClientError) {
             let client = try Client(configuration)
             defer { client.close() }
-            return await endpoints.concurrentMap { await refusal($0, client) }.compactMap { $0 }
-        } catch { return ["\(error)"] }
+            let refusals = await endpoints.concurrentMap { await refusal($0, client) }.compactMap { $0 }
+            if readsKey, refusals.isEmpty {
+                _ = try await client.kv.range(RangeRequest(key: Array("/registry/health".utf8)), CallOptions(deadline: .after(.seconds(5))))
+            }
+            return refusals
+        } catch { return ["\(endpoints.joined(separator: ", ")): \(error)"] }
     }
 
     private func refusal(_ endpoint: String, _ client: Client) async -> String? {
