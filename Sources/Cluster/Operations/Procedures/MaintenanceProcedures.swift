@@ -144,6 +144,7 @@ package struct CertificateRenewal: Procedure {
         return arguments.words.map { host in
             Phase("renew \(host)", "the member presents the new certificate") {
                 try await provisioner.provision([host], isForced: true)
+                try await provisioner.updateOwnCABundles(on: host)
                 try await provisioner.verifyServedCertificates(host)
             }
         }

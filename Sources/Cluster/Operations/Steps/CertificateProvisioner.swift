@@ -61,6 +61,14 @@ package struct CertificateProvisioner: Sendable {
         }
     }
 
+    /// In mode `files` the user edits the bundle, which otherwise reaches a host only together with a new intermediate CA.
+    func updateOwnCABundles(on host: String) async throws(OperationError) {
+        guard inventory.renewsOnHosts, let issuer = operation.environment.certificates else { return }
+        for role in CARole.allCases where role.settings(inventory).files != nil {
+            try await operation.execute(TrustCAsCommand(role: CAKind(role), bundle: issuer.bundle(role)), on: host, seconds: 30)
+        }
+    }
+
     /// Installs the intermediate CAs that are missing, revoked or outdated, and returns the hosts that got one.
     @discardableResult
     package func installIntermediates(_ hosts: [String]) async throws(OperationError) -> Set<String> {
