@@ -112,11 +112,14 @@ class ControlPlane:
                 [os.path.join(BINARIES, name), "--bind-address=" + self.host, "--cert-dir=" + directory, *flags],
                 stdout=log, stderr=log, stdin=subprocess.DEVNULL)
 
-    def start(self):
+    def start(self, storage=None):
+        """`storage` replaces the flags that connect the API server to the cluster."""
         path, key = self.certificates.path, self.certificates.path("apiserver.key")
+        storage = storage or [
+            "--etcd-servers=" + ",".join(node.client_url for node in self.c),
+            "--etcd-cafile=" + self.certificates.ca_file, "--etcd-certfile=" + path("client.pem"), "--etcd-keyfile=" + path("client.key")]
         self.run(
-            "kube-apiserver", "--etcd-servers=" + ",".join(node.client_url for node in self.c),
-            "--etcd-cafile=" + self.certificates.ca_file, "--etcd-certfile=" + path("client.pem"), "--etcd-keyfile=" + path("client.key"),
+            "kube-apiserver", *storage,
             "--etcd-compaction-interval=" + COMPACTION, "--event-ttl=" + EVENT_TTL, "--secure-port=6443",
             "--advertise-address=" + os.environ["NODE_ADDRESS"],
             "--tls-cert-file=" + path("apiserver.pem"), "--tls-private-key-file=" + key,

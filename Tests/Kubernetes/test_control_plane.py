@@ -5,14 +5,16 @@ that etcd alone.
 """
 
 import concurrent.futures
+import json
 import os
 import time
 
 import pytest
 
-from controlplane import PROGRESS, ControlPlane, Watcher
+from controlplane import BINARIES, PROGRESS, ControlPlane, Watcher
+from harness.agents import Deployment
 from harness.checks import expect
-from harness.cluster import until
+from harness.cluster import Cluster, until
 from harness.migration import convert_to
 from kubeadm import external, release, static_pod
 from restore import restored_by_agents, stacked_restored
@@ -163,3 +165,33 @@ def test_stacked_restored(scenario):
 
 def test_restored_by_agents(scenario):
     print(restored_by_agents(scenario))
+
+
+def test_events_and_leases_in_their_own_clusters(env, directory):
+    main = Deployment(env, directory).bootstrap()
+    operator, tls = main.operator, main.share_client_ca()
+    events, leases = (main.beside(name, number, tls=tls).bootstrap() for number, name in enumerate(("events", "leases"), 1))
+    command = ["kubeadm", "--events=events.yaml", "--leases=leases.yaml"]
+    (operator.directory / "etcd.yaml").write_text(
+        "apiVersion: kubeadm.k8s.io/v1beta4\nkind: InitConfiguration\nlocalAPIEndpoint: {advertiseAddress: %s}\n---\n%s"
+        % (os.environ["NODE_ADDRESS"], operator.covey(*command).stdout))
+    operator.run(os.path.join(BINARIES, "kubeadm"), "config", "validate", "--config=etcd.yaml")
+    configuration, files = json.loads(operator.covey(*command, "-o", "json").stdout)["configuration"], operator.directory / "kubeadm-etcd"
+    # This cluster has no members. It provides the control plane's own certificates and address.
+    plane = ControlPlane(Cluster(env, 0, size=0, tls=True))
+    try:
+        plane.start([
+            "--etcd-servers=" + ",".join(configuration["etcd"]["external"]["endpoints"]), f"--etcd-cafile={files}/ca.crt",
+            f"--etcd-certfile={files}/apiserver-etcd-client.crt", f"--etcd-keyfile={files}/apiserver-etcd-client.key",
+            "--%(name)s=%(value)s" % configuration["apiServer"]["extraArgs"][0]])
+        # The restart makes the API server connect again, to the new certificates.
+        events.operator.covey("certs", "renew", "n1", "n2", "n3")
+        events.operator.covey("restart", "--soak=0s")
+        controllers(plane)
+
+        def resources(cluster):
+            return {key.split("/")[2] for key in cluster.operator.ctl("get", "--prefix", "/registry/", "--keys-only").stdout.split()}
+        assert resources(events) == {"events"} and resources(leases) == {"leases"}
+        assert resources(main) & {"pods", "events", "leases"} == {"pods"}
+    finally:
+        plane.end()

@@ -4,6 +4,7 @@ Each host has its own root directory, and its own address in a loopback subnet t
 """
 
 import contextlib
+import copy
 import dataclasses
 import datetime
 import functools
@@ -337,14 +338,16 @@ class Credentials:
 class Host:
     """A root directory and the agent that manages it. The agent runs the member as its child."""
 
-    def __init__(self, binary, directory, name, address, ports):
+    def __init__(self, binary, directory, name, address, ports, cluster="main", instance=0):
         self.binary, self.name, self.address = binary, name, address
         self.root = directory / name
         self.ports = dict(zip(("client", "peer", "metrics"), ports))
-        self.configuration = self.root / "etc/covey/main"
-        self.identity = self.root / "etc/covey/agent"
-        self.state = self.root / "var/lib/covey-agent/main"
-        self.data = self.root / "var/lib/covey/main"
+        self.configuration = self.root / "etc/covey" / cluster
+        self.instance, suffix = instance, ".%d" % instance if instance else ""
+        self.identity = self.root / ("etc/covey/agent" + suffix)
+        self._log = self.root.with_suffix(suffix + ".log")
+        self.state = self.root / "var/lib/covey-agent" / cluster
+        self.data = self.root / "var/lib/covey" / cluster
         self.record_files = [self.state / "record", self.configuration / "record"]
         self.agent = None
         cleanup.defer(self.kill)
@@ -357,8 +360,9 @@ class Host:
         """Starts the agent, after killing the previous one and its member."""
         self.kill()
         self.agent = Process(
-            [self.binary, "agent", "--root", self.root, "--supervisor", "processes", "--soak", "0s"],
-            self.root.with_suffix(".log"), env={**os.environ, "COVEY_AGENT_CRASH": crash_at, **(variables or {})})
+            [self.binary, "agent", "--root", self.root, "--supervisor", "processes", "--soak", "0s"]
+            + (["--instance=%d" % self.instance] if self.instance else []),
+            self._log, env={**os.environ, "COVEY_AGENT_CRASH": crash_at, **(variables or {})})
         self.agent.wait_for("%s listening on" % self.name)
 
     def kill(self):
@@ -454,6 +458,9 @@ class Host:
 class Deployment:
     """The hosts n1 to n4 of a cluster named main, and its operator's machine. n1 to n3 are voters, and n4 is a spare."""
 
+    # Test machines have slow disks and little free space, and tests cannot wait for the default quiet time.
+    SETTINGS = dict(supervisor="processes", storage="{maxFsyncP99: 1s, quota: 64MiB}", policy="{quietTime: 1s}")
+
     def __init__(self, env, directory, operator=None, uid=None, voters=3, subnet=None, first_port=None, **settings):
         self.binary, self.directory = env.covey, pathlib.Path(directory)
         self.directory.mkdir(exist_ok=True)
@@ -470,8 +477,7 @@ class Deployment:
             + "".join(
                 "    %s: {%s%s}\n" % (host.name, host.inventory_entry, "" if host in self.voters else ", role: spare")
                 for host in self.hosts))
-        # Test machines have slow disks and little free space, and tests cannot wait for the default quiet time.
-        self.operator.configure(supervisor="processes", storage="{maxFsyncP99: 1s, quota: 64MiB}", policy="{quietTime: 1s}", **settings)
+        self.operator.configure(**self.SETTINGS, **settings)
 
     def host(self, name):
         return next(host for host in self.hosts if host.name == name)
@@ -490,6 +496,24 @@ class Deployment:
         self.operator.put_keys()
         self.operator.wait_until_healthy([host.name for host in self.voters])
         return self
+
+    def beside(self, name, instance, **settings):
+        """Returns a further cluster on the voters' hosts, which is not enrolled yet. Its inventory is NAME.yaml on the same machine."""
+        other = copy.copy(self)
+        other.hosts = other.voters = [
+            Host(self.binary, self.directory, host.name, host.address, free_ports(3), name, instance) for host in self.voters]
+        other.n1, other.n2, other.n3, other.n4 = (other.hosts + [None] * 3)[:4]
+        other.operator = Machine(self.binary, self.operator.directory, name + ".yaml")
+        other.operator.file.write_text(
+            "metadata: {name: %s}\nspec:\n  hosts:\n" % name
+            + "".join("    %s: {%s}\n" % (host.name, host.inventory_entry) for host in other.hosts))
+        other.operator.configure(instance=instance, **self.SETTINGS, **settings)
+        return other
+
+    def share_client_ca(self):
+        """Copies the client CA, and returns the `spec.tls` of a cluster that uses the copy."""
+        ca = Credentials.at(self.operator.state / "main/pki/client-ca").copy(self.operator.directory / "shared-ca")
+        return "{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (ca.certificate, ca.key)
 
     def machine(self, name):
         """Returns a new machine that has only a copy of the inventory."""
