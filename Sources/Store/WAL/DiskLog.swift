@@ -392,6 +392,7 @@ private final class WALBackgroundWorker: Sendable {
     let queuedBytes = Atomic<Int>(0)
     /// The buffer of a written chunk, to be reused.
     let recycled = Mutex<Bytes?>(nil)
+    private let removals = BlockingQueue<String>()
     private let next: SegmentPreallocator
     private let completion: DiskLog.Completion
 
@@ -404,6 +405,15 @@ private final class WALBackgroundWorker: Sendable {
     var failure: LogError? { writer.withLock { $0.failure } }
 
     func run() {
+        // Deleting a segment can take tens of milliseconds, which no sync may wait for.
+        let remover = BackgroundThread(name: "log-remove") { [removals] in
+            // If a segment cannot be removed, it only costs space, and it is removed after a restart.
+            while let paths = removals.takeAll() { for path in paths { FileSystem.removeBestEffort(path) } }
+        }
+        defer {
+            removals.close()
+            remover.join()
+        }
         while true {
             // Zero-fill the next segment only while no other task is queued.
             var tasks = queue.takePending()
@@ -423,8 +433,7 @@ private final class WALBackgroundWorker: Sendable {
         }
         if !chunks.isEmpty { write(chunks) }
         for task in tasks {
-            // If a segment cannot be removed, it only costs space, and it is removed after a restart.
-            if case .remove(let paths) = task { for path in paths { FileSystem.removeBestEffort(path) } }
+            if case .remove(let paths) = task { for path in paths { removals.push(path) } }
             if case .reserveNext(let withZeros) = task { next.reserve(withZeros: withZeros) }
         }
     }
