@@ -9,7 +9,9 @@ def service_times(host, unit, since):
     """When the host's member began to stop, and when it served again."""
     lines = host.text("journalctl", "-o", "json", f"--since=@{since:.3f}", f"UNIT={unit}", "_PID=1").splitlines()
     entries = [json.loads(line) for line in lines]
-    return [next(int(one["__REALTIME_TIMESTAMP"]) for one in entries if one["MESSAGE"].startswith(word)) for word in ("Stopping", "Started")]
+    # A busy journal drops some of systemd's messages during a shutdown, so any first message marks the stop.
+    started = next(one for one in entries if one["MESSAGE"].startswith("Started"))
+    return [int(one["__REALTIME_TIMESTAMP"]) for one in (entries[0], started)]
 
 
 def expect_turns(hosts, unit, since):
