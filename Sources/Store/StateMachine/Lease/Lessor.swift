@@ -120,7 +120,7 @@ package struct Lessor {
     private var records = PagedList<LeaseRecord>()
     private var free = PagedList<UInt32>()
     /// Maps each key that has a lease to the lease's ID. It is the inverse of `Record.keys`.
-    private var leaseOfKey = LinearHashTable<Bytes, Int64>()
+    private var leaseOfKey = LinearHashTable<HashedKey, Int64>()
     /// The leader's expiry queue. Each lease has one valid entry, due no later than its expiry or its next revocation attempt.
     private var deadlines = ExpiryQueue()
     private var checkpointTimes = ExpiryQueue()
@@ -169,7 +169,7 @@ package struct Lessor {
         // Fast path for stores in which no key has a lease.
         if id == .none && leaseOfKey.isEmpty { return }
         let owned = Bytes(key)
-        let previous = id == .none ? leaseOfKey.remove(owned) : leaseOfKey.set(owned, id.rawValue)
+        let previous = id == .none ? leaseOfKey.remove(HashedKey(owned)) : leaseOfKey.set(HashedKey(owned), id.rawValue)
         guard previous != id.rawValue else { return }
         if let previous, let slot = slots[previous] { records[Int(slot)].keys.remove(owned) }
         if id != .none, let slot = slots[id.rawValue] { records[Int(slot)].keys.insert(owned) }
@@ -177,13 +177,13 @@ package struct Lessor {
 
     /// All keys that have a lease, in byte order.
     var keysWithLeases: [(key: Bytes, lease: Int64)] {
-        leaseOfKey.entries.map { ($0.key, $0.value) }.sorted { precedes($0.key, $1.key) }
+        leaseOfKey.entries.map { ($0.key.bytes, $0.value) }.sorted { precedes($0.key, $1.key) }
     }
 
     /// Whether any key has a lease.
     package var hasKeys: Bool { !leaseOfKey.isEmpty }
 
-    package func lease(of key: Bytes) -> LeaseID { leaseOfKey[key].map(LeaseID.init) ?? .none }
+    package func lease(of key: Bytes) -> LeaseID { leaseOfKey[HashedKey(key)].map(LeaseID.init) ?? .none }
 
     /// Applies a checkpoint: the remaining TTL that a leader wrote to the log. Unknown leases are ignored.
     package mutating func checkpoint(

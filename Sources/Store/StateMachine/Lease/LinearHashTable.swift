@@ -4,6 +4,24 @@
 //
 //     parts 0 1 2       a key is in part hash % 4, or hash % 2 while there is no such part yet; part 3 will be split off part 1
 
+import Primitives
+
+/// A key with its hash. A plain array would be hashed byte by byte, twice per lookup, and read from memory at every collision.
+struct HashedKey: Hashable {
+    let bytes: Bytes
+    private let code: Int
+
+    init(_ bytes: Bytes) {
+        var hasher = Hasher()
+        unsafe bytes.withUnsafeBytes { unsafe hasher.combine(bytes: $0) }
+        (self.bytes, code) = (bytes, hasher.finalize())
+    }
+
+    static func == (one: Self, other: Self) -> Bool { one.code == other.code && one.bytes.rawSpan.elementsEqual(other.bytes.rawSpan) }
+
+    func hash(into hasher: inout Hasher) { hasher.combine(code) }
+}
+
 struct LinearHashTable<Key: Hashable, Value> {
     static var keysInPart: Int { 256 }
 
