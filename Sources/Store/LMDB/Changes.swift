@@ -84,6 +84,7 @@ extension LMDBEnvironment {
             var old = unsafe MDB_val()
             let found = unsafe withValue(key) { key in unsafe mdb_get(txn, dbi(table), &key, &old) }
             guard found == MDB_SUCCESS else { return found == MDB_NOTFOUND ? MDB_SUCCESS : found }
+            unsafe writer.advisor.willRead(old, bytesMax: 1)
             writer.addSavings(-savedBytes(unsafe span(old).extracting(droppingLast: RecordChecksum.byteCount)))
         }
         let code = unsafe withValue(key) { key in unsafe mdb_del(txn, dbi(table), &key, nil) }

@@ -50,6 +50,7 @@ package struct StoreOptions: Sendable {
         var format = DataFormat.newest
         /// As of the open write transaction, or the last one; nil if the store never had a compressed record.
         var savings: CompressionSavings?
+        var advisor = PointReadAdvisor()
         lazy var compressor = ZstandardFrameCompressor()
 
         func addSavings(_ bytes: Int) {

@@ -120,7 +120,7 @@ package final class LMDBStore: OrderedStore, Sendable {
     package func releaseMappedPages() { committer.queue.push(.releaseMappedPages) }
 
     /// Frees large buffers on the store's thread, between two commits, so that the member's thread does not pause for it.
-    package func free(_ memory: consuming BuffersToFree) { committer.queue.push(.free(BuffersToFreeBox(memory))) }
+    package func free(_ memory: consuming BuffersToFree) { committer.queue.push(.free(ReleaseBox(memory))) }
 
     /// Reports how long each commit took, in nanoseconds. The observer is called on the store's thread.
     package func observeCommits(_ observer: @escaping @Sendable (UInt64) -> Void) {
@@ -237,15 +237,17 @@ private enum CommitterTask: Sendable {
     case cancelDefragmentation
     case enableCompression
     case releaseMappedPages
-    case free(BuffersToFreeBox)
+    case free(ReleaseBox<BuffersToFree>)
     case index(SavedKeyIndexFile, _ done: @Sendable (StoreError?) -> Void)
 }
 
-/// Carries large buffers to the store's thread, which empties the box. They are thus freed there, whichever thread releases the box last.
-private final class BuffersToFreeBox: Sendable {
-    let memory: Mutex<BuffersToFree?>
+/// Carries a value to another thread, which empties the box. It is thus freed there, whichever thread releases the box last.
+private final class ReleaseBox<Value: Sendable>: Sendable {
+    private let value: Mutex<Value?>
 
-    init(_ memory: consuming BuffersToFree) { self.memory = Mutex(memory) }
+    init(_ value: consuming Value) { self.value = Mutex(value) }
+
+    func release() { value.withLock { $0 = nil } }
 }
 
 /// Wraps the commit callback in a struct. A closure stored directly in a `Mutex` gains a reabstraction thunk on each `withLock`, until
@@ -309,8 +311,8 @@ private final class BatchCommitter: Sendable {
 
     func run() {
         var requests = DefragmentationRequests()
-        // Environments replaced by a defragmentation are kept here until unused, and closed on this thread. Closing one frees all its disk
-        // blocks, which could block a reader's thread for seconds.
+        // Environments replaced by a defragmentation are kept here until unused. Closing one frees all its disk blocks, which could block
+        // a reader or this thread for seconds, so it gets a thread of its own.
         var replaced: [LMDBEnvironment] = []
         while let tasks = nextTasks(isBusy: !requests.isEmpty, isPolling: !replaced.isEmpty) {
             var batches: [StoreBatch] = []
@@ -322,7 +324,7 @@ private final class BatchCommitter: Sendable {
                 case .enableCompression: if environment.hasChecksums { environment.writer.format = .compression }
                 // Safe here: only this thread remaps the file, so the mapping's address cannot change during the call.
                 case .releaseMappedPages: MappedPages.release(of: environment.path + "/" + LMDBEnvironment.dataFile, .data)
-                case .free(let spent): spent.memory.withLock { $0 = nil }
+                case .free(let spent): spent.release()
                 case .index(let file, let done):
                     commitAll(batches, copyingTo: requests.pass)
                     batches = []
@@ -332,7 +334,10 @@ private final class BatchCommitter: Sendable {
             commitAll(batches, copyingTo: requests.pass)
             if !requests.isEmpty { defragmentSlice(&requests, &replaced) }
             defragmented.store(requests.pass?.copiedBytes ?? 0, ordering: .relaxed)
-            for i in replaced.indices.reversed() where isKnownUniquelyReferenced(&replaced[i]) { replaced.remove(at: i) }
+            for i in replaced.indices.reversed() where isKnownUniquelyReferenced(&replaced[i]) {
+                let box = ReleaseBox(replaced.remove(at: i))
+                BackgroundThread(name: "store-close") { box.release() }.detach()
+            }
         }
         requests.cancel()
     }

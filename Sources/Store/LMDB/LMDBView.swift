@@ -49,6 +49,7 @@ package final class LMDBView: StoreView {
         let code = unsafe withValue(key) { key in unsafe mdb_cursor_get(cursor, &key, &value, MDB_SET) }
         if code == MDB_NOTFOUND { return body(nil) }
         reader.mustSucceed(code, "read")
+        unsafe reader.advisor.willRead(value)
         reader.read(table, key, unsafe span(value)) { body($0) }
     }
 

@@ -21,6 +21,7 @@ import Zstandard
     /// What reads return for a compressed record.
     enum Expansion { case original, zeroedValue, stored }
     var expansion = Expansion.original
+    var advisor = PointReadAdvisor()
     private lazy var decompressor = ZstandardFrameDecompressor()
     /// One cached cursor per table. It is taken out while in use, so that a nested scan opens its own.
     @safe private var cursors: [OpaquePointer?]

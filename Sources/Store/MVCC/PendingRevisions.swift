@@ -112,7 +112,7 @@ extension StoreBatch {
     /// Creates a batch with about the capacity that `previous` needed, to avoid reallocations while it grows.
     init(number: UInt64, like previous: borrowing StoreBatch) {
         self.init(number: number)
-        bytes.reserveCapacity(min(previous.bytes.count, 1 << 20))
+        bytes.reserveCapacity(min(previous.bytes.count + previous.bytes.count / 4, 3 << 20))
         operations.reserveCapacity(min(previous.operations.count, 4096))
     }
 }

@@ -12,7 +12,7 @@ import Primitives
 
 struct SegmentFile: ~Copyable {
     /// The size of the aligned write buffer. Longer writes are split into chunks of this size.
-    private static let bufferBytes = 256 << 10
+    private static let bufferBytes = 1 << 20
 
     private var file: DiskFile
     private var blocks: DirectIOBuffer

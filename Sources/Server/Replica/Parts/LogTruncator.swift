@@ -101,7 +101,7 @@ final class LogTruncator: ReplicaPart {
         // On a slow disk the record is synced with the next write.
         if wal.policy.inBackground { return stage = .recorded(file.index, after: wal.requested) }
         try wal.log.sync()
-        try release(before: file.index)
+        release(before: file.index)
     }
 
     /// Makes a snapshot from the leader the start of the log.
@@ -111,7 +111,7 @@ final class LogTruncator: ReplicaPart {
         bytesAtSnapshot = wal.log.writtenBytes
         wal.write([], raft.hardState)
         try wal.log.sync()
-        try release(before: file.index)
+        release(before: file.index)
     }
 
     private func record(_ file: SnapFile, _ times: (encoding: UInt64, writing: UInt64)) {
@@ -124,12 +124,15 @@ final class LogTruncator: ReplicaPart {
     func releaseIfSynced() {
         guard case .recorded(let index, let ticket) = stage, wal.durable > ticket else { return }
         stage = .idle
-        do { if index > snapshotIndex { try release(before: index) } } catch { halt("\(error)") }
+        if index > snapshotIndex { release(before: index) }
     }
 
     /// Called when a snapshot record is durable. The entries after the previous one stay, because the newest file may become damaged.
-    private func release(before index: LogIndex) throws {
-        try disk.removeOldSnapFiles()
+    private func release(before index: LogIndex) {
+        let removed = whileRunning { [unowned self] (result: Result<Void, any Error>) in
+            if case .failure(let error) = result { halt("\(error)") }
+        }
+        worker.run(loop, { [disk] in Result { try disk.removeOldSnapFiles() } }, removed)
         (replayStart, snapshotIndex) = (snapshotIndex, index)
         releaseSegments()
         guard downgradeIndex > 0, index >= downgradeIndex else { return }

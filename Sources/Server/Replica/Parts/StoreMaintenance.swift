@@ -11,7 +11,7 @@ package final class StoreMaintenance: ReplicaPart {
     private let writer: StoreWriter
     private let scheduler: WorkScheduler
     private var compactionStarted: UInt64?
-    private var compactedBatch: UInt64 = 0
+    private var putsSeen: UInt64 = 0
     private var compactionWaiters: [() -> Void] = []
     private var defragmentationWaiters: [((any Error)?) -> Void] = []
 
@@ -38,11 +38,15 @@ package final class StoreMaintenance: ReplicaPart {
 
     func run() {
         guard !writer.isSuspended else { return }
-        // Deletions become durable with their batch. Too many batches in the queue would delay puts. But an overloaded store always has
-        // a long queue and must still be compacted, so a slice also follows every batch of other writes.
-        if state.kv.isCompacting, !state.kv.isCompactionBlocked, writer.uncommitted.count <= 4 || state.kv.batch.number > compactedBatch + 1
-        {
-            compact()
+        let puts = state.kv.operations.puts
+        let newPuts = Int(puts - min(puts, exchange(&putsSeen, with: puts)))
+        if state.kv.isCompacting, !state.kv.isCompactionBlocked {
+            // Deletions take the store's spare time, because a long queue would delay writes. Without any, they must still outpace them.
+            if writer.uncommitted.count <= 2 {
+                compact(atMost: 16 * settings.keysPerStep)
+            } else if newPuts > 0 {
+                compact(atMost: 2 * newPuts)
+            }
         }
         guard !state.kv.isCompacting else { return }
         if !defragmentationWaiters.isEmpty, metrics.defragmentsUnderWay == 0 { startDefragmentation() }
@@ -51,13 +55,16 @@ package final class StoreMaintenance: ReplicaPart {
         writer.afterCommit { for body in waiters { body() } }
     }
 
-    private func compact() {
+    private func compact(atMost keys: Int) {
         let (kv, started) = (state.kv, compactionStarted ?? loop.now)
         invariant(!kv.isWriting, "a compaction changes the index in the middle of an entry")
-        compactedBatch = kv.batch.number
+        var left = keys
         let took = scheduler.run("compaction", atLeast: 500_000) {
-            !kv.compactionStep(budget: settings.keysPerStep) && !kv.isCompactionBlocked
+            let budget = min(left, settings.keysPerStep)
+            left -= budget
+            return !kv.compactionStep(budget: budget) && !kv.isCompactionBlocked && left > 0
         }
+        if left == 0 { loop.iterateAgain() }
         compactionStarted = kv.isCompacting ? started : nil
         // A slice compacts both the index and the store, so it counts for both metrics.
         families?.debugging.mvccIndexCompactionPauseDurationMilliseconds.observe(Double(took) / 1e6)
