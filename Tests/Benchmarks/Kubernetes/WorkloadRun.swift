@@ -13,6 +13,7 @@ struct WorkloadResult {
     var generator = ProcessUsage(pids: [getpid()])
     var statistics = WorkloadStatistics()
     var seconds = 0.0
+    var deviceBytes = 0.0
     var stolenMilliseconds = 0
     var unanswered = 0
     var missingEvents = 0
@@ -20,7 +21,8 @@ struct WorkloadResult {
 
     var p99: Double { statistics.writes.milliseconds(0.99) }
     var cpuMicrosecondsPerWrite: Double { servers.cpuSeconds * 1e6 / Double(statistics.writes.count) }
-    var diskBytesPerValueByte: Double { servers.diskBytes / Double(servers.processes * statistics.valueBytes) }
+    var diskBytesPerValueByte: Double { deviceBytes / Double(servers.processes * statistics.valueBytes) }
+    private var chargedBytesPerValueByte: Double { servers.diskBytes / Double(servers.processes * statistics.valueBytes) }
     var isSustained: Bool { problems.isEmpty }
 
     /// Whether the generator used a whole core, or was so late that it used up half of the latency limit and of the measured latency.
@@ -50,7 +52,7 @@ struct WorkloadResult {
         \(statistics.eventsOutOfOrder) out of order, \(statistics.canceledWatches) watches canceled
           all members  \(fixed(servers.cpuSeconds / seconds, 2)) cores, \(fixed(cpuMicrosecondsPerWrite, 1)) us per write
           per member   \(fixed(servers.peakAnonymousMebibytes, 0)) MiB peak anonymous memory, \
-        \(fixed(diskBytesPerValueByte, 2)) disk bytes per value byte
+        \(fixed(diskBytesPerValueByte, 2)) disk bytes per value byte (\(fixed(chargedBytesPerValueByte, 2)) charged to the process)
           generator    \(fixed(generator.cpuSeconds / seconds, 2)) cores, late by \(statistics.generatorDelay.summary); \
         \(stolenMilliseconds) ms steal time\(isLimitedByGenerator ? "; THE GENERATOR WAS A LIMIT (short of CPU)" : "")
         """
@@ -114,12 +116,13 @@ struct WorkloadRun {
         var progress = (statistics: WorkloadStatistics(), start: result)
         var submitted = KubernetesResource.allCases.map { _ in 0 }
         var compactionRevision = apiServers.revision
-        let (begin, stolen) = (monotonic(), IdleMachineWaiter.stolenMilliseconds)
+        let (begin, stolen, written) = (monotonic(), IdleMachineWaiter.stolenMilliseconds, machineDiskBytes())
         func collect() {
             result.statistics.add(apiServers.statistics)
             progress.statistics.add(apiServers.statistics)
             apiServers.statistics = WorkloadStatistics()
             result.servers.update()
+            result.deviceBytes = machineDiskBytes() - written
             result.generator.update()
             result.seconds = Double(monotonic() - begin) / 1e9
             (result.unanswered, result.missingEvents) = (apiServers.outstanding, apiServers.missingEvents)

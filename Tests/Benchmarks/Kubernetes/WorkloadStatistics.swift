@@ -1,3 +1,5 @@
+import Linux
+
 /// Durations in buckets that are at most 2 % wide. Sorting millions of `Latencies` for a progress line would stall the load.
 struct DurationHistogram {
     private var buckets = [Int](repeating: 0, count: 64 * 64)
@@ -70,6 +72,13 @@ struct WorkloadStatistics {
         ]
         for counter in counters { self[keyPath: counter] += other[keyPath: counter] }
     }
+}
+
+/// The bytes that the whole machine has written to its disks. A process's own count is higher where the kernel charges it for a whole large
+/// folio when it changes one page.
+func machineDiskBytes() -> Double {
+    let line = CurrentProcess.text("/proc/vmstat").split(separator: "\n").first { $0.hasPrefix("pgpgout ") }
+    return line.flatMap { Double($0.dropFirst("pgpgout ".count)) }.map { $0 * 1024 } ?? .nan
 }
 
 /// The resources that processes have used since this value was created. A process that exits keeps its last sample.
