@@ -275,6 +275,7 @@ final class SimulatedStore: ReplicaStore, @unchecked Sendable {
 
     var committedBatch: UInt64 { base.committedBatch }
     var allocatedBytes: Int { usedBytes }
+    var savedBytes: Int { 0 }
     var waitingBytes: Int { base.waitingBatches }
     var pinnedBytes: Int { storage.host.isOverQuota ? 1 << 40 : 0 }
     var isBacklogged: Bool { storage.world.isFaulty && base.waitingBatches > storage.world.plan.backlogMax }

@@ -177,6 +177,9 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// The disk space that the data file would take without compression, by the store or by the file system.
     package var allocatedBytes: Int { max(fileBytes, committer.peak.load(ordering: .relaxed), usedBytes) }
     package var openReads: Int { committer.environment.openReads }
+    /// The part of `usedBytes` that takes no disk space because of compression.
+    package var savedBytes: Int { committer.saved.load(ordering: .relaxed) }
+
     package var usedBytes: Int { committer.used.load(ordering: .relaxed) }
 
     /// The size of freed pages that cannot be reused yet, because a reader still holds an older transaction.
@@ -265,6 +268,7 @@ private final class BatchCommitter: Sendable {
     let committed = Atomic<UInt64>(0)
     let allocated = Atomic<Int>(0)
     let used = Atomic<Int>(0)
+    let saved = Atomic<Int>(0)
     let peak = Atomic<Int>(0)
     let defragmented = Atomic<Int>(0)
     /// As of the last commit: the size of the pages that cannot be reused, and the ID of the read transaction that pins them.
@@ -306,6 +310,7 @@ private final class BatchCommitter: Sendable {
     private func publish(usedBytes: Int) {
         let savings = environment.writer.savings ?? CompressionSavings()
         used.store(usedBytes + savings.bytes, ordering: .relaxed)
+        saved.store(savings.bytes, ordering: .relaxed)
         peak.store(savings.peakBytes, ordering: .relaxed)
     }
 

@@ -28,6 +28,7 @@ package protocol ReplicaLog: AnyObject {
 /// The backend store. `LMDBStore` documents the methods.
 package protocol ReplicaStore: OrderedStore, Sendable {
     var pinnedBytes: Int { get }
+    var savedBytes: Int { get }
     var waitingBytes: Int { get }
     var isBacklogged: Bool { get }
     func viewAfterGrowth() -> any StoreView

@@ -28,9 +28,12 @@ package final class SpaceQuota: ReplicaPart {
     func checkAfterWrite() { if !state.alarms.isOutOfSpace, !fits(1) { raiseAlarm() } }
 
     /// Freed pages count as free space without a defragmentation. Pages pinned by an open read do not, because the file grows by that much.
+    /// They first take the room that compression has saved, so that a long backup or transfer rarely raises the alarm.
     private func fits(_ cost: Int) -> Bool {
         let store = store
-        return QuotaCost.fits(cost: cost, allocatedBytes: store.usedBytes + store.pinnedBytes, quota: settings.quotaBytes)
+        let pinned = store.pinnedBytes
+        let growth = pinned > 0 ? max(0, pinned - store.savedBytes) : 0
+        return QuotaCost.fits(cost: cost, allocatedBytes: store.usedBytes + growth, quota: settings.quotaBytes)
     }
 
     private func raiseAlarm() {
