@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import time
 
@@ -74,7 +75,7 @@ def test_a_slow_learner_is_not_promoted(testbed):
     """Drill 10: at 1 MiB/s the learner cannot catch up within the timeout, so the addition is rolled back."""
     fleet, started_at = testbed.cluster, time.monotonic()
     for number in range(64):
-        until(lambda: put(fleet, b"large/%02d" % number, bytes([48 + number]) * (MEGABYTE // 4)), 60, "large values are not accepted")
+        until(lambda: put(fleet, b"large/%02d" % number, os.urandom(MEGABYTE // 4)), 60, "large values are not accepted")
     old, new = fleet.followers()[0], fleet.spare
     new.throttle(MEGABYTE)
     members = {host.name for host in fleet.hosts}
