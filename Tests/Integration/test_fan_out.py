@@ -94,6 +94,10 @@ def test_a_read_replica_serves_reads_and_watches_but_no_writes(scenario):
             replica.call(method, metadata=root, **fields)
 
     # Without the leader, the replica cannot know whether its data is current.
+    events = watch(replica, root + [("hasleader", "true")], key=b"k")
+    voter.pause()
+    with pytest.raises(grpc.RpcError, match="no leader"):
+        next(events)
     voter.kill()
     with pytest.raises(grpc.RpcError, match="DEADLINE_EXCEEDED|leader changed"):
         replica.get("k", metadata=root, seconds=0.5)

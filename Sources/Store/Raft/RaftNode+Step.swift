@@ -39,7 +39,11 @@ extension RaftNode {
         } else if electionElapsed >= electionTimeout || tickFailover() {
             // The election timer keeps running on a member that may not campaign, so that it can vote for others once the leader has timed
             // out.
-            guard mayCampaign else { return }
+            guard mayCampaign else {
+                // A voter forgets its leader by campaigning. A learner's clients must also learn that it is cut off.
+                if isLearner { leader = .none }
+                return
+            }
             electionElapsed = 0
             campaign(settings.preVote ? .preVote : .election)
         }
