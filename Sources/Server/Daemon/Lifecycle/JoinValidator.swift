@@ -14,7 +14,7 @@ import StateMachine
 struct RemoteClusterInfo {
     var id: ClusterID
     var members: [MemberRecord]
-    var dataFormat: DataFormat?
+    var dataFormat: DataFormat
 }
 
 final class JoinValidator {
@@ -29,7 +29,7 @@ final class JoinValidator {
     private(set) var members: [MemberRecord] = []
     /// The highest cluster version that any member reported.
     private(set) var version: ClusterVersion?
-    /// The format of the member that responded; the newest if it reported none that this release knows.
+    /// The format of the member that responded.
     private(set) var dataFormat = DataFormat.newest
 
     init(
@@ -74,7 +74,9 @@ final class JoinValidator {
         else { return nil }
         let members = items.compactMap { MemberRecord(json: Bytes($0.text().utf8)) }
         guard members.count == items.count, !members.isEmpty else { return nil }
-        return RemoteClusterInfo(id: ClusterID(id), members: members, dataFormat: response.dataFormat.flatMap(DataFormat.init))
+        // A member that reports no format may run the last release of Covey without compression.
+        let format = response.dataFormat.map { DataFormat(rawValue: $0) ?? .newest } ?? .checksums
+        return RemoteClusterInfo(id: ClusterID(id), members: members, dataFormat: format)
     }
 
     /// Returns a failure if the cluster shows that this member has run before. It has then lost its log and its votes, and voting again in
@@ -116,7 +118,7 @@ final class JoinValidator {
         } then: { [self] in
             if let (remote, own) = found {
                 if let failure = JoinValidator.startedBefore(own, remote) { return done(.failure(failure)) }
-                (members, dataFormat) = (remote.members, remote.dataFormat ?? .newest)
+                (members, dataFormat) = (remote.members, remote.dataFormat)
                 return checkVersions(remote, own) { failure in
                     if let failure { return done(.failure(failure)) }
                     done(.success(WALMemberIdentity(member: own, cluster: remote.id)))
