@@ -99,6 +99,8 @@ final class Compactor {
 
     var isCompacting: Bool { finishedRevision < revision }
 
+    var isHashing: Bool { hashJob != nil }
+
     var isBlocked: Bool {
         guard isCompacting, hashJob == nil, pinned.lowest < revision else { return false }
         return queues.next(limit: pinned.lowest, compactedRevision: revision) == nil

@@ -176,6 +176,8 @@ package final class KeyValueStore {
 
     /// Whether anything below the compacted revision still has to be deleted.
     package var isCompacting: Bool { compactor.isCompacting }
+    package var isHashingForCompaction: Bool { compactor.isHashing }
+
     /// Whether the compaction is waiting for a long-running read that has pinned the remaining revisions. It continues when the read ends.
     package var isCompactionBlocked: Bool { compactor.isBlocked }
 

@@ -76,10 +76,11 @@ package final class Proposals: ReplicaPart {
 
     private func add(_ kindField: UInt32, _ body: RawSpan, _ identity: AuthIdentity, _ reply: Reply, term: Term) {
         if case .fail = Failpoint.memberPropose.hit() { return responder.respond(reply, .failure(EtcdError.timeout)) }
-        // The member's own proposals do not wait, because it repeats them when they are refused.
+        // The member's own proposals do not wait, so that leases expire on time under overload.
         let canWait = if case .discard = reply { false } else { term == 0 }
         let isFull = waiters.count > Self.countMax || queuedBytes > settings.entryBytesMax
-        guard let id = register(reply, backlog: isFull ? .proposals : canWait ? nil : backlog) else { return }
+        let hasNoRoom = !canWait && raft.log.waitingBytes > settings.entryBytesMax
+        guard let id = register(reply, backlog: isFull ? .proposals : hasNoRoom ? .entries : nil) else { return }
         var header = RequestHeader()
         header.id = id
         if !identity.user.isEmpty { (header.username, header.authRevision) = (ByteString(identity.user), identity.authRevision) }
@@ -151,8 +152,10 @@ package final class Proposals: ReplicaPart {
     /// election timeout first, for proposals that are still in transit.
     func termBegan() {
         guard formerLeaderCutoff > 0, waiters.count > 0 else { return }
-        let deadline = formerLeaderCutoff - 1 + settings.requestTimeout
+        let (cutoff, deadline) = (formerLeaderCutoff, formerLeaderCutoff - 1 + settings.requestTimeout)
         after(settings.electionTimeout / 2) { [unowned self] in
+            // These were never proposed, so their callers get the error that allows a retry.
+            while let write = admission.takeWaiting(if: { $0.started < cutoff }) { refuseWaiter(write.id) }
             for waiter in waiters.expire(now: deadline) { fail(waiter, EtcdError.timeoutDueToLeaderFail) }
         }
     }

@@ -11,7 +11,9 @@ package final class StoreMaintenance: ReplicaPart {
     private let writer: StoreWriter
     private let scheduler: WorkScheduler
     private var compactionStarted: UInt64?
-    private var putsSeen: UInt64 = 0
+    /// How many more revisions the compaction may delete now, and the counters from which that was last computed.
+    private var allowance = 0
+    private var seen: (puts: UInt64, batch: UInt64) = (0, 0)
     private var compactionWaiters: [() -> Void] = []
     private var defragmentationWaiters: [((any Error)?) -> Void] = []
 
@@ -38,16 +40,8 @@ package final class StoreMaintenance: ReplicaPart {
 
     func run() {
         guard !writer.isSuspended else { return }
-        let puts = state.kv.operations.puts
-        let newPuts = Int(puts - min(puts, exchange(&putsSeen, with: puts)))
-        if state.kv.isCompacting, !state.kv.isCompactionBlocked {
-            // Deletions take the store's spare time, because a long queue would delay writes. Without any, they must still outpace them.
-            if writer.uncommitted.count <= 2 {
-                compact(atMost: 16 * settings.keysPerStep)
-            } else if newPuts > 0 {
-                compact(atMost: 2 * newPuts)
-            }
-        }
+        updateAllowance()
+        if allowance > 0 { compact() }
         guard !state.kv.isCompacting else { return }
         if !defragmentationWaiters.isEmpty, metrics.defragmentsUnderWay == 0 { startDefragmentation() }
         guard !compactionWaiters.isEmpty else { return }
@@ -55,16 +49,27 @@ package final class StoreMaintenance: ReplicaPart {
         writer.afterCommit { for body in waiters { body() } }
     }
 
-    private func compact(atMost keys: Int) {
+    /// Deletions take the store's spare time, because a long queue would delay writes. A store without spare time still deletes some with
+    /// every commit, and more than the two records that a put and its deletion leave behind.
+    private func updateAllowance() {
+        let (kv, before) = (state.kv, seen)
+        seen.puts = kv.operations.puts
+        guard kv.isCompacting, !kv.isCompactionBlocked else { return allowance = 0 }
+        seen.batch = store.committedBatch
+        allowance += 3 * Int(seen.puts - min(seen.puts, before.puts))
+        if seen.batch != before.batch || kv.isHashingForCompaction { allowance = max(allowance, 4 * settings.keysPerStep) }
+        if writer.uncommitted.count <= 2 { allowance = max(allowance, 16 * settings.keysPerStep) }
+    }
+
+    private func compact() {
         let (kv, started) = (state.kv, compactionStarted ?? loop.now)
         invariant(!kv.isWriting, "a compaction changes the index in the middle of an entry")
-        var left = keys
         let took = scheduler.run("compaction", atLeast: 500_000) {
-            let budget = min(left, settings.keysPerStep)
-            left -= budget
-            return !kv.compactionStep(budget: budget) && !kv.isCompactionBlocked && left > 0
+            let budget = min(allowance, settings.keysPerStep)
+            allowance -= budget
+            return !kv.compactionStep(budget: budget) && !kv.isCompactionBlocked && allowance > 0
         }
-        if left == 0 { loop.iterateAgain() }
+        if allowance == 0 { loop.iterateAgain() }
         compactionStarted = kv.isCompacting ? started : nil
         // A slice compacts both the index and the store, so it counts for both metrics.
         families?.debugging.mvccIndexCompactionPauseDurationMilliseconds.observe(Double(took) / 1e6)
