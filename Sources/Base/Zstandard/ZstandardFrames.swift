@@ -37,6 +37,11 @@ import Primitives
 
     deinit { unsafe ZSTD_freeDCtx(context) }
 
+    /// The size that the frame's header states; nil if it has none or is invalid.
+    package static func contentSize(of frame: RawSpan) -> Int? {
+        unsafe frame.withUnsafeBytes { Int(exactly: unsafe ZSTD_getFrameContentSize($0.baseAddress, $0.count)) }
+    }
+
     /// Appends the content of `frame`. Returns false, and appends nothing, unless that is exactly `byteCount` bytes.
     package func decompress(_ frame: RawSpan, byteCount: Int, into output: inout [UInt8]) -> Bool {
         var isValid = false

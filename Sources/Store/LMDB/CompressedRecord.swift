@@ -29,7 +29,10 @@ struct CompressedRecord {
         head = Self.headerBytes..<Self.headerBytes + number(1)
         valueBytes = number(5)
         tail = head.upperBound..<head.upperBound + number(9)
-        guard tail.upperBound < record.byteCount else { return nil }
+        // The frame repeats the size, so that a damaged one causes neither a huge allocation nor wrong accounting.
+        guard tail.upperBound < record.byteCount,
+            ZstandardFrameDecompressor.contentSize(of: record.extracting(tail.upperBound..<record.byteCount)) == valueBytes
+        else { return nil }
     }
 
     var originalBytes: Int { head.count + valueBytes + tail.count }
@@ -51,11 +54,11 @@ struct CompressedRecord {
     /// The original bytes of `record`; nil if it is damaged. Without a decompressor, zeros take the place of the value.
     static func expand(_ record: RawSpan, with decompressor: ZstandardFrameDecompressor?) -> Bytes? {
         guard let parts = CompressedRecord(record) else { return nil }
+        let frame = record.extracting(parts.tail.upperBound..<record.byteCount)
         var original: Bytes = []
         original.reserveCapacity(parts.originalBytes)
         original.append(record.extracting(parts.head))
         if let decompressor {
-            let frame = record.extracting(parts.tail.upperBound..<record.byteCount)
             guard decompressor.decompress(frame, byteCount: parts.valueBytes, into: &original) else { return nil }
         } else {
             original.append(addingCapacity: parts.valueBytes) { $0.append(repeating: 0, count: parts.valueBytes) }

@@ -41,11 +41,12 @@ enum LogSegments {
         -> [WALSegmentName]
     {
         guard !all.isEmpty else { throw .missing(directory) }
-        for (a, b) in zip(all, all.dropFirst()) where b.sequence != a.sequence + 1 {
-            throw .damage(LogDamage(.missingSegment(sequence: a.sequence + 1), file: directory, offset: 0))
-        }
         guard let first = all.lastIndex(where: { $0.firstIndex <= index }) else {
             throw .damage(LogDamage(.gap(after: index, found: all[0].firstIndex), file: directory, offset: 0))
+        }
+        // Earlier segments may have gaps, if removing one of them has failed.
+        for (a, b) in zip(all[first...], all[(first + 1)...]) where b.sequence != a.sequence + 1 {
+            throw .damage(LogDamage(.missingSegment(sequence: a.sequence + 1), file: directory, offset: 0))
         }
         return Array(all[first...])
     }
