@@ -104,6 +104,17 @@ package struct DiskFile: ~Copyable {
         guard fsync(descriptor) == 0 else { throw SystemError("fsync", path) }
     }
 
+    /// Frees the blocks of a deleted file in small steps. Closing it would free them at once, which stalls a disk that discards blocks for
+    /// half a second per gigabyte. A file that still has a name, for example in a copy made with `cp -l`, is left alone.
+    package func freeGradually() throws(SystemError) {
+        guard try status().st_nlink == 0 else { return }
+        for size in stride(from: try size(), to: 0, by: -(2 << 20)).dropFirst() {
+            let began = Clock.monotonic()
+            try truncate(to: size)
+            usleep(UInt32(min(2 * (Clock.monotonic() - began) / 1000, 5_000)))
+        }
+    }
+
     package func truncate(to size: Int) throws(SystemError) {
         guard ftruncate(descriptor, size) == 0 else { throw SystemError("truncate", path, code: errno) }
     }

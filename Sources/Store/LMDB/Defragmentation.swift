@@ -223,6 +223,8 @@ final class Defragmentation {
             throw .copyFailed(StoreError(error))
         }
         if case .fail(let errno) = Failpoint.storeDefragRename.hit() { throw .copyFailed(.failed(call: "rename", path: path, code: errno)) }
+        // Without this descriptor, the old blocks are merely freed all at once.
+        let old = try? DiskFile(opening: path + "/" + LMDBEnvironment.dataFile, O_WRONLY)
         // The lock file holds no durable state: LMDB initializes it whenever the store is opened.
         for (from, to) in [(Defragmentation.copyLockFile, "lock.mdb"), (Defragmentation.copyFile, LMDBEnvironment.dataFile)] {
             do throws(SystemError) { try FileSystem.rename(path + "/" + from, to: path + "/" + to) } catch {
@@ -233,5 +235,6 @@ final class Defragmentation {
             throw .storeFailed(.failed(call: "fsync", path: path, code: errno))
         }
         do throws(SystemError) { try directory.sync() } catch { throw .storeFailed(StoreError(error)) }
+        source.writer.replacedFile = old
     }
 }

@@ -50,6 +50,8 @@ package struct StoreOptions: Sendable {
         var format = DataFormat.newest
         /// As of the open write transaction, or the last one; nil if the store never had a compressed record.
         var savings: CompressionSavings?
+        /// The data file, once a defragmentation has durably replaced it.
+        var replacedFile: DiskFile?
         var advisor = PointReadAdvisor()
         lazy var compressor = ZstandardFrameCompressor()
 
@@ -117,6 +119,7 @@ package struct StoreOptions: Sendable {
             gate.idle = []
         }
         unsafe mdb_env_close(handle)
+        bestEffort { try writer.replacedFile?.freeGradually() }
     }
 
     /// The number of open read transactions.

@@ -211,6 +211,18 @@ import WAL
         #expect(recovered.snapshots.last == WALSnapshotRecord(index: 240, term: 1, confState: [8, 1]))
     }
 
+    @Test func `only a file without any name is truncated to free its blocks`() throws {
+        try write(Bytes(repeating: 1, count: 5 << 20), place("segment"))
+        let file = try DiskFile(opening: place("segment"), O_WRONLY)
+        #expect(link(place("segment"), place("copy")) == 0)
+        for (name, expected) in [("segment", 5 << 20), ("copy", 1 << 20)] {
+            try FileSystem.remove(place(name))
+            try file.freeGradually()
+            let size = try file.size()
+            #expect(size == expected)
+        }
+    }
+
     @Test func `a commit index alone needs no sync, a vote does`() throws {
         let log = try made()
         log.set(WALHardState(term: 1, vote: MemberID(1), commit: 0))

@@ -187,8 +187,7 @@ final class LockedDataDirectory: ReplicaDisk, @unchecked Sendable {
 }
 
 extension DiskLog: ReplicaLog {
-    /// One segment at a time, because discarding many blocks at once can stall the disk.
-    package func releaseSegments(upTo index: LogIndex) { release(upTo: index, keeping: segmentCount - 1) }
+    package func releaseSegments(upTo index: LogIndex) { release(upTo: index) }
 }
 
 extension LMDBStore: ReplicaStore {

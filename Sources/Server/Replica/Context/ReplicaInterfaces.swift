@@ -19,7 +19,6 @@ package protocol ReplicaLog: AnyObject {
     func set(_ state: WALHardState)
     func sync() throws
     func syncInBackground(ticket: UInt64)
-    /// May leave some of the segments for the next call.
     func releaseSegments(upTo index: LogIndex)
     func firstIndex(holding bytes: Int) -> LogIndex
     func prepare(_ scan: WALEntryScan) -> @Sendable () throws -> WALEntryScan
