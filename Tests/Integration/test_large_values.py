@@ -79,6 +79,24 @@ def test_nothing_is_compressed_until_the_upgrade_is_finalized(scenario):
     util(scenario, "verify", first.data)
 
 
+def test_tools_write_the_format_that_the_agent_asks_for(scenario):
+    node = single(scenario)
+    fill(node, scenario.random, b"key")
+    node.stop()
+    copied, restored, snapshot = (node.data + suffix for suffix in (".copied", ".restored", ".db"))
+    util(scenario, "snapshot", "restore", node.data, "--data-dir", copied, "--data-format=2")
+    util(scenario, "export", node.data, "--snapshot", snapshot)
+    util(scenario, "snapshot", "restore", snapshot, "--data-dir", restored, "--data-format=2")
+    util(scenario, "export", node.data, "--in-place")
+    util(scenario, "import", node.data, "--in-place", "--data-format=2")
+    for data in (copied, restored, node.data):
+        assert json.loads(pathlib.Path(data, "member/covey.json").read_text()) == {"format": 2}
+        assert os.path.getsize(data + "/member/store/data.mdb") > 25 * 50_000
+        util(scenario, "verify", data)
+    util(scenario, "import", "--data-format=3", "--help")
+    util(scenario, "import", "--data-format=99", "--help", status=1)
+
+
 def try_put(node, key):
     try:
         node.call("KV/Put", key=key, value=bytes(1 << 20), seconds=60)

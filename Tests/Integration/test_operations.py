@@ -362,6 +362,27 @@ def test_canary_that_corrupts_data_is_rolled_back(env, directory):
     assert operator.ctl("get", "data/00", host=cluster.n1).stdout == "data/00\nvalue-0\n"
 
 
+@pytest.mark.thorough
+def test_data_stays_readable_for_the_rollback_target(env, directory):
+    cluster = Deployment(env, directory, voters=1)
+    operator, marker = cluster.operator, cluster.n1.data / "member/covey.json"
+    use_release(cluster, "0.0.9", '[ $1 != util ] || { echo "Error: unknown flag: --data-format"; exit 1; }')
+    old = cluster.bootstrap().n1.release()
+    operator.configure(server=None)
+    operator.covey("upgrade", "--canary", "0s", "--yes")
+    # Unlike a real old release, the stand-in has written the newest format.
+    assert "cannot read the data on n1" in operator.covey("rollback", "--yes", code=(3, 4))
+    assert cluster.n1.release() != old
+    operator.covey("op", "abort", code=(0, 1, 3))
+
+    operator.ctl("snapshot", "save", "saved.db")
+    operator.covey("restore", "saved.db", "--yes")
+    assert json.loads(marker.read_text())["format"] == 2
+    operator.covey("rollback", "--yes")
+    assert cluster.n1.release() == old
+    operator.expect_keys()
+
+
 # Migration
 
 

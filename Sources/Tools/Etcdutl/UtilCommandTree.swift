@@ -3,6 +3,7 @@
 
 import CLI
 import EtcdToolSupport
+import Formats
 
 enum UtilCommandTree {
     static func root(named name: String, _ release: EmulatedRelease) -> Command {
@@ -66,6 +67,7 @@ enum UtilCommandTree {
                     "source-wal-dir", .text, "Path to the old member's WAL directory, if it is outside its data directory",
                     hidden: release.usesEtcdName),
                 Option("for-etcd", .bool, "Create the data directory in etcd's format instead of Covey's", hidden: release.usesEtcdName),
+                dataFormat,
             ]
                 + release.since(
                     .v3_6,
@@ -141,6 +143,11 @@ enum UtilCommandTree {
         "get", "<snapshot file> <key>", "Gets keys from a snapshot file, as they were when it was made",
         options: [Option("prefix", .bool, "Get keys with matching prefix")])
 
+    /// For agents, which prepare data for other releases. They also pass it with --help, to ask a release whether it knows a format.
+    private static let dataFormat = Option(
+        "data-format", .text, "The format of the new data directory", hidden: true,
+        check: { $0.isEmpty || Int($0).flatMap(DataFormat.init) != nil ? nil : "this release does not know that format" })
+
     private static let importing = Command(
         "import", "<etcd data directory> {--data-dir output dir | --in-place} [options]",
         "Converts an etcd member's data directory to Covey's format, keeping the member's identity",
@@ -151,6 +158,7 @@ enum UtilCommandTree {
             Option("in-place", .bool, "Convert the directory in place, as a server started with --import-etcd-data does"),
             Option("wal-dir", .text, "Path to the new WAL directory (use --data-dir if none given)"),
             Option("source-wal-dir", .text, "Path to the etcd member's WAL directory, if it is outside its data directory"),
+            dataFormat,
         ])
 
     private static let exporting = Command(

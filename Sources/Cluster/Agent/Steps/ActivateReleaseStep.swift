@@ -68,6 +68,9 @@ struct ActivateReleaseStep: SynchronousStep {
     }
 
     func act() throws(AgentError) -> String {
+        if let release = try machine.perform({ try host.memberRelease.releases.release(request.release) }) {
+            try DataFormatSupport(machine).checkCanReadData(release)
+        }
         let before = machine.linkTarget(link)
         let old = host.memberRelease.releaseName(before) ?? Self.package
         if !before.isEmpty { try machine.pointLink(machine.paths.previousBinaryLink, to: before) }

@@ -20,8 +20,9 @@ package struct MemberDataPaths: Sendable {
     package var data: String
     /// The directory of the log, if it is not in the data directory.
     var wal: String?
-    /// The data is for etcd.
-    private var isEtcdFormat: Bool
+    /// The inventory with which the server will be started.
+    private let target: Inventory?
+    private let formats: DataFormatSupport
     private var ackWatermarkFile: String
     private var tool: OfflineToolRunner
     /// The data that is inspected and copied: the member's, or a quarantine entry.
@@ -35,8 +36,7 @@ package struct MemberDataPaths: Sendable {
         }
         let (record, inventory, isUnit) = (try machine.record(), machine.inventory, machine.backend.name == "systemd")
         (data, wal) = (machine.paths.data(inventory), machine.paths.separateLog(inventory))
-        // The server is started with the operation's inventory.
-        isEtcdFormat = (record?.target.inventory ?? inventory)?.engine.binary != nil
+        (target, formats) = (record?.target.inventory ?? inventory, DataFormatSupport(machine))
         ackWatermarkFile =
             isUnit
             ? machine.paths.root + HostFileRenderer.ackWatermarkFile(machine.cluster) : machine.paths.ackWatermarkDirectory + "/watermark"
@@ -73,6 +73,8 @@ package struct MemberDataPaths: Sendable {
         return .success(offlineState)
     }
 
+    private func formatOption() throws(ReleaseError) -> String { "--data-format=\(try formats.formatForNewData(target))" }
+
     /// Creates the new data. Returns the error, or nil when it worked.
     package func stage(_ spec: ClusterRebuildSpec) -> String? {
         var source = source.data
@@ -92,7 +94,9 @@ package struct MemberDataPaths: Sendable {
         if let newLog { words += ["--wal-dir", newLog] }
         if spec.backup == nil, let wal = self.source.wal { words += ["--source-wal-dir", wal] }
         if spec.bump > 0 { words += ["--bump-revision", String(spec.bump), "--mark-compacted"] }
-        if isEtcdFormat { words.append("--for-etcd") }
+        do throws(ReleaseError) { words.append(target?.engine.binary != nil ? "--for-etcd" : try formatOption()) } catch {
+            return "\(error)"
+        }
         let response = tool.run(words, writing: directories + (isSourceQuarantined ? sourceDirectories : []))
         return response.succeeded ? nil : response.errorMessage
     }
@@ -109,7 +113,8 @@ extension MemberDataPaths {
 
     /// Returns nil when the data has that engine's format now.
     package func convert(to engine: String) -> String? {
-        let words = [engine == "covey" ? "import" : "export", data, "--in-place"] + (wal.map { ["--source-wal-dir", $0] } ?? [])
+        var words = [engine == "covey" ? "import" : "export", data, "--in-place"] + (wal.map { ["--source-wal-dir", $0] } ?? [])
+        do throws(ReleaseError) { if engine == "covey" { words.append(try formatOption()) } } catch { return "\(error)" }
         let response = tool.run(words, writing: directories)
         return response.succeeded ? nil : response.errorMessage
     }

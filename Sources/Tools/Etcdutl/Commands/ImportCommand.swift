@@ -17,7 +17,7 @@ enum ImportCommand {
         }
         guard let target else { return try inPlace(path, invocation) }
         let data = try EtcdImport(path, wal: invocation.path("source-wal-dir"))
-        let site = try DataDirectoryBuilder(target, wal: invocation.path("wal-dir"))
+        let site = try DataDirectoryBuilder(target, wal: invocation.path("wal-dir"), format: invocation.dataFormat)
         let log = data.source.log
         for damage in log.broken { console.warn("skipped a damaged snapshot file", [("error", "\(damage)")]) }
         console.info(
@@ -26,7 +26,7 @@ enum ImportCommand {
                 ("path", path), ("data-dir", site.directory), ("member-id", "\(log.identity.member)"),
                 ("cluster-id", "\(log.identity.cluster)"),
             ])
-        let applied = try data.makeStore(site.data.store)
+        let applied = try data.makeStore(site.data.store, format: site.format)
         try log.copy(wal: site.data.wal, snap: site.data.snap)
         try site.finish()
         console.info(
@@ -39,7 +39,7 @@ enum ImportCommand {
         }
         let console = invocation.console
         let data = DataDirectory(path, wal: invocation.path("source-wal-dir"))
-        switch try InPlaceImport.run(data, objection: { _, _ in nil }, report: { console.info($0, $1) }) {
+        switch try InPlaceImport.run(data, format: invocation.dataFormat, objection: { _, _ in nil }, report: { console.info($0, $1) }) {
         case .done: break
         case .alreadyConverted: console.info("the data directory is already in Covey's format", [("data-dir", path)])
         case .isEmpty:

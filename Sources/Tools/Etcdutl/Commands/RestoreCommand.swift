@@ -53,7 +53,7 @@ enum RestoreCommand {
             members: cluster.members.map { ($0.name, $0.urls.map(\.description)) })
         guard let own = founders.member(named: name) else { unreachable("checked: \(name) is of the cluster") }
 
-        let site = try DataDirectoryBuilder(target, wal: wal)
+        let site = try DataDirectoryBuilder(target, wal: wal, format: invocation.dataFormat)
         let fields = [
             ("path", path), ("wal-dir", site.walDirectory), ("data-dir", site.directory),
             ("snap-dir", site.directory + "/member/snap"),
@@ -115,7 +115,7 @@ enum RestoreCommand {
         var check = StoreRecordValidator()
         do throws(BoltImageImportError) {
             try BoltImageImporter.load(
-                file.path, into: site.data.store, leavingOut: [.members, .membersRemoved],
+                file.path, into: site.data.store, format: site.format, leavingOut: [.members, .membersRemoved],
                 check: { table, key, value in
                     facts.collect(table, key, value)
                     return check.problem(table, key, value)

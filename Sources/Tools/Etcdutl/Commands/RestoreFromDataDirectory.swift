@@ -20,24 +20,30 @@ enum RestoreFromDataDirectory {
         if try CoveyDataDirectory.exists(path) {
             let directory = try CoveyDataDirectory(path, wal: wal)
             log = try directory.log()
-            try copy(directory.data.store, to: site.data.store)
+            try copy(directory.data, to: site.data.store, format: site.format)
             try replay(log, path, site.data.store, console)
             // Keeps the lock until here, so that no server starts on the directory while it is being read.
             withExtendedLifetime(directory) {}
         } else {
             let directory = try EtcdImport(path, wal: wal)
             log = directory.source.log
-            try directory.fillStore(site.data.store)
+            try directory.fillStore(site.data.store, format: site.format)
             try replay(log, path, site.data.store, console)
             withExtendedLifetime(directory) {}
         }
         try applyNewCluster(site.data.store, founding)
     }
 
-    private static func copy(_ store: String, to copy: String) throws(ToolError) {
-        let file = "/data.mdb"
+    private static func copy(_ source: DataDirectory, to copy: String, format: DataFormat) throws(ToolError) {
+        let (store, file) = (source.store, "/data.mdb")
         guard try GoFileErrors.entryExists(store + file) else {
             throw ToolError(.error, "\(store)\(file) does not exist", advice: "Use another member's data, or a backup.")
+        }
+        // A damaged covey.json must not prevent a recovery.
+        if bestEffort({ try source.storeFormat() }) ?? .newest > format {
+            do throws(StoreError) { return try StoreCopy.write(store, to: copy, format: format) } catch {
+                throw ToolError(.error, "\(error)")
+            }
         }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(copy) }
         try GoFileErrors.copy(store + file, to: copy + file)

@@ -2,6 +2,7 @@
 
 import CLI
 import EtcdToolSupport
+import Formats
 import Glibc
 import Linux
 
@@ -21,6 +22,11 @@ struct UtilInvocation {
         // Root may fill another user's empty directory, but must not follow that user's link to one.
         let links = options.filter { path in bestEffort { try FileSystem.status(path, followingLinks: false) }?.isDirectory == false }
         return arguments.prefix(1) + links
+    }
+
+    /// The format of the data directory that the command creates.
+    var dataFormat: DataFormat {
+        values.option("data-format").flatMap { Int(values.text($0.name)) }.flatMap(DataFormat.init) ?? .newest
     }
 
     /// Returns the only argument, or throws if there is not exactly one.

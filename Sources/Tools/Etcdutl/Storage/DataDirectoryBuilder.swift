@@ -8,6 +8,7 @@
 // from which no server starts. The next attempt removes the leftovers of an interrupted one.
 
 import EtcdToolSupport
+import Formats
 import Glibc
 import Linux
 import Primitives
@@ -19,6 +20,7 @@ final class DataDirectoryBuilder {
     /// The final path of the directory.
     let directory: String
     let walDirectory: String
+    let format: DataFormat
     private let part: String
     private let isInside: Bool
     private let walPart: String?
@@ -35,7 +37,8 @@ final class DataDirectoryBuilder {
     ]
 
     /// Prepares a temporary directory for `directory`. `isOurs`: true for a Covey data directory, false for an etcd one.
-    init(_ directory: String, wal: String?, isOurs: Bool = true) throws(ToolError) {
+    init(_ directory: String, wal: String?, isOurs: Bool = true, format: DataFormat = .newest) throws(ToolError) {
+        self.format = format
         let directory = DataDirectoryBuilder.trimmed(directory)
         self.directory = directory
         walDirectory = wal.map(DataDirectoryBuilder.trimmed) ?? directory + "/member/wal"
@@ -64,6 +67,7 @@ final class DataDirectoryBuilder {
         removesPart = true
         lock = try DataDirectoryBuilder.onDirectory { () throws(DataDirectoryError) in try data.prepare() }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
+            if format != .newest { try data.claim(as: format) }
             if !isOurs {
                 // Remove the files that only Covey uses. The lock stays held through its open descriptor.
                 try FileSystem.remove(data.formatFile)

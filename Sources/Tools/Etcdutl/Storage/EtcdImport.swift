@@ -43,18 +43,18 @@ struct EtcdImport {
     func latestMembership() throws(ToolError) -> Membership { try LogReplay.membership(source.log, at: commitIndex) }
 
     /// Builds a complete store and syncs it, replacing whatever is at `path`. Returns how many entries came from the log.
-    func makeStore(_ path: String) throws(ToolError) -> Int {
-        try fillStore(path)
+    func makeStore(_ path: String, format: DataFormat) throws(ToolError) -> Int {
+        try fillStore(path, format: format)
         return try LogReplay.apply(source.log, upTo: commitIndex, to: path)
     }
 
     /// Copies the database, taking the membership from the log.
-    func fillStore(_ path: String) throws(ToolError) {
+    func fillStore(_ path: String, format: DataFormat) throws(ToolError) {
         let facts = source.facts
         var check = StoreRecordValidator()
         do throws(BoltImageImportError) {
             try BoltImageImporter.load(
-                source.database.path, into: path, leavingOut: [.members, .membersRemoved],
+                source.database.path, into: path, format: format, leavingOut: [.members, .membersRemoved],
                 check: { table, key, value in check.problem(table, key, value) },
                 adding: { load throws(StoreError) in
                     for member in membership.members { try load.put(.members, storeKey(member.id), member.json) }

@@ -72,13 +72,13 @@ final class InPlaceConversion {
         try InPlaceConversion.hitFailpoint(.snapshotKept)
     }
 
-    /// Switches to the new files, which must all be synced. Returns the path of the previous ones.
-    func finish() throws(ToolError) -> String {
+    /// Switches to the new files, which must all be synced. Returns the path of the previous ones. `format` is that of an imported store.
+    func finish(as format: DataFormat = .newest) throws(ToolError) -> String {
         // From here on, `deinit` must not roll back: only the marker file covey.json shows whether the switch has happened.
         canRollBack = false
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             switch direction {
-            case .fromEtcd: try data.claim()
+            case .fromEtcd: try data.claim(as: format)
             case .toEtcd:
                 try FileSystem.remove(data.formatFile)
                 try FileSystem.syncDirectory(data.member)

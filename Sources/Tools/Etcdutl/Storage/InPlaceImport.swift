@@ -13,7 +13,8 @@ enum InPlaceImport {
 
     /// Converts the directory if it is etcd's. `objection` is called before anything is changed, and may veto that by returning a reason.
     static func run(
-        _ data: DataDirectory, objection: (WALMemberIdentity, Membership) -> String?, report: (String, [(String, String)]) -> Void
+        _ data: DataDirectory, format: DataFormat = .newest, objection: (WALMemberIdentity, Membership) -> String?,
+        report: (String, [(String, String)]) -> Void
     ) throws(ToolError) -> Outcome {
         let isOurs = try GoFileErrors.entryExists(data.formatFile)
         let hasDatabase = try GoFileErrors.entryExists(EtcdDataDirectory.databasePath(data.root))
@@ -35,8 +36,8 @@ enum InPlaceImport {
             "taking over the data directory that etcd wrote",
             [("data-dir", data.root)] + identity + [("database-bytes", "\(old.source.database.fileBytes)")])
         try site.saveOriginal()
-        let applied = try old.makeStore(data.store)
-        let kept = try site.finish()
+        let applied = try old.makeStore(data.store, format: format)
+        let kept = try site.finish(as: format)
         keepLocked(old.source.database)
         report(
             "took over the data directory that etcd wrote; the old data is kept",
