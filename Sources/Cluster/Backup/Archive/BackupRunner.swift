@@ -406,8 +406,11 @@ package final class BackupRunner: Sendable {
         var staged = try await StagedSnapshot.take(client, own, to: path, rateBytesMax: rate, leavesFree: settings.bytesFree) {
             reportFile.phase("copying the store of \(settings.host): \($0)")
         }
+        var found: VoterHashVerifier?
+        // Unless the members differ, the hash after the copy may still succeed.
+        do { found = try await early } catch { if case .differ? = error as? VoterHashVerifier.Failure { throw error } }
         let verifier: VoterHashVerifier
-        if let found = try await early, found.revision <= staged.facts.revision, found.compactRevision >= staged.facts.compactRevision {
+        if let found, found.revision <= staged.facts.revision, found.compactRevision >= staged.facts.compactRevision {
             verifier = found
         } else {
             verifier = try await VoterHashVerifier.collect(client, voters, revision: staged.facts.revision, storeBytes: bytes)

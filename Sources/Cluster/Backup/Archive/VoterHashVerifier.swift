@@ -70,15 +70,31 @@ package struct VoterHashVerifier: Equatable, Sendable {
         await withTaskGroup(of: Response.self) { group in
             for endpoint in endpoints {
                 group.addTask {
-                    let options = CallOptions(deadline: .after(timeout), endpoint: endpoint)
-                    do throws(ClientError) {
-                        return (endpoint, .success(try await client.maintenance.hashKV(HashKVRequest(revision: revision), options)))
-                    } catch { return (endpoint, .failure(error)) }
+                    (endpoint, await hash(client, of: endpoint, revision: revision, timeout: timeout))
                 }
             }
             var responses: [Response] = []
             for await response in group { responses.append(response) }
             return responses.sorted { $0.endpoint < $1.endpoint }
+        }
+    }
+
+    /// Waits up to 30 seconds for a member that has not applied the revision yet. Otherwise only the backup's source might respond.
+    private static func hash(_ client: Client, of endpoint: String, revision: Int64, timeout: Duration) async
+        -> Result<HashKVResponse, ClientError>
+    {
+        let end = ContinuousClock.now + .seconds(30)
+        while true {
+            let options = CallOptions(deadline: .after(timeout), endpoint: endpoint)
+            do throws(ClientError) {
+                return .success(try await client.maintenance.hashKV(HashKVRequest(revision: revision), options))
+            } catch {
+                guard error.message.contains("future revision"), ContinuousClock.now < end, !Task.isCancelled else {
+                    return .failure(error)
+                }
+            }
+            // A cancellation ends the next attempt.
+            try? await Task.sleep(nanoseconds: 100_000_000)
         }
     }
 
