@@ -50,10 +50,12 @@ extension Subcommand {
             return 1
         }
         let checks =
-            [KubeadmPreflight(endpoints: endpoints, certificates: output, readsKey: false)]
+            [KubeadmPreflight(endpoints: endpoints, certificates: output, readsKey: !overrides.isEmpty)]
             + overrides.map { KubeadmPreflight(endpoints: $0.endpoints, certificates: output, readsKey: true) }
         let refusals = command.values.bool("skip-check") ? [] : checks.flatMap { $0.refusals() }
         let flag = overrides.map(\.entry).joined(separator: ",")
+        // kubeadm does not check the overrides, so a configuration that cannot work is not printed.
+        let isWithheld = !overrides.isEmpty && !refusals.isEmpty
         if TerminalOutput.isJSONMode.isSet {
             let argument = JSONValue.object([.init("name", .string("etcd-servers-overrides")), .init("value", .string(flag))])
             let apiServer = flag.isEmpty ? [] : [JSONValue.Member("apiServer", .object([.init("extraArgs", .array([argument]))]))]
@@ -63,12 +65,11 @@ extension Subcommand {
             ]
             TerminalOutput.json([
                 "files": .string(output), "refusals": .array(refusals.map { .string($0) }),
-                "configuration": .object(common + apiServer),
+                "configuration": isWithheld ? .null : .object(common + apiServer),
             ])
         } else if flag.isEmpty {
             TerminalOutput.data(configuration(endpoints, files: output))
-        } else if refusals.isEmpty {
-            // kubeadm does not check the overrides, so a configuration that cannot work is not printed.
+        } else if !isWithheld {
             let apiServer = "apiServer:\n  extraArgs:\n    - name: etcd-servers-overrides\n      value: \"\(flag)\"\n"
             TerminalOutput.data(configuration(endpoints, files: output) + apiServer)
         }

@@ -38,7 +38,10 @@ struct KubeadmPreflight: Sendable {
                 _ = try await client.kv.range(RangeRequest(key: Array("/registry/health".utf8)), CallOptions(deadline: .after(.seconds(5))))
             }
             return refusals
-        } catch { return ["\(endpoints.joined(separator: ", ")): \(error)"] }
+        } catch {
+            let advice = ". Create the user kube-apiserver-etcd-client there, and grant it the role root"
+            return ["\(endpoints.joined(separator: ", ")): \(error)" + (error.message.contains("permission denied") ? advice : "")]
+        }
     }
 
     private func refusal(_ endpoint: String, _ client: Client) async -> String? {
