@@ -61,19 +61,23 @@ package struct ClusterLocation: Sendable {
             found.selected = name
             return found
         }
-        return hostInventory().map { ClusterLocation(inventory: $0) }
+        let hosted = hostInventories()
+        return hosted.count == 1 ? ClusterLocation(inventory: hosted[0]) : nil
     }
 
     /// Only root and the server's user can read the directory, so other users are treated like those of any other machine.
-    private static func hostInventory() -> String? {
+    private static func hostInventories() -> [String] {
         let base = "/etc/covey"
         let clusters = (bestEffort { try FileSystem.names(in: base) } ?? []).filter { FileSystem.isAccessible("\(base)/\($0)/ledger.json") }
-        return clusters.count == 1 ? "\(base)/\(clusters[0])/\(Remedy.defaultFile)" : nil
+        return clusters.sorted().map { "\(base)/\($0)/\(Remedy.defaultFile)" }
     }
 
     /// Why no cluster was found, and what to do.
     package static var advice: String {
-        FileSystem.isAccessible("/etc/covey") && geteuid() != 0
+        if case let hosted = hostInventories(), hosted.count > 1 {
+            return "This host has several clusters. Add one of: " + hosted.map { "-f \($0)" }.joined(separator: ", ")
+        }
+        return FileSystem.isAccessible("/etc/covey") && geteuid() != 0
             ? "To use this host's cluster, run the command with sudo. Otherwise: covey context ls"
             : "Name a cluster with -f FILE or --context NAME (covey context ls), or describe a new one: "
                 + "covey init ADDRESS... > cluster.yaml"

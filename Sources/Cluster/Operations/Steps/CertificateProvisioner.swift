@@ -66,6 +66,9 @@ package struct CertificateProvisioner: Sendable {
         guard inventory.renewsOnHosts, let issuer = operation.environment.certificates else { return }
         for role in CARole.allCases where role.settings(inventory).files != nil {
             try await operation.execute(TrustCAsCommand(role: CAKind(role), bundle: issuer.bundle(role)), on: host, seconds: 30)
+            guard inventory.engine.binary != nil else { continue }
+            let restart = Remedy.restart(host: host).command(file: operation.coordinator.file)
+            operation.console.log(host, "etcd reads CAs only at its start. If you changed the \(role.rawValue) CA bundle, run: \(restart)")
         }
     }
 

@@ -94,6 +94,11 @@ struct EvictionChecklist {
                         + "local proxy: \(action)")
             }
         }
+        if !inventory.clientCA.isNone {
+            items.append(
+                "If other clusters share the client CA, \(name) keeps its access through their intermediate CAs. Evict it from each, and "
+                    + "rotate the shared CA in all of them.")
+        }
         items.append("Store a new recovery kit, because earlier ones still trust \(name): \(Remedy.exportRecoveryKit.command(file: file))")
         items.append(
             "Add a replacement under a new name: list it in \(file), then covey enroll HOST\(option) and "

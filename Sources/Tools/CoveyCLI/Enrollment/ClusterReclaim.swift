@@ -75,11 +75,13 @@ struct ClusterReclaim: Sendable {
         let listed = inventory.voters.map(\.name).sorted().joined(separator: ", ")
         let reports = responses.compactMapValues { $0["voters"]?.string }.sorted { $0.key < $1.key }
         guard !reports.isEmpty, !reports.isMajority({ $0.value == listed }) else { return }
+        let release = (["covey agent release"] + inventory.instance.arguments).joined(separator: " ")
         throw OperationError(
             code: 3,
             text: "the voters in \(command.file.path) are \(listed), but the hosts report:\n"
                 + reports.map { "  \($0.key): \($0.value.reported)\n" }.joined()
-                + "Nothing was changed. Correct the file. A host that has missed a change can be released there: covey agent release")
+                + "Nothing was changed. Correct the file. A host that has missed a change can be released there: "
+                + release)
     }
 
     /// The results of the hosts for which `body` succeeds.

@@ -127,6 +127,10 @@ struct SSHTransport: Sendable {
             let details = lines.map { "\n    \($0)" }.joined()
             return OperationError(code: code, text: "\(host.name) (\(host.address)): \(what)\(details)\(next.isEmpty ? "" : "\n  " + next)")
         }
+        if lines.contains(where: { $0.contains("unknown flag: --instance") }) {
+            return error(
+                "its release of Covey is too old for spec.instance", "Upgrade Covey there first: docs/how-to/rolling-upgrade.md", code: 3)
+        }
         if outcome == .exited(3) { return error("it refused the request", code: 3) }
         guard case .ssh(let settings) = route else {
             return error(

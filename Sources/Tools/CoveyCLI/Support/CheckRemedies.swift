@@ -18,7 +18,7 @@ extension ClusterCommand {
         case "data.empty" where inventory.hasAdoptedUnits: "do not touch the data; finish the adoption: covey adopt"
         case "data.empty":
             "if it belongs to this cluster, covey apply adds the record; if no server uses it and it is not needed: mv \(data) \(data).old"
-        case "releases.exec": "mount /var/lib/covey/versions without noexec: server binaries are run from there"
+        case "releases.exec": "mount /var/lib/covey/versions\(inventory.instance.suffix) without noexec: server binaries are run from there"
         case "systemd.bus": "the agent must reach systemd over the system bus"
         case "engine.binary": "apt install etcd-server, or set spec.server.binary to another binary"
         case "member.libraries": Remedy.restart(host: host).command(file: file.path)
