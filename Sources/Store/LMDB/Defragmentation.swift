@@ -224,7 +224,8 @@ final class Defragmentation {
         }
         if case .fail(let errno) = Failpoint.storeDefragRename.hit() { throw .copyFailed(.failed(call: "rename", path: path, code: errno)) }
         // Without this descriptor, the old blocks are merely freed all at once.
-        let old = try? DiskFile(opening: path + "/" + LMDBEnvironment.dataFile, O_WRONLY)
+        var old: DiskFile?
+        bestEffort { old = try DiskFile(opening: path + "/" + LMDBEnvironment.dataFile, O_WRONLY) }
         // The lock file holds no durable state: LMDB initializes it whenever the store is opened.
         for (from, to) in [(Defragmentation.copyLockFile, "lock.mdb"), (Defragmentation.copyFile, LMDBEnvironment.dataFile)] {
             do throws(SystemError) { try FileSystem.rename(path + "/" + from, to: path + "/" + to) } catch {

@@ -427,7 +427,8 @@ private final class WALBackgroundWorker: Sendable {
     }
 
     private static func remove(_ path: String) {
-        let file = try? DiskFile(opening: path, O_WRONLY)
+        var file: DiskFile?
+        bestEffort { file = try DiskFile(opening: path, O_WRONLY) }
         FileSystem.removeBestEffort(path)
         bestEffort {
             // A crash must not bring the name back for a truncated file.

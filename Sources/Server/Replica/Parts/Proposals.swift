@@ -162,8 +162,8 @@ package final class Proposals: ReplicaPart {
 
     func expire() {
         // Without a leader, writes time out as they do in etcd.
-        let (now, patience) = (loop.now, hasLeader ? settings.requestTimeout / 2 : settings.requestTimeout)
-        while let write = admission.takeWaiting(if: { $0.started + patience <= now }) { if hasLeader { refuseWaiter(write.id) } }
+        let (now, waitMax) = (loop.now, hasLeader ? settings.requestTimeout / 2 : settings.requestTimeout)
+        while let write = admission.takeWaiting(if: { $0.started + waitMax <= now }) { if hasLeader { refuseWaiter(write.id) } }
         dequeue { $0.started + settings.requestTimeout <= loop.now }
         for waiter in waiters.expire(now: loop.now) { fail(waiter, leadership.timeoutReason(started: waiter.started)) }
     }
