@@ -75,7 +75,10 @@ package final class Peers: ReplicaPart, PeerTransportDelegate {
         var message = message
         if message.kind == .propose {
             dropInvalidProposals(&message)
-            if raft.isLeader { holdOwnRemoval(&message) }
+            if raft.isLeader {
+                holdOwnRemoval(&message)
+                proposals.delayForwarded(&message)
+            }
         }
         let before = raft.rejections
         raft.step(message)

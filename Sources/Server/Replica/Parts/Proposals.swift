@@ -180,13 +180,19 @@ package final class Proposals: ReplicaPart {
 
     // MARK: Backpressure
 
+    /// Takes the bulk writes that must wait out of a follower's message. If the leader stopped applying, no lease could be renewed.
+    func delayForwarded(_ message: inout Message) {
+        let capacity = capacity
+        message.entries = message.entries.filter { $0.kind != .normal || admission.admitForwarded($0.data ?? [], capacity, now: loop.now) }
+    }
+
     private func admitWaiting() {
         // A forwarded proposal may have been lost, so it leaves the window after an election timeout.
         admission.advanceWindow { id, since in !waiters.contains(id) || since + settings.electionTimeout <= loop.now }
         guard admission.waitingCount > 0, hasLeader else { return }
         let capacity = capacity
         while queuedBytes < settings.bulkWindowBytes, let write = admission.next(capacity, now: loop.now) {
-            if waiters.contains(write.id) { enqueue(Proposal(data: write.data, started: write.started)) }
+            if write.id.map({ waiters.contains($0) }) ?? true { enqueue(Proposal(data: write.data, started: write.started)) }
         }
     }
 
@@ -194,8 +200,8 @@ package final class Proposals: ReplicaPart {
         backlog != nil ? .none : store.waitingBytes >= settings.bulkStoreBytesMax ? .smallOnly : .all
     }
 
-    private func refuseWaiter(_ id: UInt64) {
-        if let waiter = waiters.take(id) { refuse(waiter.reply, backlog ?? (capacity == .smallOnly ? .store : .proposals)) }
+    private func refuseWaiter(_ id: UInt64?) {
+        if let id, let waiter = waiters.take(id) { refuse(waiter.reply, backlog ?? (capacity == .smallOnly ? .store : .proposals)) }
     }
 
     private func refuse(_ reply: Reply, _ backlog: WriteBacklogKind) {

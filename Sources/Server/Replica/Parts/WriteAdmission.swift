@@ -5,7 +5,8 @@ import Primitives
 
 struct WriteAdmission {
     struct Write {
-        var id: UInt64
+        /// Nil for a forwarded write, whose caller waits on another member.
+        var id: UInt64?
         var data: Bytes
         var started: UInt64
     }
@@ -37,17 +38,21 @@ struct WriteAdmission {
     private let queueBytesMax: Int
     private var small = Queue()
     private var bulk = Queue()
+    /// Bulk writes that followers have forwarded. They have passed their own member's window.
+    private var forwarded = Queue()
     /// The bulk writes that were admitted and have not been applied yet.
     private var window = Deque<(id: UInt64, bytes: Int, since: UInt64)>()
     private var windowUsed = 0
     /// The bytes of small writes that have overtaken the first waiting bulk write.
     private var overtaken = 0
+    /// Own and forwarded bulk writes take turns.
+    private var wasLastForwarded = false
 
     init(_ settings: ReplicaSettings) {
         (bulkBytesMin, windowBytes, queueBytesMax) = (settings.bulkBytesMin, settings.bulkWindowBytes, settings.entryBytesMax)
     }
 
-    var waitingCount: Int { small.writes.count + bulk.writes.count }
+    var waitingCount: Int { small.writes.count + bulk.writes.count + forwarded.writes.count }
 
     func isFull(forBytes count: Int) -> Bool {
         count < bulkBytesMin ? small.bytes > queueBytesMax : bulk.bytes > queueBytesMax || bulk.writes.count >= Self.bulkCountMax
@@ -64,16 +69,31 @@ struct WriteAdmission {
         return true
     }
 
+    /// Like `admit`, for a follower's write on the leader. If too many are waiting it is dropped, and its caller times out.
+    mutating func admitForwarded(_ data: Bytes, _ capacity: Capacity, now: UInt64) -> Bool {
+        let write = Write(data: data, started: now)
+        guard data.count < bulkBytesMin || forwarded.writes.isEmpty && fits(write, capacity) else {
+            if forwarded.bytes <= queueBytesMax { forwarded.append(write) }
+            return false
+        }
+        noteAdmitted(write, at: now)
+        return true
+    }
+
     /// The next waiting write that may be proposed now.
     mutating func next(_ capacity: Capacity, now: UInt64) -> Write? {
         let isBulkDue = bulk.writes.first.map { fits($0, capacity) } ?? false
-        guard let write = bulk.takeFirst(if: { _ in isBulkDue }) ?? small.takeFirst(if: { _ in capacity != .none }) else { return nil }
+        let isForwardedDue = forwarded.writes.first.map { fits($0, capacity) && !(isBulkDue && wasLastForwarded) } ?? false
+        let large = forwarded.takeFirst { _ in isForwardedDue } ?? bulk.takeFirst { _ in isBulkDue }
+        guard let write = large ?? small.takeFirst(if: { _ in capacity != .none }) else { return nil }
         noteAdmitted(write, at: now)
         return write
     }
 
     /// Removes the oldest waiting write of a queue if it meets the condition.
-    mutating func takeWaiting(if isTaken: (Write) -> Bool) -> Write? { bulk.takeFirst(if: isTaken) ?? small.takeFirst(if: isTaken) }
+    mutating func takeWaiting(if isTaken: (Write) -> Bool) -> Write? {
+        bulk.takeFirst(if: isTaken) ?? small.takeFirst(if: isTaken) ?? forwarded.takeFirst(if: isTaken)
+    }
 
     /// Frees the window of the admitted writes for which `isOver` returns true.
     mutating func advanceWindow(_ isOver: (_ id: UInt64, _ since: UInt64) -> Bool) {
@@ -82,16 +102,19 @@ struct WriteAdmission {
     }
 
     private func fits(_ bulkWrite: Write, _ capacity: Capacity) -> Bool {
-        windowUsed < windowBytes && (capacity == .all || capacity == .smallOnly && overtaken >= 4 * bulkWrite.data.count)
+        (windowUsed < windowBytes || bulkWrite.id == nil)
+            && (capacity == .all || capacity == .smallOnly && overtaken >= 4 * bulkWrite.data.count)
     }
 
     private mutating func noteAdmitted(_ write: Write, at now: UInt64) {
         let bytes = write.data.count
         if bytes < bulkBytesMin {
-            overtaken = bulk.writes.isEmpty ? 0 : overtaken + bytes
+            overtaken = bulk.writes.isEmpty && forwarded.writes.isEmpty ? 0 : overtaken + bytes
         } else {
             overtaken = max(0, overtaken - 4 * bytes)
-            window.append((write.id, bytes, now))
+            wasLastForwarded = write.id == nil
+            guard let id = write.id else { return }
+            window.append((id, bytes, now))
             windowUsed += bytes
         }
     }
