@@ -97,6 +97,30 @@ def test_tools_write_the_format_that_the_agent_asks_for(scenario):
     util(scenario, "import", "--data-format=99", "--help", status=1)
 
 
+@pytest.mark.parametrize("offset", [0, 12])
+def test_damage_to_a_compressed_value_can_be_accepted(scenario, offset):
+    node = single(scenario)
+    node.put("damaged", text(scenario.random, 50_000))
+    node.put("intact", "value")
+    node.stop()
+    file = pathlib.Path(node.data, "member/store/data.mdb")
+    content = bytearray(file.read_bytes())
+    content[content.index(b"\x28\xb5\x2f\xfd") + offset] ^= 1
+    file.write_bytes(content)
+    assert "key damaged" in util(scenario, "accept-damage", node.data, "--confirm")
+    assert len(run(node).get("damaged")) == 50_000 and node.get("intact") == b"value"
+
+
+def test_reported_size_is_that_of_etcd(scenario):
+    """Values of this size leave a third of each uncompressed page empty."""
+    nodes = single(scenario), single(scenario, "etcd35")
+    for node in nodes:
+        node.call("KV/Txn", message=puts(node, [(b"%03d" % i, text(scenario.random, 1400)) for i in range(1000)]))
+        node.call("KV/Compact", revision=revision(node), physical=True)
+        node.call("Maintenance/Defragment")
+    assert nodes[0].status().dbSizeInUse == pytest.approx(nodes[1].status().dbSizeInUse, rel=0.1)
+
+
 def try_put(node, key):
     try:
         node.call("KV/Put", key=key, value=bytes(1 << 20), seconds=60)

@@ -14,6 +14,7 @@ struct CompressedRecord {
     static let originalBytesMin = 1024
     private static let marker: UInt8 = 0x07
     private static let headerBytes = 13
+    private static let salvagedBytesMax = 64 << 20
 
     private let head: Range<Int>
     private let tail: Range<Int>
@@ -23,7 +24,7 @@ struct CompressedRecord {
     static func isMarked(_ record: RawSpan) -> Bool { record.byteCount > 0 && record[byte: 0] == marker }
 
     /// Nil unless `record` has a valid header.
-    init?(_ record: RawSpan) {
+    init?(_ record: RawSpan, ignoringFrame: Bool = false) {
         guard Self.isMarked(record), record.byteCount >= Self.headerBytes else { return nil }
         func number(_ offset: Int) -> Int { Int(unsafe record.unsafeLoadUnaligned(fromByteOffset: offset, as: UInt32.self).littleEndian) }
         head = Self.headerBytes..<Self.headerBytes + number(1)
@@ -31,7 +32,9 @@ struct CompressedRecord {
         tail = head.upperBound..<head.upperBound + number(9)
         // The frame repeats the size, so that a damaged one causes neither a huge allocation nor wrong accounting.
         guard tail.upperBound < record.byteCount,
-            ZstandardFrameDecompressor.contentSize(of: record.extracting(tail.upperBound..<record.byteCount)) == valueBytes
+            ignoringFrame
+                ? valueBytes <= Self.salvagedBytesMax
+                : ZstandardFrameDecompressor.contentSize(of: record.extracting(tail.upperBound..<record.byteCount)) == valueBytes
         else { return nil }
     }
 
@@ -53,17 +56,25 @@ struct CompressedRecord {
 
     /// The original bytes of `record`; nil if it is damaged. Without a decompressor, zeros take the place of the value.
     static func expand(_ record: RawSpan, with decompressor: ZstandardFrameDecompressor?) -> Bytes? {
-        guard let parts = CompressedRecord(record) else { return nil }
-        let frame = record.extracting(parts.tail.upperBound..<record.byteCount)
+        CompressedRecord(record)?.expand(record, with: decompressor)
+    }
+
+    /// What is left of a damaged record: the KeyValue with zeros as its value, or else the stored bytes.
+    static func salvage(_ record: RawSpan) -> Bytes {
+        CompressedRecord(record, ignoringFrame: true)?.expand(record, with: nil) ?? Bytes(record)
+    }
+
+    private func expand(_ record: RawSpan, with decompressor: ZstandardFrameDecompressor?) -> Bytes? {
+        let frame = record.extracting(tail.upperBound..<record.byteCount)
         var original: Bytes = []
-        original.reserveCapacity(parts.originalBytes)
-        original.append(record.extracting(parts.head))
+        original.reserveCapacity(originalBytes)
+        original.append(record.extracting(head))
         if let decompressor {
-            guard decompressor.decompress(frame, byteCount: parts.valueBytes, into: &original) else { return nil }
+            guard decompressor.decompress(frame, byteCount: valueBytes, into: &original) else { return nil }
         } else {
-            original.append(addingCapacity: parts.valueBytes) { $0.append(repeating: 0, count: parts.valueBytes) }
+            original.append(addingCapacity: valueBytes) { $0.append(repeating: 0, count: valueBytes) }
         }
-        original.append(record.extracting(parts.tail))
+        original.append(record.extracting(tail))
         return original
     }
 }

@@ -16,10 +16,12 @@ struct CompressionSavings: Equatable {
 }
 
 extension LMDBEnvironment {
-    /// The space for a revision's record: its size if it fits into a leaf page, and otherwise whole pages with one header.
+    /// The space for a revision's record: its share of a leaf page with records of the same size, or whole pages if two do not fit.
     func footprint(_ recordBytes: Int) -> Int {
         let stored = recordBytes + RecordChecksum.byteCount
-        return stored <= pageBytes / 2 - 35 ? stored : (stored + 16 + pageBytes - 1) / pageBytes * pageBytes
+        let (pageHeaderBytes, nodeHeaderBytes) = (16, 10)
+        let recordsPerPage = (pageBytes - pageHeaderBytes) / ((nodeHeaderBytes + RevisionKey.putCount + stored + 1) & ~1)
+        return recordsPerPage >= 2 ? pageBytes / recordsPerPage : (pageHeaderBytes + stored + pageBytes - 1) / pageBytes * pageBytes
     }
 
     /// The space that compression saves for a record, which is given without its checksum.

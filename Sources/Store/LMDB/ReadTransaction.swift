@@ -134,7 +134,8 @@ import Zstandard
     @inline(never)
     private func expanded(_ key: RawSpan, _ record: RawSpan) -> Bytes {
         if let original = CompressedRecord.expand(record, with: expansion == .original ? decompressor : nil) { return original }
-        if !hasFoundDamage { reportDamage("record \(Hexadecimal.encode(Bytes(key))) of the key table cannot be decompressed") }
+        if hasFoundDamage { return CompressedRecord.salvage(record) }
+        reportDamage("record \(Hexadecimal.encode(Bytes(key))) of the key table cannot be decompressed")
         return Bytes(record)
     }
 

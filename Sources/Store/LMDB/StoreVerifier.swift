@@ -77,7 +77,7 @@ package enum StoreVerifier {
     private static func decodingFailure(_ key: RawSpan, _ stored: RawSpan) -> String? {
         var check = RevisionRecordValidator()
         let record = stored.extracting(first: max(0, stored.byteCount - RecordChecksum.byteCount))
-        let value = CompressedRecord.expand(record, with: ZstandardFrameDecompressor()) ?? Bytes(record)
+        let value = CompressedRecord.expand(record, with: ZstandardFrameDecompressor()) ?? CompressedRecord.salvage(record)
         do throws(StoreLoadError) { _ = try check.decode(key, value.rawSpan) } catch { return error.cause }
         return nil
     }

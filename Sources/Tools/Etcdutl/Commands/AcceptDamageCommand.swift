@@ -34,7 +34,8 @@ enum AcceptDamageCommand {
             throw ToolError(
                 .error, "nothing was changed",
                 advice: "If another member has intact data, start it instead: this member then repairs itself. Otherwise repeat the "
-                    + "command with --confirm, on one member only. Clients will read the damaged bytes until the keys are written again.")
+                    + "command with --confirm, on one member only. Clients will read the damaged bytes until the keys are written again. "
+                    + "A value that can no longer be decompressed becomes zeros.")
         }
         do throws(StoreError) { try RevisionRepair.accept(findings.revisions, in: store) } catch { throw ToolError(.error, "\(error)") }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.remove(directory.data.damageFile) }
