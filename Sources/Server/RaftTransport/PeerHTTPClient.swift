@@ -40,7 +40,7 @@ package struct PeerResponse: Sendable, Equatable {
     /// The X-Etcd-Cluster-ID header, if there was one.
     package var cluster: String?
     package var body: Bytes
-    /// The format of a Covey member's data directory, which it sends with the member list.
+    /// The format of a Covey member's data directory, which it sends with `/members?data-format=true`.
     package var dataFormat: Int?
     static let dataFormatHeader = "X-Covey-Data-Format"
 

@@ -142,8 +142,9 @@ extension PeerTransport {
     private func routeEndpoint(_ path: String, _ request: HTTPRequest, _ call: ServerCall) -> (any HTTPBodyReceiver)? {
         switch path {
         case "/members":
-            let format = (PeerResponse.dataFormatHeader, "\(settings.storeFormat().rawValue)")
-            if allow("GET", request, call) { dispatch(.members, call, clusterHeader + [format]) }
+            let wantsFormat = request.query.contains { $0.name == "data-format" }
+            let format = wantsFormat ? [(name: PeerResponse.dataFormatHeader, value: "\(settings.storeFormat().rawValue)")] : []
+            if allow("GET", request, call) { dispatch(.members, call, clusterHeader + format) }
         case "/version":
             if allow("GET", request, call) { dispatch(.version, call, []) }
         case "/downgrade/enabled":

@@ -55,7 +55,7 @@ final class JoinValidator {
         func next() {
             guard !urls.isEmpty else { return done() }
             let url = urls.removeFirst()
-            transport.fetch(PeerRequest([url], "/members", timeout: timeout)) { [self] result in
+            transport.fetch(PeerRequest([url], "/members?data-format=true", timeout: timeout)) { [self] result in
                 guard case .success(let response) = result, let remote = JoinValidator.remote(response) else {
                     if case .failure(let failure) = result {
                         log("failed to get cluster response", [("peer-url", url), ("error", "\(failure)")])
