@@ -112,7 +112,9 @@ final class SimulatedCluster {
         (settings.incrementalKeysMin, settings.keysPerStep) = (random.chance(1, in: 4) ? 2_000 : draw(1...4), draw(1...5))
         (settings.chunkWeight, settings.entryBytesMax) = (plan.chunkWeight, plan.entryBytesMax)
         if random.chance(1, in: 3) {
-            (settings.bulkBytesMin, settings.bulkWindowBytes, settings.bulkStoreBytesMax) = (draw(30...80), draw(200...2_000), draw(3...8))
+            (settings.bulkBytesMin, settings.bulkWindowBytes, settings.bulkStoreBytesMax) = (
+                draw(30...80), draw(200...2_000), draw(3...8) * 1_000
+            )
         }
         settings.watchOverflowBytes = Int(id.rawValue % 3) * 2_000
         settings.isReadReplica = true

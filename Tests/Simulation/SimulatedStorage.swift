@@ -276,7 +276,7 @@ final class SimulatedStore: ReplicaStore, @unchecked Sendable {
     var committedBatch: UInt64 { base.committedBatch }
     var allocatedBytes: Int { usedBytes }
     var savedBytes: Int { 0 }
-    var waitingBytes: Int { base.waitingBatches }
+    var waitingBytes: Int { base.waitingBatches * 1_000 }
     var pinnedBytes: Int { storage.host.isOverQuota ? 1 << 40 : 0 }
     var isBacklogged: Bool { storage.world.isFaulty && base.waitingBatches > storage.world.plan.backlogMax }
     func view() -> any StoreView { base.view() }

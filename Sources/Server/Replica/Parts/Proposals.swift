@@ -197,7 +197,8 @@ package final class Proposals: ReplicaPart {
     }
 
     private var capacity: WriteAdmission.Capacity {
-        backlog != nil ? .none : store.waitingBytes >= settings.bulkStoreBytesMax ? .smallOnly : .all
+        // What was admitted and is not applied yet will reach the store too.
+        backlog != nil ? .none : store.waitingBytes + raft.log.waitingBytes + queuedBytes >= settings.bulkStoreBytesMax ? .smallOnly : .all
     }
 
     private func refuseWaiter(_ id: UInt64?) {

@@ -82,9 +82,9 @@ struct WriteAdmission {
 
     /// The next waiting write that may be proposed now.
     mutating func next(_ capacity: Capacity, now: UInt64) -> Write? {
-        let isBulkDue = bulk.writes.first.map { fits($0, capacity) } ?? false
-        let isForwardedDue = forwarded.writes.first.map { fits($0, capacity) && !(isBulkDue && wasLastForwarded) } ?? false
-        let large = forwarded.takeFirst { _ in isForwardedDue } ?? bulk.takeFirst { _ in isBulkDue }
+        let isOwnTurn = forwarded.writes.isEmpty || wasLastForwarded && !bulk.writes.isEmpty && windowUsed < windowBytes
+        let isDue = (isOwnTurn ? bulk.writes.first : forwarded.writes.first).map { fits($0, capacity) } ?? false
+        let large = isOwnTurn ? bulk.takeFirst { _ in isDue } : forwarded.takeFirst { _ in isDue }
         guard let write = large ?? small.takeFirst(if: { _ in capacity != .none }) else { return nil }
         noteAdmitted(write, at: now)
         return write
