@@ -36,11 +36,12 @@ package struct DataFormatSupport: Sendable {
     /// The newest format that the active release, the rollback target and the inventory's artifact can all read. It does not exceed the
     /// format of the data that is replaced, because other hosts may have other rollback targets. Blocks.
     func formatForNewData(_ inventory: Inventory?) throws(ReleaseError) -> Int {
-        let readers = try store.all().filter { release in
-            guard release.manifest.engine == "covey" else { return false }
+        let releases = try store.all().filter { $0.manifest.engine == "covey" }
+        let keepsActiveRelease = releases.contains { $0.name == selected[0] }
+        let readers = releases.filter { release in
             if selected.contains(release.name) { return true }
             // The artifact is installed, but not active yet. Without a digest or version, it may be any release.
-            guard let inventory, inventory.artifact.file != nil else { return false }
+            guard !keepsActiveRelease, let inventory, inventory.artifact.file != nil else { return false }
             return [nil, release.manifest.sha256].contains(inventory.artifact.sha256)
                 && [nil, release.manifest.version].contains(inventory.version)
         }

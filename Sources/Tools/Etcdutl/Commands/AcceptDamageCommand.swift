@@ -29,13 +29,12 @@ enum AcceptDamageCommand {
         for line in try describe(findings.revisions.flatMap(\.keys), directory) { console.line(line) }
         console.line(
             "warning: the damage may be in a key's name. Then the name above is wrong, and the real key may show an older value, "
-                + "be missing, or reappear after its deletion.")
+                + "be missing, or reappear after its deletion. A value that can no longer be decompressed becomes zeros.")
         guard invocation.values.bool("confirm") else {
             throw ToolError(
                 .error, "nothing was changed",
                 advice: "If another member has intact data, start it instead: this member then repairs itself. Otherwise repeat the "
-                    + "command with --confirm, on one member only. Clients will read the damaged bytes until the keys are written again. "
-                    + "A value that can no longer be decompressed becomes zeros.")
+                    + "command with --confirm, on one member only. Clients will read the damaged bytes until the keys are written again.")
         }
         do throws(StoreError) { try RevisionRepair.accept(findings.revisions, in: store) } catch { throw ToolError(.error, "\(error)") }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.remove(directory.data.damageFile) }
