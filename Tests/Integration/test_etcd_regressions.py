@@ -623,7 +623,7 @@ def test_a_joining_member_follows_no_redirect(scenario):
 
     class Redirect(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            paths.append(self.path)
+            paths.append(self.path.partition("?")[0])
             self.send_response(404 if self.path == "/elsewhere" else 302)
             self.send_header("Location", c[1].peer_url + "/elsewhere")
             self.send_header("Content-Length", "0")

@@ -38,8 +38,10 @@ import Testing
         store.waitUntilCommitted()
     }
 
+    /// The values are incompressible, so that the file grows by their size.
     private func fill(_ store: LMDBStore, records: Int, valueBytes: Int) {
-        let value = Bytes(repeating: 0x5a, count: valueBytes)
+        var random = SeededRandom(seed: 1)
+        let value = bytes("Z") + (1..<valueBytes).map { _ in UInt8.random(in: 0...255, using: &random) }
         commit(store) { batch in for i in 0..<records { batch.put(.key, bytes("k\(100_000 + i)"), value, append: true) } }
     }
 
