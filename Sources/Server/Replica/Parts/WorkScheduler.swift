@@ -9,6 +9,9 @@ import Linux
 import Primitives
 
 package final class WorkScheduler: ReplicaPart {
+    /// A bare closure would gain two thunks on every trip through a generic queue, until a long job overflows the stack.
+    private struct Job { let step: () -> Bool }
+
     /// The time for all clients' work in one iteration.
     package static let clientSlice: UInt64 = 500_000
 
@@ -21,7 +24,7 @@ package final class WorkScheduler: ReplicaPart {
 
     private var requestsTook: UInt64 = 0
     private var isInSlice = false
-    private var runnable: [Int32: Deque<() -> Bool>] = [:]
+    private var runnable: [Int32: Deque<Job>] = [:]
     private var connections = Deque<Int32>()
     private var slowIterations = SlowIterationLogLimiter()
 
@@ -54,7 +57,7 @@ package final class WorkScheduler: ReplicaPart {
     package func resume(connection: Int32, _ step: @escaping () -> Bool) {
         loop.assertOwner()
         if runnable[connection] == nil { connections.append(connection) }
-        runnable[connection, default: Deque()].append(step)
+        runnable[connection, default: Deque()].append(Job(step: step))
         if !hasClientWork { scheduleClientSlice() }
     }
 
@@ -70,8 +73,8 @@ package final class WorkScheduler: ReplicaPart {
 
     private func runClientStep() -> Bool {
         let connection = connections.removeFirst()
-        guard let step = runnable[connection]?.removeFirst() else { unreachable("a queued connection has runnable work") }
-        if step() { runnable[connection]?.append(step) }
+        guard let job = runnable[connection]?.removeFirst() else { unreachable("a queued connection has runnable work") }
+        if job.step() { runnable[connection]?.append(job) }
         if runnable[connection]?.isEmpty == true { runnable[connection] = nil } else { connections.append(connection) }
         flush()
         return !connections.isEmpty
