@@ -44,7 +44,7 @@ enum MVCCBench {
         print("    index: \(store.indexUsedBytes / count) bytes a key, compacted")
         measure("hash, a record", disk.liveCount) {
             guard var job = try? store.beginHash(0) else { fatalError("a hash begins") }
-            while (try? store.hashStep(&job, budget: 1000)).flatMap({ $0 }) == nil { store.releaseView() }
+            while store.hashStep(&job, budget: 1000) == nil { store.releaseView() }
         }
         measure("restore, a record", disk.liveCount) {
             guard let again = try? KeyValueStore(disk), again.keyCount == count else {

@@ -103,8 +103,9 @@ final class Compactor {
 
     var isBlocked: Bool {
         guard isCompacting, hashJob == nil, pinned.lowest < revision else { return false }
-        return queues.next(limit: pinned.lowest, compactedRevision: revision) == nil
-            && queues.next(limit: revision, compactedRevision: revision) != nil
+        guard queues.next(limit: pinned.lowest, compactedRevision: revision) == nil else { return false }
+        return queues.next(limit: revision, compactedRevision: revision) != nil
+            || queues.orphans.contains { $0.revision.main > pinned.lowest && $0.revision.main <= revision }
     }
 
     func begin(at newRevision: Int64, withHash: Bool) {

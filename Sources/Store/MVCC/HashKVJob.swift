@@ -19,9 +19,11 @@ package struct StoreHash: Sendable, Equatable {
 }
 
 /// A hash that is being computed. Pass it to `hashStep` until there is a result.
-package struct HashKVJob: Sendable {
-    let revision: Int64
-    let compacted: Int64
+package struct HashKVJob {
+    package let revision: Int64
+    package let compacted: Int64
+    /// Keeps later compactions from deleting the records that the hash covers.
+    var pin: RevisionPin?
     /// Whether any key exists at `revision`; nil while the index is being searched for one, from `searchFrom` on.
     private(set) var hasLiveKeys: Bool?
     private var searchFrom: [UInt8] = []
@@ -29,7 +31,8 @@ package struct HashKVJob: Sendable {
     /// The revision key at which the next step resumes.
     private var position: [UInt8] = []
 
-    init(_ revision: Int64, compacted: Int64) {
+    init(_ revision: Int64, compacted: Int64, pin: RevisionPin? = nil) {
+        self.pin = pin
         self.revision = revision
         self.compacted = compacted
         crc.update(Array("key".utf8))

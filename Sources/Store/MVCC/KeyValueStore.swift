@@ -198,21 +198,22 @@ package final class KeyValueStore {
     /// Starts to hash the store at a revision; 0 means the current one. A negative revision matches no record.
     package func beginHash(_ revision: Int64) throws(KeyValueError) -> HashKVJob {
         try checkRevision(revision)
-        return HashKVJob(revision == 0 ? currentRevision : revision, compacted: compactedRevision)
+        return HashKVJob(revision == 0 ? currentRevision : revision, compacted: compactedRevision, pin: pinRevision(compactedRevision))
     }
 
-    /// Hashes about `budget` more small records. Returns the hash, or nil if there is more to do. After a compaction between two steps, the
-    /// job restarts, or throws if its revision was compacted.
-    package func hashStep(_ job: inout HashKVJob, budget: Int) throws(KeyValueError) -> StoreHash? {
-        if job.compacted != compactedRevision { job = try beginHash(job.revision) }
-        return job.step(index, records, budget: budget)
+    /// Hashes about `budget` more small records. Returns the hash, or nil if there is more to do. As in etcd, compactions since the
+    /// job began do not affect it. They delete nothing until it has ended.
+    package func hashStep(_ job: inout HashKVJob, budget: Int) -> StoreHash? {
+        guard let hash = job.step(index, records, budget: budget) else { return nil }
+        job.pin = nil
+        return hash
     }
 
     /// Computes the whole hash at once, for small stores and tests.
     package func hash(_ revision: Int64) throws(KeyValueError) -> StoreHash {
         var job = try beginHash(revision)
         while true {
-            if let hash = try hashStep(&job, budget: .max) { return hash }
+            if let hash = hashStep(&job, budget: .max) { return hash }
         }
     }
 

@@ -91,7 +91,7 @@ import Testing
 
     @Test func `hashes and history are read in small steps`() throws {
         var job = try store.beginHash(0)
-        #expect(try steps { try store.hashStep(&job, budget: 10_000) != nil } >= 2 * Self.keys / 10)
+        #expect(steps { store.hashStep(&job, budget: 10_000) != nil } >= 2 * Self.keys / 10)
 
         let (hub, sink) = (WatchHub(seed: 1), TestSink())
         sink.room[9] = .max

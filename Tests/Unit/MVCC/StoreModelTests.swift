@@ -329,16 +329,11 @@ struct StoreRun {
         let low = max(model.compacted, 1)
         let revision = random.chance(1, in: 3) ? 0 : Int64.random(in: low...model.current, using: &random)
         var job = try store.beginHash(revision)
-        var wanted = revision == 0 ? model.current : revision
+        let hashed = revision == 0 ? model.current : revision
+        let expected = StoreHash(hash: model.hash(hashed), compactRevision: model.compacted, revision: hashed)
         while true {
-            do throws(KeyValueError) {
-                if let hash = try store.hashStep(&job, budget: Int.random(in: 1...20, using: &random)) {
-                    #expect(hash.compactRevision == model.compacted && hash.revision == wanted, "seed \(seed)")
-                    #expect(hash.hash == model.hash(wanted), "seed \(seed) revision \(wanted) of \(model.current)")
-                    return
-                }
-            } catch {
-                #expect(error == .compacted && wanted < model.compacted, "seed \(seed)")
+            if let hash = store.hashStep(&job, budget: Int.random(in: 1...20, using: &random)) {
+                #expect(hash == expected, "seed \(seed)")
                 return
             }
             guard writes else { continue }
@@ -352,7 +347,6 @@ struct StoreRun {
             case 4 where random.chance(1, in: 4): compact()
             default: break
             }
-            wanted = revision == 0 ? wanted : revision
         }
     }
 

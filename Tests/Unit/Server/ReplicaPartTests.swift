@@ -10,8 +10,12 @@ import Raft
 import StateMachine
 import TestSupport
 import Testing
+import Transport
 
+@testable import API
 @testable import Replica
+
+extension PutRequest: ProposableRequest { package static var requestKind: UInt32 { RequestKind.put } }
 
 @Suite final class ReplicaPartTests {
     private final class ManualClock: LoopSimulation {
@@ -176,6 +180,37 @@ import Testing
         replica.proposals.add(LeaseGrantRequest(ttl: 9, id: 1), .body { _ in wasSynced = replica.wal.log.writtenBytes > before })
         advance(1)
         #expect(wasSynced == true)
+    }
+
+    @Test(arguments: [(599, 1 << 30, true), (601, 1 << 30, false), (1, 1, false)] as [(UInt64, Int, Bool)])
+    func `a hash outlasts a compaction, within limits of time and space`(seconds: UInt64, quota: Int, succeeds: Bool) throws {
+        settings.quotaBytes = quota
+        let replica = Replica(storage, settings: settings, loop: loop)
+        let api = ClientAPI(member: replica, server: HTTPServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
+        replica.start(nil)
+        advance(1)
+        for value: UInt8 in 1...3 { replica.proposals.add(PutRequest(key: [1], value: [value]), .discard) }
+        advance(1)
+        let (kv, expected) = (replica.state.kv, try replica.state.kv.hash(2))
+        var result: Result<StoreHash, GRPCStatus>?
+        api.maintenance.hash(2) { result = $0 }
+        try kv.compact(4)
+        #expect(!kv.compactionStep(budget: 100))
+        advance(seconds * 1_000_000_000)
+        #expect(result == (succeeds ? .success(expected) : .failure(GRPCStatus(KeyValueError.compacted))))
+        #expect(kv.compactionStep(budget: 100))
+    }
+
+    @Test func `the steps of a long job do not deepen the stack`() {
+        lead()
+        var depths: [Int] = []
+        WorkScheduler(context).resume(connection: -1) {
+            var local = 0
+            depths.append(unsafe withUnsafeMutablePointer(to: &local) { Int(bitPattern: $0) })
+            return depths.count < 100
+        }
+        advance(1)
+        #expect(depths.count == 100 && Set(depths).count == 1)
     }
 
     /// Raft turns a refused membership change into an empty entry.

@@ -34,6 +34,8 @@ package struct VoterHashVerifier: Equatable, Sendable {
     package static func collect(_ client: Client, _ endpoints: [String], revision: Int64, storeBytes: Int64) async throws(Failure)
         -> VoterHashVerifier
     {
+        // Count first, because the revision may be compacted during a long hash.
+        let keys = try await count(client, revision)
         var last = ""
         let timeout = Duration.seconds(StoreTimeout.seconds(120, storeBytes: storeBytes))
         for _ in 0..<5 {
@@ -55,7 +57,6 @@ package struct VoterHashVerifier: Equatable, Sendable {
             guard hashes.allSatisfy({ $0.response.hash == first.response.hash }) else {
                 throw .differ(hashes.map { "\($0.endpoint) has \(String($0.response.hash, radix: 16))" })
             }
-            let keys = try await count(client, revision)
             return VoterHashVerifier(
                 revision: revision, compactRevision: max(0, first.response.compactRevision), hash: first.response.hash, keys: keys,
                 endpoints: hashes.map(\.endpoint))
@@ -65,7 +66,7 @@ package struct VoterHashVerifier: Equatable, Sendable {
 
     private typealias Response = (endpoint: String, result: Result<HashKVResponse, ClientError>)
 
-    /// The members hash at the same time, because all of them must finish between the same two compactions.
+    /// The members hash at the same time, because all of them must begin between the same two compactions.
     private static func hash(_ client: Client, _ endpoints: [String], revision: Int64, timeout: Duration) async -> [Response] {
         await withTaskGroup(of: Response.self) { group in
             for endpoint in endpoints {

@@ -33,7 +33,7 @@ extension LongRead {
 package final class LongReads {
     /// How long a read without progress may block a compaction. `durationMax` is the limit for a read that progresses slowly.
     private static let stallTimeout: UInt64 = 10_000_000_000
-    private static let durationMax: UInt64 = 600_000_000_000
+    static let durationMax: UInt64 = 600_000_000_000
     private static let stallCheckInterval: UInt64 = 1_000_000_000
     /// The most reader threads. They scale almost linearly, being bound by memory latency, but the main thread only keeps up with four.
     private static let readersMax = 4

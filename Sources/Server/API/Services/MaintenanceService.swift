@@ -130,16 +130,20 @@ package final class MaintenanceService {
         // A hash computed by a compaction remains valid for its revision, even after later compactions.
         if let remembered = state.kv.compactionHash(revision) { return done(.success(remembered)) }
         guard hashCount < Self.hashesMax else { return done(.failure(EtcdError.tooManyRequests)) }
-        let kv = state.kv
+        let (kv, began) = (state.kv, member.loop.now)
         var job: HashKVJob
         do throws(KeyValueError) { job = try kv.beginHash(revision) } catch { return done(.failure(GRPCStatus(error))) }
         hashCount += 1
         member.scheduler.resume(connection: -1) { [unowned self] in
             do throws(KeyValueError) {
+                // A hash may delay a compaction, but not forever, and not until the store is full.
+                if job.compacted != kv.compactedRevision, member.loop.now - began > LongReads.durationMax || member.space.isAlmostFull {
+                    job = try kv.beginHash(job.revision)
+                }
                 // A snapshot may have replaced the store in the meantime.
                 guard
                     let result = kv === state.kv
-                        ? try kv.hashStep(&job, budget: member.settings.keysPerStep).map(Result.success) : .failure(EtcdError.timeout)
+                        ? kv.hashStep(&job, budget: member.settings.keysPerStep).map(Result.success) : .failure(EtcdError.timeout)
                 else { return true }
                 done(result)
             } catch { done(.failure(GRPCStatus(error))) }

@@ -23,6 +23,9 @@ package final class SpaceQuota: ReplicaPart {
         throw EtcdError.noSpace
     }
 
+    /// Whether a tenth more data would exceed the quota.
+    package var isAlmostFull: Bool { !fits(store.usedBytes / 10) }
+
     /// Several writes that fit on their own may together have exceeded the quota. Only writes raise the alarm, so after it was disarmed it
     /// stays off until the next one.
     func checkAfterWrite() { if !state.alarms.isOutOfSpace, !fits(1) { raiseAlarm() } }
