@@ -1,7 +1,9 @@
 """Converts etcd's data directory to Covey's format in place, and back: in a running cluster, on a single member, and with crashes at
 every step."""
 
+import glob
 import hashlib
+import io
 import os
 import shutil
 import subprocess
@@ -178,3 +180,40 @@ def test_crash_during_conversion(scenario):
         names = sorted(os.listdir(node.data)) + sorted(os.listdir(os.path.join(node.data, "member")))
         expect(names == ["member", "member.covey", "member.etcd", "snap", "wal"], "left after %s: %s" % (place, names))
     print("%d of 3 kills came after it had changed hands" % changed)
+
+
+def last_snapshot_index(data):
+    """Returns the index in the WAL's last snapshot record. etcd 3.7 starts from it, and ignores the .snap files."""
+    def varint(stream):
+        byte = stream.read(1)[0]
+        return byte if byte < 0x80 else byte & 0x7F | varint(stream) << 7
+    index = None
+    for path in sorted(glob.glob(data + "/member/wal/*.wal")):
+        with open(path, "rb") as file:
+            while length := int.from_bytes(file.read(8)[:7], "little"):
+                record = io.BytesIO(file.read(length + -length % 8))
+                if record.read(2) == b"\x08\x05":
+                    # Each after its tag: the checksum, the length of the data, and the data's first field.
+                    index = [varint(record) for _ in range(6)][-1]
+    return index
+
+
+@pytest.mark.parametrize("kind", ["etcd35", pytest.param("etcd37", marks=pytest.mark.requires("etcd37"))])
+def test_export_of_a_member_that_joined_by_snapshot(scenario, kind):
+    c = scenario.cluster(1, flags={"covey": ["--compatibility-version", "3." + kind[-1]]})
+    # A sole voter keeps about 1,000 stored entries. The defragmentation waits until all are stored.
+    fill(c[1], 1500)
+    c[1].call("Maintenance/Defragment")
+    node = c.add(2, "covey", learner=True)
+    c.promote(node)
+    node.put("after the snapshot", "1")
+    node.stop()
+    newest = max(int(name[-21:-5], 16) for name in glob.glob(node.data + "/member/snap/*.snap"))
+    util(node, "export", node.data, "--data-dir", node.data + ".copy")
+    util(node, "export", node.data, "--in-place")
+    found = [last_snapshot_index(data) for data in (node.data, node.data + ".copy")]
+    expect(found == [newest] * 2, "the exported WALs end with the snapshots %s, not %d" % (found, newest))
+    for to in (kind, "covey", kind):
+        convert_to(node, to)
+        node.put("written by", to)
+        c.same(5)

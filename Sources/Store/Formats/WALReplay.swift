@@ -74,9 +74,9 @@ package struct WALReplay: Sendable {
             guard snapshot.index == start.index else { return }
             guard snapshot.term == start.term else { throw notFound(reader.file, record.offset) }
             // If the log has no entry matching the snapshot, the snapshot came from the leader and replaces all entries read so far. (The
-            // record of a local snapshot always follows the entry at its index.)
+            // record of a local snapshot always follows the entry at its index.) A repeated record replaces nothing.
             if start.index > 0, termAtStart != start.term { entries.removeAll() }
-            startFound = true
+            (startFound, termAtStart) = (true, start.term)
         }
     }
 

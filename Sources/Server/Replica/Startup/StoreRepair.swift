@@ -228,7 +228,7 @@ package final class StoreRepair: NotReadyPeerHandler {
     private func replaceStore(_ file: SnapFile, _ database: ReceivedSnapshotDatabase) throws {
         let kept = try disk.keep(database, index: file.index)
         let opened = try disk.openLog { _ in }
-        // A second record of a snapshot from a peer would discard the entries that follow the first.
+        // Older releases would discard the entries between two records of this snapshot.
         if file.index == opened.snapshot?.index { return try disk.replaceStore(with: kept) }
         _ = try disk.save(file)
         opened.log.append(WALSnapshotRecord(index: file.index, term: file.term, confState: file.confState))

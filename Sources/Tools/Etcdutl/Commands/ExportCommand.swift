@@ -94,6 +94,7 @@ enum ExportCommand {
         // When etcd starts, it applies the entries that the database lacks.
         try write(member.store, to: site.data.snap.path + "/db", withDigest: false)
         try member.log.copy(wal: site.data.wal, snap: site.data.snap)
+        try member.repeatSnapshotRecord(in: site.data.wal)
         try site.finish()
         member.report("exported data directory", [("data-dir", site.directory)], console)
     }
@@ -114,6 +115,7 @@ enum ExportCommand {
         let member = try ExportableMember(source)
         try site.saveOriginal()
         try write(member.store, to: EtcdDataDirectory.databasePath(path), withDigest: false)
+        try member.repeatSnapshotRecord(in: source.data.wal)
         let kept = try site.finish()
         member.report(
             "converted the data directory to etcd's format; the old data is kept", [("data-dir", path), ("kept", kept)], invocation.console)
@@ -144,6 +146,21 @@ private struct ExportableMember {
                 advice: "A received snapshot is not installed yet. Start the member once, stop it, and try again.")
         }
         version = try LogReplay.membership(log, at: log.lastIndex).version ?? ClusterVersion(3, 4)
+    }
+
+    /// etcd 3.7 starts from the WAL's last snapshot record, which would otherwise be a flush marker with index 0 (ADR 10).
+    func repeatSnapshotRecord(in wal: String) throws(ToolError) {
+        guard let snapshot = log.snapshot else { return }
+        let record = WALSnapshotRecord(index: snapshot.index, term: snapshot.term, confState: snapshot.confState)
+        // etcd ignores a snapshot that is not committed.
+        var state = log.state
+        state.commit = max(state.commit, snapshot.index)
+        do throws(LogError) {
+            let writer = try DiskLog.open(wal, from: record).log
+            writer.append(record)
+            writer.set(state)
+            try writer.sync()
+        } catch { throw ToolError(.error, "\(error)") }
     }
 
     func report(_ message: String, _ fields: [(String, String)], _ console: UtilConsole) {
