@@ -1,6 +1,11 @@
 // Streams data into a temporary file, then syncs and renames it, so that the final path never holds partial contents.
 
+import CLinux
+
 package struct AtomicFileWriter: ~Copyable {
+    /// Writeback starts this often. Otherwise the kernel would flush gigabytes at once, and stall the syncs of a WAL on the same disk.
+    private static let writebackBytes = 2 << 20
+
     package let path: String
     package let temporaryPath: String
     private var file: DiskFile
@@ -19,6 +24,8 @@ package struct AtomicFileWriter: ~Copyable {
     package mutating func append(_ bytes: [UInt8]) throws(SystemError) {
         try file.write(bytes, bytes.indices, at: length)
         length += bytes.count
+        // The final sync reports any error.
+        if length % Self.writebackBytes < bytes.count { _ = covey_start_writeback(file.descriptor) }
     }
 
     /// Syncs the file, gives it its final name, and syncs the directory.

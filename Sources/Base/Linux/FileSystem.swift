@@ -365,6 +365,18 @@ package enum FileSystem {
     /// Removes a temporary file whose survival only costs space.
     package static func removeBestEffort(_ path: String) { bestEffort { try remove(path) } }
 
+    /// Like `removeBestEffort`, for a large file that nobody reads any more. It blocks for longer, but does not stall the disk.
+    package static func removeGradually(_ path: String) {
+        var file: DiskFile?
+        bestEffort { file = try DiskFile(opening: path, O_WRONLY) }
+        removeBestEffort(path)
+        bestEffort {
+            // A crash must not bring the name back for a truncated file.
+            try syncParent(of: path)
+            try file?.freeGradually()
+        }
+    }
+
     /// Fails if the directory is not empty.
     package static func removeEmptyDirectory(_ path: String) throws(SystemError) {
         _ = try ifExists { () throws(SystemError) in try ResolvedPath("rmdir", path).perform { unsafe unlinkat($0, $1, AT_REMOVEDIR) } }

@@ -408,7 +408,7 @@ private final class WALBackgroundWorker: Sendable {
         // Deleting a segment can take tens of milliseconds, which no sync may wait for.
         let remover = BackgroundThread(name: "log-remove") { [removals] in
             // If a segment cannot be removed, it only costs space, and it is removed after a restart.
-            while let paths = removals.takeAll() { for path in paths { Self.remove(path) } }
+            while let paths = removals.takeAll() { for path in paths { FileSystem.removeGradually(path) } }
         }
         defer {
             removals.close()
@@ -423,17 +423,6 @@ private final class WALBackgroundWorker: Sendable {
                 tasks = all
             }
             perform(tasks)
-        }
-    }
-
-    private static func remove(_ path: String) {
-        var file: DiskFile?
-        bestEffort { file = try DiskFile(opening: path, O_WRONLY) }
-        FileSystem.removeBestEffort(path)
-        bestEffort {
-            // A crash must not bring the name back for a truncated file.
-            try FileSystem.syncParent(of: path)
-            try file?.freeGradually()
         }
     }
 

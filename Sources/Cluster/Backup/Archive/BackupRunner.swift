@@ -350,7 +350,7 @@ package final class BackupRunner: Sendable {
     private final class LocalCopy: Sendable {
         let path: String
         init(_ directory: String) { path = "\(directory)/\(BackupRunner.copies)\(Hexadecimal.encode(SecureRandom.bytes(4))).db" }
-        deinit { FileSystem.removeBestEffort(path) }
+        deinit { FileSystem.removeGradually(path) }
     }
 
     /// Returns after the test restore of the copy. The uploads continue in the background, independently for each target.
@@ -376,6 +376,7 @@ package final class BackupRunner: Sendable {
         }
         reportPhase()
         _ = await verdict.value
+        withExtendedLifetime(copy) {}
     }
 
     private func reportPhase(done: TargetState? = nil) {
@@ -390,6 +391,8 @@ package final class BackupRunner: Sendable {
             do { return try await stage(path, from: own, comparedWith: voters, isRetry: isRetry) } catch {
                 guard error as? VoterHashVerifier.Failure == .compacted else { throw error as? ArchiveError ?? .failed("\(error)") }
             }
+            log("discarding the copy of \(settings.host)'s store: its revision was compacted before the members could hash it")
+            FileSystem.removeGradually(path)
         }
         throw .failed("the cluster compacts faster than its store can be hashed")
     }
@@ -406,9 +409,13 @@ package final class BackupRunner: Sendable {
         var staged = try await StagedSnapshot.take(client, own, to: path, rateBytesMax: rate, leavesFree: settings.bytesFree) {
             reportFile.phase("copying the store of \(settings.host): \($0)")
         }
+        reportFile.phase("waiting for the members' hashes")
         var found: VoterHashVerifier?
         // Unless the members differ, the hash after the copy may still succeed.
-        do { found = try await early } catch { if case .differ? = error as? VoterHashVerifier.Failure { throw error } }
+        do { found = try await early } catch {
+            if case .differ? = error as? VoterHashVerifier.Failure { throw error }
+            log("the hash during the copy failed, and is repeated: \(error)")
+        }
         let verifier: VoterHashVerifier
         if let found, found.revision <= staged.facts.revision, found.compactRevision >= staged.facts.compactRevision {
             verifier = found

@@ -55,8 +55,11 @@ package struct TestRestore {
     /// leaves the backup as it is.
     private func run(_ snapshot: String, revision: Int64, compactRevision: Int64) async throws(Failure) -> Outcome {
         try makeDirectory()
-        defer { removeDirectory() }
         let data = directory + "/data"
+        defer {
+            FileSystem.removeGradually(data + "/member/store/data.mdb")
+            removeDirectory()
+        }
         let name = ["--name=trial", "--initial-cluster=trial=http://localhost:2380", "--initial-advertise-peer-urls=http://localhost:2380"]
         try await finish(start("restore", ["util", "snapshot", "restore", snapshot, "--data-dir=\(data)"] + name), "restore")
         // The passwords are unknown here, and no other user can reach this member.
