@@ -199,6 +199,23 @@ def test_the_majority_decides_at_start(scenario):
     expect([n.get("k7") for n in c.running] == [b"the value 07"] * 2, "the majority serves")
 
 
+def test_a_slow_initial_check_continues_while_the_member_serves(scenario):
+    """A large store takes minutes to hash, and is compacted meanwhile."""
+    c = cluster_without_checksums(scenario, 3)
+    fill(c)
+    for _ in range(100):
+        c[1].call("KV/Txn", success=[{"request_put": {"key": b"filler %d" % number}} for number in range(125)])
+    c.same()
+    victim = c.followers()[0]
+    victim.stop()
+    damage(victim, b"the value 07", b"the vxlue 07")
+    victim.start(flags=["--feature-gates", "InitialCorruptCheck=true"], failpoints="member.hash=delay:150@1+")
+    until("the member serves", lambda: "ready to serve client requests" in victim.log().rsplit("----", 1)[1])
+    healthy = next(node for node in c if node is not victim)
+    healthy.call("KV/Compact", revision=healthy.put("more", "1").header.revision)
+    expect(victim.ended() == 1 and "found data inconsistency with peers" in victim.log(), "the member exits when the check ends")
+
+
 def test_the_periodic_check_does_not_trust_the_leader(scenario):
     c = cluster_without_checksums(scenario, 3)
     fill(c)

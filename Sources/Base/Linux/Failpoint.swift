@@ -23,7 +23,7 @@ package enum Failpoint: Int, CaseIterable, Sendable {
     case storeCommit, storeWritten, storeCommitted, storeGrow
     case storeDefragCopy, storeDefragRename, storeDefragRenamed
     case snapshotKept, snapshotMarked, snapshotSwap
-    case memberPropose
+    case memberPropose, memberHash
 
     package var name: String {
         switch self {
@@ -49,6 +49,7 @@ package enum Failpoint: Int, CaseIterable, Sendable {
         case .snapshotMarked: "snapshot.marked"
         case .snapshotSwap: "snapshot.swap"
         case .memberPropose: "member.propose"
+        case .memberHash: "member.hash"
         }
     }
 

@@ -1,6 +1,7 @@
 // Timeouts and progress for large stores.
 
 import BackupModel
+import Primitives
 import Testing
 
 @Suite struct StoreSizeTests {

@@ -1,6 +1,8 @@
 // Rates a cluster's backups by the age of the last verified one. A cluster that missed one scheduled backup is degraded; one that missed
 // two is at risk.
 
+import Primitives
+
 package struct BackupHealth: Equatable, Sendable {
     package enum Level: Int, Sendable, Comparable {
         case good, missedOne, missedTwo

@@ -5,6 +5,7 @@ import AgentProtocol
 import BackupModel
 import Inventory
 import Planner
+import Primitives
 import Synchronization
 
 package final class ClusterReader: Sendable {

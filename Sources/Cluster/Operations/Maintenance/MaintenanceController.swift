@@ -4,6 +4,7 @@ import AgentProtocol
 import BackupModel
 import Inventory
 import Planner
+import Primitives
 import Synchronization
 
 package final class MaintenanceController: Sendable {

@@ -10,6 +10,7 @@ import Formats
 import Inventory
 import JSON
 import Planner
+import Primitives
 import Recovery
 import StateMachine
 

@@ -135,6 +135,7 @@ package final class MaintenanceService {
         do throws(KeyValueError) { job = try kv.beginHash(revision) } catch { return done(.failure(GRPCStatus(error))) }
         hashCount += 1
         member.scheduler.resume(connection: -1) { [unowned self] in
+            _ = Failpoint.memberHash.hit()
             do throws(KeyValueError) {
                 // A hash may delay a compaction, but not forever, and not until the store is full.
                 if job.compacted != kv.compactedRevision, member.loop.now - began > LongReads.durationMax || member.space.isAlmostFull {

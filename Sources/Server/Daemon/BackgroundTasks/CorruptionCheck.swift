@@ -35,6 +35,8 @@ package final class CorruptionCheck {
     static let undecided = "members have different data and no majority agrees yet; waiting for the other members"
     static let unchecked = "initial corruption check cannot compare with a majority yet; it continues in the background"
     private static let inconsistent = "found data inconsistency with peers"
+    /// How long clients wait for the initial check.
+    private static let initialSeconds: UInt64 = 5
 
     private let member: Replica
     private let maintenance: MaintenanceService
@@ -42,7 +44,7 @@ package final class CorruptionCheck {
     /// The last compaction at which all members had the same hash. Older ones need no check.
     private var checkedRevision: Int64 = 0
     private var initialRetries = 0
-    private var servesUnchecked = false
+    private var mayServe = false
     private var hasSeenMismatch = false
 
     init(_ member: Replica, _ maintenance: MaintenanceService) {
@@ -71,37 +73,45 @@ package final class CorruptionCheck {
     // MARK: Before serving
 
     /// Calls `done` with nil when the member may serve, and with a reason when it must stop. If too few members can be compared at
-    /// first, the member serves and the check continues, so `done` may be called again.
+    /// first, or the store is too large to be hashed in time, the member serves and the check continues, so `done` may be called again.
     package func initial(_ done: @escaping (String?) -> Void) {
-        member.report("starting initial corruption check", [("timeout", "7s")])
+        member.report("starting initial corruption check", [("timeout", "\(Self.initialSeconds)s")])
+        guard !others.isEmpty else { return passInitial(done) }
+        member.loop.schedule(after: Self.initialSeconds * 1_000_000_000) { [weak self] in
+            self?.serveUnchecked([("reason", "the hashes are not complete")], done)
+        }
         attemptInitial(done)
     }
 
     private func attemptInitial(_ done: @escaping (String?) -> Void) {
         guard !member.isStopped else { return }
-        maintenance.hash(0) { [self] own in
-            // A compaction or a snapshot has interrupted the hashing.
-            guard case .success(let own) = own else { return retryInitial(done) }
-            fetchHashes(at: own.revision) { [self] responses in
-                let rule = majority(own, responses)
-                reportFirstMismatch(rule, at: own.revision)
-                switch rule.verdict {
-                case .corrupt(let members) where members.contains(member.identity.member): done(Self.inconsistent)
-                case .undecided where rule.skipped.isEmpty: done(Self.inconsistent)
-                case _ where !rule.hasMajority:
-                    // A member must be able to serve local calls without a quorum, unless a mismatch has been seen.
-                    if !hasSeenMismatch, !servesUnchecked {
-                        servesUnchecked = true
-                        member.warn(Self.unchecked, rule.skipped.map { ("\($0.member)", $0.reason) })
-                        done(nil)
-                    }
-                    retryInitial(done)
-                default:
-                    member.report("initial corruption checking passed; no corruption", [])
-                    done(nil)
-                }
+        hashAllMembers { [self] own, responses in
+            guard let own else { return retryInitial(done) }
+            let rule = majority(own, responses)
+            reportFirstMismatch(rule, at: own.revision)
+            switch rule.verdict {
+            case .corrupt(let members) where members.contains(member.identity.member): done(Self.inconsistent)
+            case .undecided where rule.skipped.isEmpty: done(Self.inconsistent)
+            case _ where !rule.hasMajority:
+                // A member must be able to serve local calls without a quorum.
+                serveUnchecked(rule.skipped.map { ("\($0.member)", $0.reason) }, done)
+                retryInitial(done)
+            default: passInitial(done)
             }
         }
+    }
+
+    private func passInitial(_ done: (String?) -> Void) {
+        mayServe = true
+        member.report("initial corruption checking passed; no corruption", [])
+        done(nil)
+    }
+
+    private func serveUnchecked(_ reasons: [(String, String)], _ done: (String?) -> Void) {
+        guard !mayServe, !hasSeenMismatch, !member.isStopped else { return }
+        mayServe = true
+        member.warn(Self.unchecked, reasons)
+        done(nil)
     }
 
     /// Retries with backoff, because hashing reads the whole store. A retry waits for a leader, and runs sooner when another member
@@ -137,22 +147,19 @@ package final class CorruptionCheck {
     private func checkCurrentRevision() {
         member.reads.linearizable { [self] failure in
             guard failure == nil else { return end(.stores) }
-            maintenance.hash(0) { [self] own in
-                guard case .success(let own) = own else { return end(.stores) }
-                let revision = member.state.kv.currentRevision
-                fetchHashes(at: own.revision) { responses in
-                    self.member.reads.linearizable { failure in
-                        if failure == nil { self.compare(own, revision, responses) }
-                        self.end(.stores)
-                    }
+            hashAllMembers { [self] own, responses in
+                guard let own else { return end(.stores) }
+                member.reads.linearizable { failure in
+                    if failure == nil { self.compare(own, responses) }
+                    self.end(.stores)
                 }
             }
         }
     }
 
-    private func compare(_ own: StoreHash, _ revision: Int64, _ responses: [PeerHash]) {
+    private func compare(_ own: StoreHash, _ responses: [PeerHash]) {
         // Read the current revision after the peers have responded, so that no healthy peer can be ahead of it.
-        let latest = max(revision, member.state.kv.currentRevision)
+        let latest = member.state.kv.currentRevision
         for (id, response) in responses {
             guard case .success(let response) = response else { continue }
             let reason: String
@@ -165,7 +172,9 @@ package final class CorruptionCheck {
             }
             raiseAlarm(id, at: own.revision, reason)
         }
-        switch majority(own, responses).verdict {
+        let rule = majority(own, responses)
+        for (id, reason) in rule.skipped { member.warn(Self.skipped, [("peer-id", "\(id)"), ("reason", reason)]) }
+        switch rule.verdict {
         case .allMatch, .comparedMatch: break
         case .corrupt(let members): for id in members { raiseAlarm(id, at: own.revision, "different hash") }
         case .undecided: raiseAlarm(.none, at: own.revision, "no hash has a majority")
@@ -245,15 +254,44 @@ package final class CorruptionCheck {
 
     private var others: [MemberRecord] { member.state.membership.members.filter { $0.id != member.identity.member } }
 
+    /// Hashes the current revision everywhere. This member's hash is nil if a compaction or a snapshot has interrupted it.
+    ///
+    /// The peers are asked after this member's hash, so that they have applied the revision, but after a second at the latest. Hashes
+    /// are only comparable if they begin between the same two compactions.
+    private func hashAllMembers(_ done: @escaping (StoreHash?, [PeerHash]) -> Void) {
+        let revision = member.state.kv.currentRevision
+        var (own, peers, hasAsked) = (StoreHash?.none, [PeerHash](), false)
+        var unfinished = 2
+        func finishOne() {
+            unfinished -= 1
+            if unfinished == 0 { done(own, peers) }
+        }
+        func askPeers() {
+            guard !hasAsked, !member.isStopped else { return }
+            hasAsked = true
+            fetchHashes(at: revision) {
+                peers = $0
+                finishOne()
+            }
+        }
+        member.loop.schedule(after: 1_000_000_000, askPeers)
+        maintenance.hash(0) { result in
+            if case .success(let hash) = result { own = hash }
+            askPeers()
+            finishOne()
+        }
+    }
+
     /// Fetches the other members' hashes at a revision. Each result is a hash or an error.
     private func fetchHashes(at revision: Int64, _ done: @escaping ([PeerHash]) -> Void) {
         let others = others
         guard let transport = member.transport, !others.isEmpty else { return done([]) }
         var responses: [PeerHash] = []
+        let timeout = UInt64(StoreTimeout.seconds(7, storeBytes: member.store.usedBytes)) * 1_000_000_000
         for other in others {
             let request = PeerRequest(
                 other.peerURLs, "/members/hashkv", body: Bytes("{\"revision\":\(revision)}".utf8),
-                contentType: "application/json", cluster: member.identity.cluster, timeout: 7_000_000_000)
+                contentType: "application/json", cluster: member.identity.cluster, timeout: timeout)
             transport.fetch(request) { result in
                 responses.append((other.id, result.flatMap { CorruptionCheck.hash(in: $0) }))
                 if responses.count == others.count { done(responses) }
