@@ -24,8 +24,9 @@ package struct AtomicFileWriter: ~Copyable {
     package mutating func append(_ bytes: [UInt8]) throws(SystemError) {
         try file.write(bytes, bytes.indices, at: length)
         length += bytes.count
-        // The final sync reports any error.
-        if length % Self.writebackBytes < bytes.count { _ = covey_start_writeback(file.descriptor) }
+        guard length % Self.writebackBytes < bytes.count else { return }
+        let error = covey_pace_writeback(file.descriptor)
+        guard error == 0 else { throw SystemError("write", temporaryPath, code: error) }
     }
 
     /// Syncs the file, gives it its final name, and syncs the directory.

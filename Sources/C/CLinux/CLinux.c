@@ -76,6 +76,11 @@ int covey_bypass_cache(int descriptor, int bypass) {
     return fcntl(descriptor, F_SETFL, bypass ? flags | O_DIRECT : flags & ~O_DIRECT) == 0 ? 0 : errno;
 }
 
+int covey_pace_writeback(int descriptor) {
+    if (sync_file_range(descriptor, 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) == 0) return 0;
+    return errno == ENOSYS ? 0 : errno;
+}
+
 int covey_start_writeback(int descriptor) {
     return sync_file_range(descriptor, 0, 0, SYNC_FILE_RANGE_WRITE) == 0 ? 0 : errno;
 }

@@ -1,5 +1,6 @@
 // Timeouts and progress for large stores.
 
+import Backup
 import BackupModel
 import Primitives
 import Testing
@@ -8,6 +9,18 @@ import Testing
     @Test(arguments: [(0, 60), (50 << 30, 6_460), (-1, 60), (.max, 262_204)] as [(Int64, Int)])
     func `timeouts grow with the store, within bounds`(bytes: Int64, seconds: Int) {
         #expect(StoreTimeout.seconds(60, storeBytes: bytes) == seconds)
+    }
+
+    @Test func `a backup and a replay do not count on the same free space`() async {
+        let space = StagingSpace { 100 }
+        var first = await space.reserve(60)
+        #expect(await space.reserve(60, timeout: .zero) == nil)
+        #expect(await space.reserve(40, timeout: .zero) != nil)
+        first?.finishWriting()
+        #expect(await space.reserve(100, timeout: .zero) != nil)
+        async let waiting = space.reserve(150)
+        first = nil
+        #expect(await waiting != nil)
     }
 
     @Test func `a snapshot's progress is read from untrusted metrics`() {

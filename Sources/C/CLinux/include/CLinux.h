@@ -44,6 +44,8 @@ int covey_bypass_cache(int descriptor, int bypass);
 
 // Starts writeback of a file's cached data, without waiting for it. Returns 0 or errno.
 int covey_start_writeback(int descriptor);
+// The same, after waiting for the previous writeback. The caller must handle an error, because a later sync will not report it again.
+int covey_pace_writeback(int descriptor);
 
 // True if the kernel reports that the clock is NTP-synchronized.
 int covey_clock_is_synchronised(void);

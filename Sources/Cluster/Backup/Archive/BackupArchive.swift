@@ -162,7 +162,7 @@ package final class BackupArchive {
             return restored
         }
         let basePath = path + ".base"
-        defer { FileSystem.removeBestEffort(basePath) }
+        defer { FileSystem.removeGradually(basePath) }
         try fetch(chain.base, with: identities, to: basePath, progress)
         try PointInTimeSnapshot.write(try DatabaseFile(basePath), changes, to: path)
         return restored

@@ -29,6 +29,7 @@ package final class BackupRunner: Sendable {
     private let client: Client
     private let fullBackup: FullBackup
     private let targets: [TargetState]
+    private let space: StagingSpace
     private let timeline: BackupTimeline
     private let log: @Sendable (String) -> Void
     private let reportFile: BackupReportFile
@@ -108,7 +109,9 @@ package final class BackupRunner: Sendable {
         fullBackup = FullBackup(
             to: settings.backup.recipients.compactMap { AgeRecipient($0) }, ownKey: ownKey, settings.credentials,
             rateBytesMax: settings.backup.rateBytesMax)
-        targets = settings.backup.targets.map { TargetState($0, TargetMaintainer(settings, $0, ownKey: ownKey)) }
+        let space = StagingSpace { Int64(clamping: DiskSpace.freeBytes(settings.directory) ?? 0) - settings.bytesFree }
+        self.space = space
+        targets = settings.backup.targets.map { TargetState($0, TargetMaintainer(settings, $0, ownKey: ownKey, space)) }
         reportFile = BackupReportFile(settings)
     }
 
@@ -349,6 +352,7 @@ package final class BackupRunner: Sendable {
     /// A copy of the store that is deleted with its last reference.
     private final class LocalCopy: Sendable {
         let path: String
+        let reservation = Mutex<StagingSpace.Reservation?>(nil)
         init(_ directory: String) { path = "\(directory)/\(BackupRunner.copies)\(Hexadecimal.encode(SecureRandom.bytes(4))).db" }
         deinit { FileSystem.removeGradually(path) }
     }
@@ -360,7 +364,7 @@ package final class BackupRunner: Sendable {
         let copy = LocalCopy(settings.directory)
         let staged: StagedSnapshot
         let verifier: VoterHashVerifier
-        do throws(ArchiveError) { (staged, verifier) = try await stage(copy.path) } catch {
+        do throws(ArchiveError) { (staged, verifier) = try await stage(copy) } catch {
             for place in due { failed(place, error) }
             return reportPhase()
         }
@@ -376,7 +380,7 @@ package final class BackupRunner: Sendable {
         }
         reportPhase()
         _ = await verdict.value
-        withExtendedLifetime(copy) {}
+        copy.reservation.withLock { $0?.finishWriting() }
     }
 
     private func reportPhase(done: TargetState? = nil) {
@@ -384,7 +388,19 @@ package final class BackupRunner: Sendable {
         reportFile.phase(busy.isEmpty ? "idle" : "uploading to \(busy.joined(separator: ", ")) and running a test restore")
     }
 
-    private func stage(_ path: String) async throws(ArchiveError) -> (StagedSnapshot, VoterHashVerifier) {
+    private func reserveSpace() async throws(ArchiveError) -> StagingSpace.Reservation {
+        let local = CallOptions(endpoint: try await poller.source().endpoint)
+        let bytes: Int64
+        do { bytes = try await 2 * client.maintenance.status(StatusRequest(), local).dbSizeInUse } catch { throw .failed("\(error)") }
+        if let reservation = await space.reserve(bytes, timeout: .zero) { return reservation }
+        reportFile.phase("waiting for the previous backup to free its space in \(settings.directory)")
+        if let reservation = await space.reserve(bytes) { return reservation }
+        throw .failed("the previous backup still occupies the space that this one needs in \(settings.directory)")
+    }
+
+    private func stage(_ copy: LocalCopy) async throws(ArchiveError) -> (StagedSnapshot, VoterHashVerifier) {
+        let (path, reservation) = (copy.path, try await reserveSpace())
+        copy.reservation.withLock { $0 = reservation }
         reportFile.phase("copying the store of \(settings.host)")
         let (own, voters) = try await poller.source()
         for isRetry in [false, true] {

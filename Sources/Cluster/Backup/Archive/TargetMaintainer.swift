@@ -15,6 +15,7 @@ actor TargetMaintainer {
     private let settings: BackupRunner.Settings
     private let thread: BackupTargetThread
     private let ownKey: AgeIdentity
+    private let space: StagingSpace
     private var scrubber = TargetScrubber()
     /// The previous backup, which `ownKey` decrypts.
     private var previous: BackupManifest?
@@ -23,8 +24,8 @@ actor TargetMaintainer {
     /// Each problem is reported once, because a lost file never comes back.
     private var reported: Set<String> = []
 
-    init(_ settings: BackupRunner.Settings, _ target: TargetSettings, ownKey: AgeIdentity) {
-        (self.settings, thread, self.ownKey) = (settings, BackupTargetThread(target), ownKey)
+    init(_ settings: BackupRunner.Settings, _ target: TargetSettings, ownKey: AgeIdentity, _ space: StagingSpace) {
+        (self.settings, thread, self.ownKey, self.space) = (settings, BackupTargetThread(target), ownKey, space)
     }
 
     /// Returns the damage that was not reported before. `recorded`: the revisions that this process has uploaded without a gap.
@@ -87,14 +88,17 @@ actor TargetMaintainer {
         from base: BackupManifest, to backup: BackupManifest, _ listing: BackupListing, _ log: @Sendable (String) -> Void
     ) async throws(ArchiveError) -> String? {
         let needed = 2 * max(base.snapshot.bytes, backup.snapshot.bytes) + settings.bytesFree
-        guard DiskSpace.freeBytes(settings.directory).map({ Int64(clamping: $0) >= needed }) != false else {
+        guard let reservation = await space.reserve(needed - settings.bytesFree),
+            DiskSpace.freeBytes(settings.directory).map({ Int64(clamping: $0) >= needed }) != false
+        else {
             log("the changes were not replayed, because \(settings.directory) has less than \(needed >> 20) MiB free")
             return nil
         }
         guard backup.facts.revision > base.facts.revision, !Self.isReplaying.withLock({ exchange(&$0, with: true) }) else { return nil }
         let path = "\(settings.directory)/\(BackupRunner.copies)replay.db"
         defer {
-            FileSystem.removeBestEffort(path)
+            FileSystem.removeGradually(path)
+            withExtendedLifetime(reservation) {}
             Self.isReplaying.withLock { $0 = false }
         }
         let what = "the changes from \(base.name.short) to \(backup.name.short)"

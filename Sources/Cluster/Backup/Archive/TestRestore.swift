@@ -83,9 +83,7 @@ package struct TestRestore {
         defer { client.close() }
         try await waitUntilServing(client, server, seconds: seconds)
         do throws(ClientError) {
-            if compactRevision > 0, try await compacted(client, revision) < compactRevision {
-                _ = try await client.kv.compact(CompactionRequest(revision: compactRevision, physical: true))
-            }
+            if compactRevision > 0 { try await compact(client, to: compactRevision) }
             let response = try await client.maintenance.hashKV(HashKVRequest(revision: revision))
             let keys = try await VoterHashVerifier.counted(client, revision)
             // Also read some keys, because a correct count does not prove that they are readable.
@@ -94,8 +92,10 @@ package struct TestRestore {
         } catch { throw Failure("test restore: a request failed: \(error)") }
     }
 
-    private func compacted(_ client: Client, _ revision: Int64) async throws(ClientError) -> Int64 {
-        try await client.maintenance.hashKV(HashKVRequest(revision: revision)).compactRevision
+    private func compact(_ client: Client, to revision: Int64) async throws(ClientError) {
+        do throws(ClientError) { _ = try await client.kv.compact(CompactionRequest(revision: revision, physical: true)) } catch {
+            guard error.message.contains("has been compacted") else { throw error }
+        }
     }
 
     private func waitUntilServing(_ client: Client, _ server: SupervisedProcess, seconds: Int) async throws(Failure) {

@@ -215,6 +215,7 @@ package struct DisasterRecovery: EmergencyProcedure {
                 throw OperationError(text: "\(spec.host) did not report how much of \(backup.path) it has received")
             }
             try await HostSteps(operation).upload(backup.path, sha256: backup.sha256, size: backup.bytes, from: offset, to: spec.host)
+            operation.console.log("\(spec.host) is checking the backup and building a store from it")
         }
         try await operation.execute(StageRecoveryDataCommand(spec), on: spec.host, seconds: stagingTimeout(operation))
     }

@@ -126,6 +126,7 @@ private struct RestoreBackupCommand {
     }
 
     private func restore(_ path: String) async throws(OperationError) -> Int32 {
+        ProgressLog(session.inventory).log("checking \(fetched == nil ? path : "the backup")")
         let backup = try SnapshotFileInfo(path)
         try session.exclude(command.values.list("exclude"))
         let view = try await session.observeForRecovery()
