@@ -1,7 +1,6 @@
 // Tracks requests in flight.
 
 import Linux
-import Planner
 
 /// The requests without a response yet, so that a command can report what it is waiting for.
 package final class PendingRequests: Sendable {
@@ -26,10 +25,12 @@ package final class PendingRequests: Sendable {
     /// The overdue requests, together with those sent just after them, because hosts are called in parallel.
     package func overdue(at now: UInt64) -> [String] {
         all.withLock { all in
-            guard let first = all.open.values.map(\.since).min(), now > first + WaitReporter.initialDelay else { return [] }
-            return Set(all.open.values.filter { now > $0.since + WaitReporter.initialDelay - Self.groupingWindow }.map(\.text)).sorted()
+            guard let first = all.open.values.map(\.since).min(), now > first + Self.overdueAfter else { return [] }
+            return Set(all.open.values.filter { now > $0.since + Self.overdueAfter - Self.groupingWindow }.map(\.text)).sorted()
         }
     }
 
+    /// Longer than an agent needs to probe a member that does not respond.
+    package static let overdueAfter: UInt64 = 3_500_000_000
     private static let groupingWindow: UInt64 = 1_000_000_000
 }

@@ -35,7 +35,7 @@ enum MemberHashQuery: AgentQuery {
 enum MemberPageQuery: AgentQuery {
     static let method = RPC.Agent.getMemberPage
     static let access = RequestAccess.hostsOfCluster
-    private static let paths = ["/version", "/metrics", "/covey/clients", "/covey/storage-format"]
+    private static let paths = ["/version", "/metrics", "/loopback/metrics", "/covey/clients", "/covey/storage-format"]
 
     static func respond(_ request: AgentPB.GetMemberPageRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
         -> AgentPB.GetMemberPageResponse
@@ -44,7 +44,10 @@ enum MemberPageQuery: AgentQuery {
             throw AgentError(.invalidRequest, "\(request.path.reported) is not a page that agents return")
         }
         let client = try await agent.memberClient()
-        do throws(OperationError) { return AgentPB.GetMemberPageResponse(body: try await client.page(request.path)) } catch {
+        do throws(OperationError) {
+            let body = request.path == "/loopback/metrics" ? try await client.loopbackMetrics() : try await client.page(request.path)
+            return AgentPB.GetMemberPageResponse(body: body)
+        } catch {
             throw AgentError(ofMember: error)
         }
     }

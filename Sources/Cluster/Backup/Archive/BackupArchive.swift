@@ -147,11 +147,11 @@ package final class BackupArchive {
 
     // MARK: Restoring
 
-    package typealias Progress = (_ done: Int64, _ all: Int64) throws(ArchiveError) -> Void
+    package typealias Progress = (_ status: String) throws(ArchiveError) -> Void
 
     /// Writes a snapshot file to `path`. Applying changes temporarily needs a second file of the same size. `progress` may throw to cancel.
     package func restore(
-        _ chain: RestoreChain, with identities: [AgeIdentity], to path: String, progress: Progress = { _, _ in }
+        _ chain: RestoreChain, with identities: [AgeIdentity], to path: String, progress: Progress = { _ in }
     ) throws(ArchiveError) -> Restored {
         if chain.base.isEncrypted && identities.isEmpty { throw .needsKey(name: chain.base.name.short, recipients: chain.base.recipients) }
         // The changes come first, so that a gap is found before a large download.
@@ -164,7 +164,7 @@ package final class BackupArchive {
         let basePath = path + ".base"
         defer { FileSystem.removeGradually(basePath) }
         try fetch(chain.base, with: identities, to: basePath, progress)
-        try PointInTimeSnapshot.write(try DatabaseFile(basePath), changes, to: path)
+        try PointInTimeSnapshot.write(try DatabaseFile(basePath), changes, to: path, progress)
         return restored
     }
 
@@ -213,7 +213,7 @@ package final class BackupArchive {
             done += Int64(chunk.count)
             guard done <= manifest.snapshot.bytes else { throw .damaged(name: manifest.snapshotName, what: "it is too large") }
             try file.append(chunk)
-            try progress(done, manifest.snapshot.bytes)
+            try progress("downloaded \(TransferProgress(done, of: manifest.snapshot.bytes))")
         }
         try compare(reader.stored, manifest.stored, manifest.snapshotName)
         try compare(try file.finish(), manifest.snapshot, path)

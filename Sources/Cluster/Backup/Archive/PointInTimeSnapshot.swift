@@ -14,16 +14,21 @@ import Protobuf
 enum PointInTimeSnapshot {
     private typealias Pair = (_ key: RawSpan, _ value: RawSpan) throws(ArchiveError) -> Void
 
-    static func write(_ base: DatabaseFile, _ changes: ReplayedChanges, to path: String) throws(ArchiveError) {
+    static func write(_ base: DatabaseFile, _ changes: ReplayedChanges, to path: String, _ progress: BackupArchive.Progress)
+        throws(ArchiveError)
+    {
         var plan = BoltLayoutPlanner()
         try visit(base, changes, open: { plan.open($0) }) { key, value in plan.add(keyBytes: key.byteCount, valueBytes: value.byteCount) }
         var writer = BoltImageWriter(plan.finish())
         let file = try HashingFileWriter(path)
         let digest = SHA256Digest()
+        var written = 0
         func flush(atLeast count: Int) throws(ArchiveError) {
             guard writer.output.count >= count else { return }
             digest.update(writer.output)
             try file.append(writer.output)
+            written += writer.output.count
+            try progress("applying \(changes.count) later changes: \(written >> 20) MiB written")
             writer.output.removeAll(keepingCapacity: true)
         }
         try visit(base, changes, open: { writer.open($0) }) { (key, value) throws(ArchiveError) in

@@ -18,7 +18,7 @@ extension PendingRequests {
                 continue
             }
             // These requests are already three seconds old, so they are printed at once.
-            if !isOpen { waiting = WaitReporter(since: now - WaitReporter.initialDelay) }
+            if !isOpen { waiting = WaitReporter(since: now - Self.overdueAfter) }
             isOpen = true
             if let line = waiting.line("no response yet from \(open.joined(separator: ", "))", at: now) { events.log(line) }
         }

@@ -176,7 +176,12 @@ package final class MemberClient: Sendable {
 
     package func page(_ path: String) async throws(OperationError) -> [UInt8] { try await fetch(path, seconds: 3) }
 
-    private func fetch(_ path: String, posting body: JSONValue? = nil, seconds: UInt64) async throws(OperationError) -> [UInt8] {
+    /// The metrics of this machine's member. Unlike the client port, the metrics port also responds while the member is joining.
+    package func loopbackMetrics() async throws(OperationError) -> [UInt8] { try await fetch("/metrics", seconds: 3, isLoopback: true) }
+
+    private func fetch(_ path: String, posting body: JSONValue? = nil, seconds: UInt64, isLoopback: Bool = false)
+        async throws(OperationError) -> [UInt8]
+    {
         let connection: PageConnection
         if let open = pages.withLock({ $0 }), open.stamp == credentials.stamp {
             connection = open
@@ -185,7 +190,11 @@ package final class MemberClient: Sendable {
             pages.withLock { $0 = connection }
         }
         defer { withExtendedLifetime(connection) {} }
-        switch await connection.client.send(address, host.clientPort, path, body, timeoutSeconds: seconds) {
+        let result =
+            isLoopback
+            ? await connection.client.send("127.0.0.1", host.metricsPort, path, isTLS: false, timeoutSeconds: seconds)
+            : await connection.client.send(address, host.clientPort, path, body, timeoutSeconds: seconds)
+        switch result {
         case .failure(let error): throw OperationError(text: "\(host.name) \(path): \(error)")
         case .success(let response):
             guard response.status == 200 else {

@@ -158,7 +158,7 @@ package final class OpenOperation: Sendable {
     /// How much of a snapshot the member has received; nil if it receives none, or does not say.
     func snapshotProgress(of host: String) async -> String? {
         // The progress is only displayed, and a member that is starting serves no metrics.
-        (try? await agents.memberPage("/metrics", of: host)).flatMap(TransferProgress.init(ofSnapshotIn:)).map {
+        (try? await agents.memberPage("/loopback/metrics", of: host)).flatMap(TransferProgress.init(ofSnapshotIn:)).map {
             "receiving a snapshot: \($0)"
         }
     }

@@ -70,8 +70,8 @@ struct BackupDownloader {
         let (used, restored): (BackupCatalog.Candidate, BackupArchive.Restored)
         var reporter = WaitReporter(since: began)
         do {
-            (used, restored) = try source.restore(candidates, catalog, to: path) { [events] (bytes, total) throws(ArchiveError) in
-                if let line = reporter.line("downloaded \(TransferProgress(bytes, of: total))", at: Clock.monotonic()) { events.log(line) }
+            (used, restored) = try source.restore(candidates, catalog, to: path) { [events] status throws(ArchiveError) in
+                if let line = reporter.line(status, at: Clock.monotonic()) { events.log(line) }
                 if enrollment?.hasFailed == true { throw .cancelled }
             }
         } catch {

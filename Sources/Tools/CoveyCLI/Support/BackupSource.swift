@@ -176,9 +176,15 @@ struct BackupSource: Sendable {
         }
     }
 
+    static func progressOnStandardError() -> BackupArchive.Progress {
+        var reporter = WaitReporter(since: Clock.monotonic())
+        return { if let line = reporter.line($0, at: Clock.monotonic()) { TerminalOutput.error(line + "\n") } }
+    }
+
     /// Writes a snapshot file from the first candidate that is intact.
     func restore(
-        _ candidates: [BackupCatalog.Candidate], _ catalog: BackupCatalog, to path: String, progress: BackupArchive.Progress = { _, _ in }
+        _ candidates: [BackupCatalog.Candidate], _ catalog: BackupCatalog, to path: String,
+        progress: BackupArchive.Progress = BackupSource.progressOnStandardError()
     ) throws -> (candidate: BackupCatalog.Candidate, value: BackupArchive.Restored) {
         let identities = try identities()
         func restore(notBefore moment: BackupTimestamp?) throws(ArchiveError) -> (BackupCatalog.Candidate, BackupArchive.Restored) {
