@@ -207,6 +207,18 @@ def test_client_tls_is_switched_on_and_off(env, directory):
         operator.expect_keys()
 
 
+def test_a_join_shows_the_progress_of_its_snapshot(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator = cluster.operator
+    # A sole voter keeps 4 MiB of stored entries. The defragmentation waits until all are stored.
+    operator.run(*curl(operator, cluster.n1, "/v3/kv/put#[1-100]", {"key": "YQ==", "value": "A" * 100_000}))
+    operator.ctl("defrag")
+    cluster.n2.start(variables={"COVEY_FAILPOINTS": "snapshot.receive=delay:2000@1+"})
+    join = operator.start("member", "add", "n2", "--accept-even", "--yes")
+    join.wait_for("receiving a snapshot: ")
+    join.kill()
+
+
 @pytest.mark.thorough
 def test_replacement_survives_an_agent_crash_and_a_dead_member_is_replaced(env, directory):
     cluster = Deployment(env, directory).bootstrap(n4="unmask+enable+start/acted")

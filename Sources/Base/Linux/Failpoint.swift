@@ -22,7 +22,7 @@ package enum Failpoint: Int, CaseIterable, Sendable {
     case snapSave, snapRename
     case storeCommit, storeWritten, storeCommitted, storeGrow
     case storeDefragCopy, storeDefragRename, storeDefragRenamed
-    case snapshotKept, snapshotMarked, snapshotSwap
+    case snapshotReceive, snapshotKept, snapshotMarked, snapshotSwap
     case memberPropose, memberHash
 
     package var name: String {
@@ -45,6 +45,7 @@ package enum Failpoint: Int, CaseIterable, Sendable {
         case .storeDefragCopy: "store.defrag.copy"
         case .storeDefragRename: "store.defrag.rename"
         case .storeDefragRenamed: "store.defrag.renamed"
+        case .snapshotReceive: "snapshot.receive"
         case .snapshotKept: "snapshot.kept"
         case .snapshotMarked: "snapshot.marked"
         case .snapshotSwap: "snapshot.swap"

@@ -125,7 +125,10 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
             transport.server.pauseBody(call, true)
         }
         transport.largestSnapshotAhead = max(transport.largestSnapshotAhead, ahead)
-        onDisk({ sink throws(PeerFailure) in try sink.write(bytes) }) { [self] problem in
+        onDisk({ sink throws(PeerFailure) in
+            _ = Failpoint.snapshotReceive.hit()
+            try sink.write(bytes)
+        }) { [self] problem in
             ahead -= bytes.count
             writtenBytes += bytes.count
             updateGauges()
