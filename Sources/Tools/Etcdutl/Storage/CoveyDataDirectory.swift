@@ -53,6 +53,11 @@ struct CoveyDataDirectory {
     func store() throws(ToolError) -> LMDBStore { try CoveyDataDirectory.open(data.store) }
 
     static func open(_ path: String) throws(ToolError) -> LMDBStore {
-        do throws(StoreError) { return try LMDBStore.open(path) } catch { throw ToolError(.error, "\(error)") }
+        do throws(StoreError) { return try LMDBStore.open(path) } catch {
+            guard case .missing(let file) = error else { throw ToolError(.error, "\(error)") }
+            throw ToolError(
+                .error, "\(file) does not exist",
+                advice: "If the member stopped while it installed a snapshot, start it once. Otherwise, \(restoreAdvice).")
+        }
     }
 }
