@@ -422,3 +422,13 @@ def test_a_backup_succeeds_although_compactions_overtake_its_copy(env, directory
         return backup.popen.poll() is not None
     until(compact_during_copies, "the backup does not end")
     backup.wait(0)
+
+
+def test_the_copies_of_a_killed_worker_are_deleted(env, directory):
+    host = BackedUpCluster(env, directory).backup_host()
+    host.kill()
+    leftovers = [host.root / "var/lib/covey-backup/main" / name for name in ("snapshot-0badcafe.db", "snapshot-replay.db.base")]
+    for path in leftovers:
+        path.write_text("a copy of the store")
+    host.start()
+    until(lambda: not any(path.exists() for path in leftovers), "the copies still take the next backup's space")

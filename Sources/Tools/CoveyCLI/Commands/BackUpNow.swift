@@ -156,7 +156,7 @@ private final class BackupProgressTracker: Sendable {
             if let problem = target.failure, target.failures != old?.failures {
                 failures.append("\(target.name): \(problem)")
             } else if !report.isTaking {
-                failures.append("\(target.name): another host has taken over the backups; run the command again")
+                failures.append("\(target.name): the backup worker restarted, or another host took over; run the command again")
             } else {
                 open = true
             }
