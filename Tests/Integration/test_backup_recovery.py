@@ -432,3 +432,19 @@ def test_the_copies_of_a_killed_worker_are_deleted(env, directory):
         path.write_text("a copy of the store")
     host.start()
     until(lambda: not any(path.exists() for path in leftovers), "the copies still take the next backup's space")
+
+
+@pytest.mark.thorough
+def test_a_running_worker_uses_a_new_login(env, directory):
+    target = pathlib.Path(directory, "target")
+    target.mkdir()
+    backup = "{targets: {near: %s}, encryptTo: [%s]}" % (target, AGE_RECIPIENT)
+    cluster = Deployment(env, directory, voters=1, backup=backup, tls="{clientCA: {mode: none}}").bootstrap()
+    BackedUpCluster.back_up(cluster)
+    cluster.operator.ctl("user", "add", "root:secret")
+    cluster.operator.ctl("auth", "enable")
+    login = cluster.n1.root / "etc/covey/backup/main.login"
+    login.parent.mkdir(exist_ok=True)
+    login.touch(0o600)
+    login.write_text("root:secret\n")
+    BackedUpCluster.back_up(cluster)

@@ -135,7 +135,7 @@ package struct TestRestore {
     private func finish(_ process: SupervisedProcess, _ name: String) async throws(Failure) {
         while true {
             if let exit = process.exit() {
-                guard exit == .code(0) else { throw Failure("test restore failed: \(logTail(name))") }
+                guard exit == .code(0) else { throw Failure("test restore failed: \(exit): \(logTail(name))") }
                 return
             }
             do { try await Task.sleep(nanoseconds: 20_000_000) } catch {

@@ -1,6 +1,6 @@
 // `covey backup-worker CLUSTER`: the process that takes a cluster's backups on this host, as the same user as the server. It needs
 // the inventory in effect, the certificate for members that every host has, and the credentials of the targets. It exits when the
-// inventory or its signing key changes, and the agent starts it again.
+// inventory, its signing key or its login changes, and the agent starts it again.
 
 import AgentAPI
 import Backup
@@ -49,7 +49,7 @@ package struct BackupWorker: Sendable {
     /// Works until the inventory changes.
     private func work() async -> Int32 {
         let path = directories[cluster].inventory
-        let watched = [path, directories[cluster].backupSigner]
+        let watched = [path, directories[cluster].backupSigner, directories[cluster].loginFile]
         do {
             let began = watched.map(text)
             let inventory = try InventoryFile.read(path).inventory

@@ -32,9 +32,11 @@ extension FileSystem {
 }
 
 extension ClusterPaths {
+    var loginFile: String { "\(agent.configurations)/backup/\(cluster).login" }
+
     /// The login for clusters that have authentication but no client certificates; nil if there is none.
     package func login() throws -> (user: String, password: String)? {
-        let path = "\(agent.configurations)/backup/\(cluster).login"
+        let path = loginFile
         // The directory may be closed to this user. If a login is needed after all, the member rejects the request, which is reported.
         guard FileSystem.isAccessible(path) else { return nil }
         let file = try FileSystem.readWithMode(path)
