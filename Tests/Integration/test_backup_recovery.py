@@ -187,8 +187,8 @@ def test_every_moment_on_every_timeline_is_restored_exactly(env, directory):
 
 
 @pytest.mark.thorough
-def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
-    cluster = BackedUpCluster(env, directory + "/own")
+def test_damage_in_a_target_is_noticed(env, directory):
+    cluster = BackedUpCluster(env, directory)
     operator = cluster.operator
 
     # Whatever is written is truncated.
@@ -206,8 +206,12 @@ def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
         file.write(bytes(100))
     until(lambda: "differs from its manifest" in " ".join(operator.status()["reasons"]), "the damage does not show in the status")
     cluster.back_up()
-    for file in sorted(cluster.target.glob("main/*/full/*.json"))[:-1]:
-        file.unlink()
+
+
+@pytest.mark.thorough
+def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
+    cluster = BackedUpCluster(env, directory + "/own")
+    operator = cluster.operator
 
     # A file in the middle disappears.
     files = []
