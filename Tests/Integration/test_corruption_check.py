@@ -226,3 +226,10 @@ def test_the_periodic_check_does_not_trust_the_leader(scenario):
     c.ready()
     c.lead(victim)
     until("the leader accuses itself", lambda: alarms(c[1]) == [(victim.id, CORRUPT)])
+
+
+def test_a_sole_member_passes_the_initial_check_only_after_hashing(scenario):
+    node = scenario.unstarted(1)[1]
+    node.start("new", [node], flags=["--feature-gates", "InitialCorruptCheck=true"], failpoints="member.hash=exit")
+    until("the check hashes or ends", lambda: not node.running or "no corruption" in node.log())
+    expect("no corruption" not in node.log() and node.ended() == 86, "the member exits at the failpoint in its hash")

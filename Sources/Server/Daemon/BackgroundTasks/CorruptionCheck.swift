@@ -76,7 +76,6 @@ package final class CorruptionCheck {
     /// first, or the store is too large to be hashed in time, the member serves and the check continues, so `done` may be called again.
     package func initial(_ done: @escaping (String?) -> Void) {
         member.report("starting initial corruption check", [("timeout", "\(Self.initialSeconds)s")])
-        guard !others.isEmpty else { return passInitial(done) }
         member.loop.schedule(after: Self.initialSeconds * 1_000_000_000) { [weak self] in
             self?.serveUnchecked([("reason", "the hashes are not complete")], done)
         }
@@ -96,15 +95,12 @@ package final class CorruptionCheck {
                 // A member must be able to serve local calls without a quorum.
                 serveUnchecked(rule.skipped.map { ("\($0.member)", $0.reason) }, done)
                 retryInitial(done)
-            default: passInitial(done)
+            default:
+                mayServe = true
+                member.report("initial corruption checking passed; no corruption", [])
+                done(nil)
             }
         }
-    }
-
-    private func passInitial(_ done: (String?) -> Void) {
-        mayServe = true
-        member.report("initial corruption checking passed; no corruption", [])
-        done(nil)
     }
 
     private func serveUnchecked(_ reasons: [(String, String)], _ done: (String?) -> Void) {
@@ -275,8 +271,11 @@ package final class CorruptionCheck {
             }
         }
         member.loop.schedule(after: 1_000_000_000, askPeers)
-        maintenance.hash(0) { result in
-            if case .success(let hash) = result { own = hash }
+        maintenance.hash(0) { [member] result in
+            switch result {
+            case .success(let hash): own = hash
+            case .failure(let error): member.warn("corruption check failed to hash the local store", [("error", error.message)])
+            }
             askPeers()
             finishOne()
         }
