@@ -10,7 +10,12 @@ package final class BackgroundThread: Sendable {
     package init(name: String, _ body: @escaping @Sendable () -> Void) {
         let box = unsafe Unmanaged.passRetained(StartContext(name, body)).toOpaque()
         var handle = pthread_t()
-        let status = unsafe pthread_create(&handle, nil, { unsafe runThread($0) }, box)
+        var status = EAGAIN
+        // Linux also returns EAGAIN while another thread is in exec, as when a member restarts to repair its store.
+        for _ in 0..<500 where status == EAGAIN {
+            status = unsafe pthread_create(&handle, nil, { unsafe runThread($0) }, box)
+            if status == EAGAIN { usleep(10_000) }
+        }
         guard status == 0 else { fatalError("cannot start thread \(name): error \(status)") }
         self.handle = handle
     }
