@@ -128,7 +128,7 @@ fuzz: deps release tools ## fuzz the decoders and a whole cluster: make fuzz SEC
 	Tests/Fuzz/run.sh $(or $(TARGET),all) $(or $(SECONDS),60)
 
 soak: deps release ## run clusters under faults, also mixed with etcd: make soak SECONDS=1800 SEED=1
-	$(PYTEST) -sv -m soak Tests/Integration/test_soak.py --seconds=$(or $(SECONDS),1800) --seed=$(or $(SEED),random)
+	$(PYTEST) -sv --tier=soak Tests/Integration/test_soak.py --seconds=$(or $(SECONDS),1800) --seed=$(or $(SEED),random)
 
 sanitize: deps ## run a cluster and the unit tests under the address and thread sanitizers
 	Tests/Sanitizers/run.sh
@@ -159,8 +159,8 @@ units: ## regenerate the files in Units
 	swift build --product covey
 	.build/debug/covey render --units --output-dir Units
 
-drill: package ## run drills on real systemd hosts (root): make drill ONLY='disk or power', ALL=1 adds the long ones
-	$(PYTEST) -sv Tests/Lab --maxfail=3 -m 'default$(if $(ALL), or long)' --seed=$(or $(SEED),random) $(if $(ONLY),-k '$(ONLY)')
+drill: package ## run drills on real systemd hosts (root): make drill ONLY='disk or power' TIER=all
+	$(PYTEST) -sv Tests/Lab --maxfail=3 --tier=$(or $(TIER),thorough) --seed=$(or $(SEED),random) $(if $(ONLY),-k '$(ONLY)')
 
 PREVIOUS ?= $(shell sed -nE 's/^\#\# [0-9.]+ \(.*commit ([0-9a-f]+)\)$$/\1/p' CHANGELOG.md | head -n 1)
 
@@ -173,10 +173,10 @@ PREVIOUS ?= $(shell sed -nE 's/^\#\# [0-9.]+ \(.*commit ([0-9a-f]+)\)$$/\1/p' CH
 drill-upgrade: package ## upgrade from the newest release in the changelog (root), or from PREVIOUS=COMMIT
 	$(if $(PREVIOUS),,$(error the changelog names no release; choose a commit: make drill-upgrade PREVIOUS=COMMIT))
 	$(MAKE) .build/previous/$(PREVIOUS)/covey
-	$(PYTEST) -sv Tests/Lab/test_previous_release.py -m long --previous-release=.build/previous/$(PREVIOUS)
+	$(PYTEST) -sv Tests/Lab/test_previous_release.py --tier=all --previous-release=.build/previous/$(PREVIOUS)
 
 transcripts: package ## regenerate docs/transcripts from a drill on real hosts
-	$(PYTEST) -xv Tests/Lab -k transcripts --transcripts=docs/transcripts
+	$(PYTEST) -xv Tests/Lab --tier=all -k transcripts --transcripts=docs/transcripts
 
 # Only files that have changed since the last successful run are checked. swift-format opens all its arguments at once, so they are
 # passed in batches that fit the usual limit of 1,024 descriptors.

@@ -15,22 +15,24 @@ from harness import ROOT, cleanup, lab
 from harness.cluster import Scenario, Tally
 from harness.environment import Environment, require_root, unshare_network
 from harness.server import compile_protos
+from harness.tiers import is_selected
 
 LOG_LINES = 40
-# Servers that no package registry has. Tests that need them are selected only if their option is given.
-OPTIONAL_SERVERS = ("etcd36", "etcd37")
 # Set for a pytest process that runs one test in a network namespace. It names the file for that test's tally.
 NAMESPACE_TALLY = "COVEY_TEST_NAMESPACE_TALLY"
 
 OPTIONS = {
+    "--tier": dict(
+        default="thorough" if os.environ.get("THOROUGH") == "true" else "test",
+        help="'test', 'thorough', a shard of `make qualify`, or 'all' (default: 'test', or 'thorough' with THOROUGH=true)"),
     "--covey": dict(
         metavar="BINARY", default=os.environ.get("TEST_PROGRAM", ROOT + "/.build/release/covey"),
         help="the binary under test (default: $TEST_PROGRAM, or the release build)"),
     "--fuzzer": dict(metavar="BINARY", default=ROOT + "/.build/release/covey-fuzz", help="the generator of random requests"),
     "--etcd34": dict(metavar="BINARY", default="/usr/bin/etcd", help="etcd 3.4"),
     "--etcd35": dict(metavar="DIRECTORY", default=ROOT + "/.deps/etcd-3.5.1", help="etcd, etcdctl and etcdutl 3.5.1"),
-    "--etcd36": dict(metavar="BINARY", help="etcd 3.6; adds the tests that need it"),
-    "--etcd37": dict(metavar="BINARY", help="etcd 3.7; adds the tests that need it"),
+    "--etcd36": dict(metavar="BINARY", help="etcd 3.6"),
+    "--etcd37": dict(metavar="BINARY", help="etcd 3.7"),
     "--subject": dict(metavar="KIND", default="covey", help="the default kind of cluster member; etcd35 validates a test itself"),
     "--seed": dict(default=os.environ.get("TEST_SEED", "20261"), help="a number, or 'random' (default: $TEST_SEED, or 20261)"),
     "--seconds": dict(type=int, help="the duration of each test with load, faults or fuzzing, or of a whole soak"),
@@ -49,9 +51,9 @@ OPTIONS = {
     "--pid": dict(type=int, help="the process of --endpoint, to measure its memory and CPU time"),
     "--keep-data": dict(action="store_true", help="keep the data and logs of every test"),
     "--package": dict(metavar="FILE", help="the Debian package that drills install (default: the one from `make package`)"),
-    "--previous-release": dict(metavar="DIRECTORY", help="the binary and Debian package of an earlier release; adds the upgrade from it"),
+    "--previous-release": dict(metavar="DIRECTORY", help="the binary and Debian package of an earlier release"),
     "--keep-lab": dict(action="store_true", help="leave the systemd hosts of drills running for inspection"),
-    "--transcripts": dict(metavar="DIRECTORY", help="adds the drills that record what an operator sees, and writes their pages there"),
+    "--transcripts": dict(metavar="DIRECTORY", default=ROOT + "/.build/transcripts", help="where drills record what an operator sees"),
 }
 
 
@@ -86,25 +88,13 @@ def pytest_report_header(config):
 # Selection
 
 
-def needs(item):
-    return {need for marker in item.iter_markers("requires") for need in marker.args}
-
-
 def pytest_collection_modifyitems(config, items):
-    """Deselects opt-in tests. A skip would mean that a test should have run, and fails in CI."""
-    is_thorough = os.environ.get("THOROUGH") == "true" or "thorough" in config.option.markexpr
-
-    def is_wanted(item):
-        return (
-            all(name in config.option.markexpr for name in ("soak", "manual", "long") if item.get_closest_marker(name))
-            and (is_thorough or not item.get_closest_marker("thorough"))
-            and all(config.getoption(kind) for kind in OPTIONAL_SERVERS if kind in needs(item)))
-    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
-    items[:] = filter(is_wanted, items)
+    config.hook.pytest_deselected(items=[item for item in items if not is_selected(item, config.option.tier)])
+    items[:] = [item for item in items if is_selected(item, config.option.tier)]
 
 
 def pytest_runtest_setup(item):
-    if "root" in needs(item):
+    if any("root" in marker.args for marker in item.iter_markers("requires")):
         require_root()
 
 
@@ -114,9 +104,7 @@ def pytest_pyfunc_call(pyfuncitem):
     if not pyfuncitem.get_closest_marker("network_namespace") or NAMESPACE_TALLY in os.environ:
         return None
     config = pyfuncitem.config
-    command = unshare_network() + [
-        sys.executable, "-m", "pytest", "-qq", "-s", "-m", config.option.markexpr,
-        "%s::%s" % (pyfuncitem.path, pyfuncitem.name)]
+    command = unshare_network() + [sys.executable, "-m", "pytest", "-qq", "-s", "--runxfail", "%s::%s" % (pyfuncitem.path, pyfuncitem.name)]
     for name in OPTIONS:
         value = config.getoption(name)
         if value is not None and value is not False:
@@ -188,14 +176,26 @@ def log_tails(directories):
                     yield path, "\n".join(line[:600] for line in file.read().split("\n")[-LOG_LINES:])
 
 
+def fail_if_skipped(report):
+    """Qualification sets CI=true too. pytest reports an expected failure as a skip, although it has run."""
+    if os.environ.get("CI") == "true" and report.skipped and not hasattr(report, "wasxfail"):
+        report.outcome, report.longrepr = "failed", "Every test must run. " + report.longrepr[2]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    report = yield
+    fail_if_skipped(report)
+    return report
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item, call):
     report = yield
     fixtures = getattr(item, "funcargs", None) or {}
     scenario = fixtures.get("scenario")
-    if report.skipped and os.environ.get("CI") == "true":
-        report.outcome, report.longrepr = "failed", "Every test must run in CI. " + report.longrepr[2]
-    elif report.failed and call.when != "teardown" and "directory" in fixtures:
+    fail_if_skipped(report)
+    if report.failed and call.when != "teardown" and "directory" in fixtures:
         directories = [fixtures["directory"]] + (scenario.other_directories if scenario else [])
         report.sections += [("end of " + path, tail) for path, tail in log_tails(directories)]
     if scenario and call.when == "call":

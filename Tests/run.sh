@@ -47,9 +47,6 @@ skips() {
     grep -aE '^[^ ]+ (Test|Suite) .* skipped(\.|: ".*")$|^SKIPPED |^skipped[: ]' "$1" || true
 }
 
-# Tests that only run on request are skipped with a reason that starts with "opt-in: ".
-unexpected_skips() { skips "$1" | grep -av '"opt-in: ' || true; }
-
 # part NAME COMMAND...: runs the command, and reports its result and duration.
 part() {
     local name=$1 log=$logs/${#names[@]} start=$SECONDS code=0 result=ok
@@ -69,7 +66,7 @@ part() {
     "$CANNOT_RUN") result=skipped ;;
     *) result=FAILED ;;
     esac
-    if [ "${CI:-}" = true ] && [[ $result = skipped || -n $(unexpected_skips "$log") ]]; then
+    if [ "${CI:-}" = true ] && [[ $result = skipped || -n $(skips "$log") ]]; then
         echo "FAILED: nothing may be skipped in CI" | tee -a "$log"
         result=FAILED
     fi
@@ -131,19 +128,9 @@ check_fuzz_targets() {
     done
 }
 
-# Runs at the lowest priority, where seconds say nothing about the work done. So the number of inputs bounds the fuzzers, and the time
-# limits only end a hang. The third fuzz target, `cluster`, is one of the Python tests.
-fuzz_and_build_sanitized() {
-    local target
-    Tests/Sanitizers/run.sh --build-only
-    for target in wire peers; do
-        FUZZ_SWIFTFLAGS=-Onone Tests/Fuzz/run.sh "$target" 300 -seed=1 -runs=20000 -timeout=300 -verbosity=0 -print_final_stats=1
-    done
-}
-
 drills() {
     make --no-print-directory package || return
-    COLUMNS=200 .deps/venv/bin/pytest -sv Tests/Lab --maxfail=3 --seed=random -m "$(thorough && echo default || echo brief)"
+    COLUMNS=200 .deps/venv/bin/pytest -sv Tests/Lab --maxfail=3 --seed=random
 }
 
 # Servers sync every write, and integration tests learn little from waiting for a shared disk, so their data is kept in memory if
@@ -164,7 +151,8 @@ swift_tests() {
 
 # python_tests NICENESS WORKERS MARKERS. COLUMNS keeps pytest from cutting the failure messages in its summary.
 python_tests() {
-    COLUMNS=200 at_priority "$1" .deps/venv/bin/pytest -v --durations=5 -n "$2" -m "$3" --io-threads="${IO_THREADS:-3}"
+    COLUMNS=200 at_priority "$1" .deps/venv/bin/pytest -v --durations=5 -n "$2" -m "$3" --io-threads="${IO_THREADS:-3}" \
+        --ignore=Tests/Lab --ignore=Tests/Lifecycle
 }
 
 # concurrently FUNCTION...: runs the functions at the same time. The output of the first one is shown at once, and the others follow.
@@ -216,7 +204,6 @@ required_part "release build" make --no-print-directory release tools
 part "documents and their links" make --no-print-directory docs
 start_when_idle build swift build --build-tests
 part "integration tests in Python" concurrently python_fault_tests python_background_tests
-if thorough; then start_when_idle instrumented bash -ec "$(declare -f fuzz_and_build_sanitized); fuzz_and_build_sanitized"; fi
 part "drills: the package on systemd hosts" drills
 required_part "debug build, warnings are errors" wait_for build
 part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/generate.sh --check
@@ -233,9 +220,5 @@ part "the simulation finds planted defects" wait_for planted
 part "simulation of operations" wait_for operations
 part "simulation of an unattended year" wait_for year
 part "the simulation of operations finds planted defects" wait_for defects
-if thorough; then
-    part "libFuzzer targets, and the builds with sanitizers" wait_for instrumented
-    part "a cluster under the thread and address sanitizers" at_priority 0 Tests/Sanitizers/run.sh
-fi
 
 finish

@@ -1,7 +1,7 @@
 """Tests the console in Debian's chromium, with real agents: healthy, with a dead host, and during its replacement.
 
-    .deps/venv/bin/pytest Tests/Browser -m manual                            # about two minutes
-    SCREENSHOTS=docs/images .deps/venv/bin/pytest Tests/Browser -m manual    # also takes the documentation's screenshots
+    .deps/venv/bin/pytest Tests/Browser --tier=all                            # about two minutes
+    SCREENSHOTS=docs/images .deps/venv/bin/pytest Tests/Browser --tier=all    # also takes the documentation's screenshots
 """
 
 import json
@@ -17,7 +17,7 @@ from browser import Browser
 from harness.agents import AGE_RECIPIENT, Deployment, until
 from harness.console import start_console
 
-pytestmark = pytest.mark.manual
+pytestmark = pytest.mark.qualify("services")
 MARKUP = "<img src=x onerror=window.injected=1>"
 
 

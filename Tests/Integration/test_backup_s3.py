@@ -21,7 +21,7 @@ from harness import ROOT, cleanup
 from harness.addresses import free_ports
 from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Deployment, Process, openssl, until
 
-pytestmark = pytest.mark.manual
+pytestmark = pytest.mark.qualify("services")
 BUCKET = "covey-backups"
 
 

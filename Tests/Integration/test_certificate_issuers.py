@@ -142,7 +142,7 @@ def test_certificates_from_a_command(env, directory):
     cluster.replace_n3()
 
 
-@pytest.mark.manual
+@pytest.mark.qualify("services")
 def test_certificates_from_vault(env, directory):
     binary = os.environ.get("TEST_VAULT") or shutil.which("vault")
     assert binary, "set TEST_VAULT, or put vault in PATH"

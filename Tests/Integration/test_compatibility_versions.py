@@ -16,7 +16,7 @@ from harness.cluster import Writer, until
 RELEASE = {"etcd34": "3.4", "etcd35": "3.5", "etcd36": "3.6", "etcd37": "3.7"}
 # From 3.6 on, etcd can also be configured to truncate its log early.
 SHORT_LOG_FLAGS = ["--snapshot-count", "100", "--snapshot-catchup-entries", "10"]
-LATER_KINDS = [pytest.param(kind, marks=pytest.mark.requires(kind)) for kind in ("etcd36", "etcd37")]
+LATER_KINDS = [pytest.param(kind, marks=pytest.mark.qualify(kind)) for kind in ("etcd36", "etcd37")]
 FLAGS = {**mixed.SHORT_LOG, "etcd36": SHORT_LOG_FLAGS, "etcd37": SHORT_LOG_FLAGS}
 
 
@@ -181,7 +181,7 @@ def test_downgrade_and_upgrade(scenario):
     print(load.end())
 
 
-@pytest.mark.requires("etcd36", "etcd37")
+@pytest.mark.qualify("etcd37")
 def test_downgrade_with_etcd_members(scenario):
     """Downgrades two Covey members and one etcd member from 3.7 to 3.5, on the same data directories."""
     c = scenario.cluster(kind=["covey", "etcd37", "covey"], flags={**FLAGS, "covey": SHORT_LOG_FLAGS + compatibility("3.7")})
@@ -196,7 +196,7 @@ def test_downgrade_with_etcd_members(scenario):
     print(load.end())
 
 
-@pytest.mark.requires("etcd36", "etcd37")
+@pytest.mark.qualify("etcd37")
 def test_replacement_across_releases(scenario):
     """etcd 3.5 writes log entries that crash etcd 3.7. After Covey members have replaced the 3.5 members, 3.7 can join."""
     # The Covey members keep as much of the log as they can.

@@ -70,12 +70,12 @@ def test_rolling_conversion_of_etcd34(scenario):
     print(convert_and_revert(scenario, "etcd34", 2))
 
 
-@pytest.mark.requires("etcd36")
+@pytest.mark.qualify("etcd36")
 def test_rolling_conversion_of_etcd36(scenario):
     print(convert_and_revert(scenario, "etcd36", 3))
 
 
-@pytest.mark.requires("etcd37")
+@pytest.mark.qualify("etcd37")
 def test_rolling_conversion_of_etcd37(scenario):
     print(convert_and_revert(scenario, "etcd37", 3))
 
@@ -198,7 +198,7 @@ def last_snapshot_index(data):
     return index
 
 
-@pytest.mark.parametrize("kind", ["etcd35", pytest.param("etcd37", marks=pytest.mark.requires("etcd37"))])
+@pytest.mark.parametrize("kind", ["etcd35", pytest.param("etcd37", marks=pytest.mark.qualify("etcd37"))])
 def test_export_of_a_member_that_joined_by_snapshot(scenario, kind):
     c = scenario.cluster(1, flags={"covey": ["--compatibility-version", "3." + kind[-1]]})
     # A sole voter keeps about 1,000 stored entries. The defragmentation waits until all are stored.

@@ -1,7 +1,7 @@
 """Runs a steady mixed load on three members with I/O threads, repeatedly restarts two of them, and checks that the memory of the third
-stays flat. It takes an hour by default, so it is not part of `make test`.
+stays flat. It takes an hour by default, and 25 minutes in qualification.
 
-    .deps/venv/bin/pytest -s -m soak Tests/Integration/test_memory_soak.py [--seconds=N]
+    .deps/venv/bin/pytest -s --tier=all Tests/Integration/test_memory_soak.py [--seconds=N]
 """
 
 import random
@@ -16,7 +16,7 @@ from harness import cleanup
 from harness.checks import expect
 from harness.cluster import CHANNEL, CLIENT_PORT, until
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.qualify("memory")
 
 KEYS, SAMPLE_SECONDS = 5000, 10
 

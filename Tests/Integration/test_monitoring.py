@@ -83,7 +83,7 @@ def test_monitoring_reveals_no_data_and_works_without_a_quorum(env, directory):
     assert receiver.wait_for(level="NO-QUORUM")["host"] == "n3"
 
 
-@pytest.mark.manual
+@pytest.mark.qualify("services")
 def test_webhook_sends_each_event_once(env, directory):
     cluster = Deployment(env, directory, auth="{enabled: true}")
     operator, n1 = cluster.operator, cluster.n1
@@ -133,7 +133,7 @@ DRILLS = {
 }
 
 
-@pytest.mark.manual
+@pytest.mark.qualify("services")
 @pytest.mark.parametrize("drill", DRILLS)
 def test_failure_fires_its_alert_and_no_other_page(env, directory, drill):
     cluster = Deployment(env, directory, auth="{enabled: true}").bootstrap()

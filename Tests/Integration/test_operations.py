@@ -13,7 +13,7 @@ import pytest
 from harness.addresses import free_ports
 from harness.agents import AGENT_METRICS_PORT, Deployment, Process, server_setting, until, write_script
 
-LATER_ETCD = [pytest.param(kind, marks=pytest.mark.requires(kind)) for kind in ("etcd36", "etcd37")]
+LATER_ETCD = [pytest.param(kind, marks=pytest.mark.qualify(kind)) for kind in ("etcd36", "etcd37")]
 NO_TLS = "{clientCA: {mode: none}, peerCA: {mode: none}}"
 
 

@@ -400,7 +400,7 @@ def half_migrated(env, directory):
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("removal", ["replace", pytest.param("evict", marks=pytest.mark.manual)])
+@pytest.mark.parametrize("removal", ["replace", pytest.param("evict", marks=pytest.mark.qualify("operations"))])
 def test_member_that_is_lost_during_a_migration_is_replaced(env, directory, removal):
     cluster, (lost, _) = half_migrated(env, directory)
     operator = cluster.operator

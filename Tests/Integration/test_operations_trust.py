@@ -461,7 +461,7 @@ def test_reclaim_takes_no_hooks_and_works_with_a_dead_host(env, directory):
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("kind", ["covey", pytest.param("etcd35", marks=pytest.mark.manual)])
+@pytest.mark.parametrize("kind", ["covey", pytest.param("etcd35", marks=pytest.mark.qualify("operations"))])
 def test_data_comes_back_although_the_ca_keys_and_the_certificates_are_lost(env, directory, kind):
     cluster = Deployment(env, directory, server=server_setting(env, kind), tls="{renewal: operator}").bootstrap()
     laptop = cluster.machine("laptop")
@@ -557,7 +557,7 @@ def test_kit_from_the_middle_of_a_rotation_does_not_enroll_hosts_with_the_old_ag
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("role", ["peer", pytest.param("client", marks=pytest.mark.manual)])
+@pytest.mark.parametrize("role", ["peer", pytest.param("client", marks=pytest.mark.qualify("operations"))])
 def test_rotation_is_completed_although_the_new_key_is_lost_before_any_host_has_used_it(env, directory, role):
     cluster = Deployment(env, directory).bootstrap()
     laptop, old = laptop_with_the_first_kit(cluster), cluster.n2.credentials(role).copy(cluster.directory / "old")
@@ -571,7 +571,7 @@ def test_rotation_is_completed_although_the_new_key_is_lost_before_any_host_has_
     assert not cluster.n1.accepts(role, old, cluster.n2)
 
 
-@pytest.mark.manual
+@pytest.mark.qualify("operations")
 def test_old_kit_recovers_a_cluster_whose_peer_ca_it_lacks(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     laptop = laptop_with_the_first_kit(cluster)
@@ -602,7 +602,7 @@ def test_host_that_a_recovery_excluded_is_not_added_again_unnoticed(env, directo
     operator.wait_until_healthy(["n1", "n2", "n4"])
 
 
-@pytest.mark.manual
+@pytest.mark.qualify("operations")
 def test_former_member_loses_its_open_connections_to_etcd_when_it_is_evicted(env, directory):
     cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
     cluster.operator.covey("member", "replace", "n3", "n4", "--yes")

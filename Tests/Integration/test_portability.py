@@ -1,6 +1,6 @@
 """Runs the server on platforms that this amd64 machine can imitate: arm64 under qemu-user, and the oldest supported glibc.
 
-CONTRIBUTING.md shows how to prepare them. Emulation shows neither arm64's speed nor its weak memory ordering.
+Their shards of `make qualify` prepare them. Emulation shows neither arm64's speed nor its weak memory ordering.
 """
 
 import json
@@ -16,7 +16,7 @@ from harness.cluster import Watch, until
 from harness.environment import installed
 from harness.storage import puts, revision, run
 
-pytestmark = pytest.mark.manual
+pytestmark = pytest.mark.qualify("arm64")
 
 # Kernels for arm64 may also have pages of 16 or 64 KiB. When qemu emulates those, the binary only prints its help, for an unknown reason.
 ARM64_PAGE_BYTES = {"arm64": 4096}
@@ -77,7 +77,7 @@ def save_snapshot(env, node, path):
     return path
 
 
-@pytest.mark.parametrize("platform", [*ARM64_PAGE_BYTES, OLDEST_GLIBC])
+@pytest.mark.parametrize("platform", [*ARM64_PAGE_BYTES, pytest.param(OLDEST_GLIBC, marks=pytest.mark.qualify("oldest-glibc"))])
 def test_smoke(scenario, env, kind, platform):
     about = json.loads(covey(env, platform, "version", "-o", "json"))
     assert about["platform"] == ("linux/amd64" if platform == OLDEST_GLIBC else "linux/arm64")
@@ -106,6 +106,7 @@ def test_smoke(scenario, env, kind, platform):
     node.put("a", "3", metadata=[("token", node.call("Auth/Authenticate", name="root", password="pässword").token)])
 
 
+@pytest.mark.qualify("oldest-glibc")
 def test_oldest_glibc_is_the_one_that_runs(scenario, env, kind):
     """The loader silently takes this machine's copy of any library that its directory lacks."""
     loader = command(env, OLDEST_GLIBC)[0]

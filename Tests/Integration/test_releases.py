@@ -97,7 +97,7 @@ def record(env, directory, archive):
     shutil.rmtree(cluster.directory)
 
 
-@pytest.mark.parametrize("version", [*VERSIONS, pytest.param("current", marks=pytest.mark.manual)])
+@pytest.mark.parametrize("version", [*VERSIONS, pytest.param("current", marks=pytest.mark.qualify("operations"))])
 def test_cluster_and_backup_of_a_release_are_opened(env, directory, version):
     """`current` records the binary under test first, and leaves the archive in .build as the fixture for its release."""
     archive = (pathlib.Path(ROOT, ".build") if version == "current" else RELEASES) / (version + ".tar.xz")

@@ -7,7 +7,7 @@ import pytest
 
 from harness.agents import Deployment, server_setting, until
 
-ENGINES = ["covey", pytest.param("etcd35", marks=pytest.mark.manual)]
+ENGINES = ["covey", pytest.param("etcd35", marks=pytest.mark.qualify("operations"))]
 
 
 def deploy(env, directory, engine="covey", **settings):

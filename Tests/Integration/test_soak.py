@@ -10,7 +10,7 @@ import test_faults
 import test_mixed_cluster
 import test_partitions
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.qualify("soak")
 
 
 @pytest.mark.parametrize("test, share", [

@@ -4,11 +4,11 @@ import json
 import os
 import subprocess
 
+from controlplane import BINARIES
 from harness.checks import expect
 from harness.cluster import until
 from harness.container import Container, Image, build_image
 
-BINARIES = os.environ["KUBERNETES"]
 PKI = "/etc/kubernetes/pki"
 
 

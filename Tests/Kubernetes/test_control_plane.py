@@ -1,7 +1,6 @@
 """Runs a real Kubernetes control plane on one and on three members, and kubeadm's own checks. Start it with Tests/Kubernetes/run.
 
-OBJECTS=20000 makes the run longer. `--etcd36=BINARY` also converts a cluster of that etcd, and `--subject=etcd36` runs the tests on
-that etcd alone.
+OBJECTS=20000 makes the run longer. `--subject=etcd35` runs the tests on etcd instead.
 """
 
 import concurrent.futures
@@ -19,6 +18,8 @@ from harness.migration import convert_to
 from kubeadm import external, release, static_pod
 from restore import restored_by_agents, stacked_restored
 from users import SECRETS, Users, secret
+
+pytestmark = pytest.mark.qualify("kubernetes")
 
 OBJECTS = int(os.environ.get("OBJECTS", "1000"))
 
@@ -137,7 +138,7 @@ def test_three_members(scenario):
     print(control_plane(scenario))
 
 
-@pytest.mark.requires("etcd36")
+@pytest.mark.qualify("etcd36")
 def test_conversion_from_and_to_etcd(scenario):
     """Converts etcd 3.6 members to Covey in place, one by one, and back, while the API server runs."""
     def walk(plane):

@@ -1,11 +1,10 @@
 """Uses kubeadm to create control planes on systemd hosts, where kubelets run Covey's image, and changes them while clients create
-objects. It needs root, the prerequisites of Tests/Lab, and `make image package`.
+objects. It needs root, the prerequisites of Tests/Lab, and `make package`.
 
-    KUBERNETES=DIRECTORY .deps/venv/bin/pytest -sv Tests/Kubernetes/test_kubelets.py [--keep-lab]
+    KUBERNETES=DIRECTORY .deps/venv/bin/pytest -sv --tier=all Tests/Kubernetes/test_kubelets.py [--keep-lab]
 
 KUBERNETES contains kube-apiserver, kube-controller-manager, kube-scheduler, kubeadm, kubelet and kubectl of one release. KUBERNETES_NEXT
-contains those of a later release, and adds an upgrade. KUBERNETES_ETCD contains etcd, etcdctl and etcdutl of the release that kubeadm uses;
-the migration and the adoption need it. COVEY_BUILD replaces .build as the directory with the image, the package and the binary.
+contains those of a later release, and adds an upgrade. The etcd image is made from --etcd35.
 """
 
 import base64
@@ -24,12 +23,9 @@ from controlplane import API
 from harness import ROOT
 from harness.checks import expect
 from harness.cluster import until
-from harness.lab import booted
+from harness.lab import booted, debian_package
 from systemdlab import requirements
 from users import Users
-
-BUILD = os.path.abspath(os.environ.get("COVEY_BUILD", os.path.join(ROOT, ".build")))
-needs_etcd = pytest.mark.skipif("KUBERNETES_ETCD" not in os.environ, reason="needs KUBERNETES_ETCD=DIRECTORY")
 
 MANIFEST, ADMIN, TOKEN = "/etc/kubernetes/manifests/etcd.yaml", "/etc/kubernetes/admin.conf", "abcdef.0123456789abcdef"
 ETCD_PKI = "/etc/kubernetes/pki/etcd"
@@ -198,6 +194,7 @@ class ControlPlane:
         return "image: %s\n" % container["image"] in text and all("- %s\n" % word in text for word in container["command"])
 
 
+@pytest.mark.qualify("kubelets-upgrade")
 def test_kubeadm_manages_covey_members(plane, images):
     """With Covey from the beginning: init, join, a reboot, an upgrade, a reset and another join."""
     plane.create(images.image_for_kubeadm)
@@ -237,7 +234,7 @@ def upgrade(plane, images):
         expect("image: " + images.image in host.text("cat", MANIFEST), "the upgrade replaced the etcd image of %s" % host.name)
 
 
-@needs_etcd
+@pytest.mark.qualify("kubelets-migration")
 def test_migration_from_etcd_and_back(plane, images):
     """Migrates a control plane from etcd to Covey node by node, and back."""
     plane.create("")
@@ -263,11 +260,10 @@ def test_migration_from_etcd_and_back(plane, images):
 class Operator:
     """Runs operator commands in the hosts' network."""
 
-    def __init__(self, plane, lab, build):
-        self.plane, self.directory, self.binary = plane, plane.directory, os.path.join(build, "release/covey")
-        package = os.path.join(build, "package")
+    def __init__(self, plane, lab, options):
+        self.plane, self.directory, self.binary = plane, plane.directory, os.path.abspath(options.covey)
         for host in plane.hosts:
-            host.put(os.path.join(package, max(name for name in os.listdir(package) if name.endswith(".deb"))), "/var/tmp/covey.deb")
+            host.put(debian_package(options), "/var/tmp/covey.deb")
             host.run(["dpkg", "--install", "/var/tmp/covey.deb"])
         for name in ("ca.crt", "healthcheck-client.crt", "healthcheck-client.key"):
             plane.first.get(ETCD_PKI + "/" + name, os.path.join(self.directory, name))
@@ -291,11 +287,11 @@ class Operator:
         return output and self.execute("status")
 
 
-@needs_etcd
-def test_adoption_of_static_pods(plane, lab):
+@pytest.mark.qualify("kubelets-adoption")
+def test_adoption_of_static_pods(plane, lab, options):
     """Adopts members that kubelets run. Covey monitors and backs them up, but only the kubelets stop and start them."""
     plane.create("")
-    operator = Operator(plane, lab, BUILD)
+    operator = Operator(plane, lab, options)
 
     def processes():
         return {host.name: host.text("pidof", "etcd") for host in plane.hosts}
@@ -327,13 +323,13 @@ def test_adoption_of_static_pods(plane, lab):
 
 
 class Images:
-    """The container images and binaries that the hosts need. The Kubernetes images are packed into `directory`."""
+    """The container images and binaries that the hosts need. The images are packed into `directory`."""
 
-    def __init__(self, directory):
-        self.binaries, self.next, self.etcd = map(os.environ.get, ("KUBERNETES", "KUBERNETES_NEXT", "KUBERNETES_ETCD"))
-        self.directory, self.image_directory = directory, os.path.join(BUILD, "image")
+    def __init__(self, directory, env):
+        self.binaries, self.next, self.etcd = os.environ["KUBERNETES"], os.environ.get("KUBERNETES_NEXT"), env.etcd35
+        self.directory, self.image_directory = directory, os.path.join(directory, "image")
+        subprocess.run([ROOT + "/Units/image/build", env.covey, self.image_directory], check=True)
         archives = [name for name in os.listdir(self.image_directory) if name.endswith(".oci.tar")]
-        expect(len(archives) == 1, "expected exactly one image in %s: make image" % self.image_directory)
         with open(os.path.join(self.image_directory, "oci/index.json")) as file:
             names = [one["annotations"]["io.containerd.image.name"] for one in json.load(file)["manifests"]]
         self.image = next(name for name in names if "-covey" in name)
@@ -349,13 +345,13 @@ class Images:
 
 
 @pytest.fixture(scope="module")
-def images():
+def images(env):
     if "KUBERNETES" not in os.environ:
         pytest.skip("needs KUBERNETES=DIRECTORY")
     if reason := requirements.reason_to_skip():
         pytest.skip("cannot boot systemd hosts: " + reason)
     with tempfile.TemporaryDirectory(dir="/dev/shm", prefix="covey-kubelets-") as directory:
-        yield Images(directory)
+        yield Images(directory, env)
 
 
 @pytest.fixture

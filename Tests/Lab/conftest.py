@@ -10,11 +10,10 @@ import pytest
 
 from drills import invariants
 from drills.shell import OperatorShell
-from drills.suites import PREVIOUS, SUITES, TRANSCRIPTS
+from drills.suites import PREVIOUS, SUITES
 from drills.testbed import Testbed
-from harness import ROOT
 from harness.environment import installed as require_executable
-from harness.lab import booted
+from harness.lab import booted, debian_package
 from systemdlab import requirements
 from systemdlab.lab import Lab
 
@@ -28,7 +27,7 @@ FILE_ORDER = """
 TESTBED = pytest.StashKey[Testbed]()
 
 
-# Selection and order
+# Order
 
 
 def suite_of(item):
@@ -40,21 +39,15 @@ def pytest_itemcollected(item):
     item.add_marker("drill")
     if suite_of(item) is None or item.path.stem.removeprefix("test_") not in FILE_ORDER:
         raise pytest.UsageError(f"{item.nodeid} needs a runs_on() marker, and its file must be in FILE_ORDER in {__file__}")
-    if suite_of(item) is not TRANSCRIPTS and not item.get_closest_marker("long"):
-        item.add_marker("default")
 
 
 @pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(config, items):
-    """Groups the drills by suite, and deselects those whose option is not given."""
+def pytest_collection_modifyitems(items):
+    """Groups the drills by suite."""
     def position(item):
         suite = suite_of(item)
         return (SUITES.index(suite), FILE_ORDER.index(item.path.stem.removeprefix("test_")), item.location[1]) if suite else ()
 
-    for suite, option in ((TRANSCRIPTS, config.option.transcripts), (PREVIOUS, config.option.previous_release)):
-        if not option:
-            config.hook.pytest_deselected(items=[item for item in items if suite_of(item) is suite])
-            items[:] = [item for item in items if suite_of(item) is not suite]
     items.sort(key=position)
 
 
@@ -66,10 +59,7 @@ def package(options):
     """The Debian package under test. Skips the drill if this machine cannot run a lab."""
     if reason := requirements.reason_to_skip():
         pytest.skip("cannot boot systemd hosts: " + reason)
-    path = options.package or max(Path(ROOT, ".build/package").glob("covey_*.deb"), default=None)
-    if not path or not os.path.exists(path) or not os.access(options.covey, os.X_OK):
-        pytest.fail("the package or the binary is missing; run `make package`, or pass --package=FILE --covey=BINARY", pytrace=False)
-    return Path(path).resolve()
+    return debian_package(options)
 
 
 @pytest.fixture(scope="session")
@@ -85,7 +75,7 @@ def shared_testbed(options, package):
         stack.close()
         first_package, binaries = package, [os.path.abspath(options.covey)]
         if suite is PREVIOUS:
-            previous = Path(options.previous_release).resolve()
+            previous = Path(options.previous_release or pytest.skip("needs --previous-release=DIRECTORY")).resolve()
             first_package, binaries = max(previous.glob("covey_*.deb")), [previous / "covey"]
         if suite.etcd:
             etcd = options.etcd34 if suite.etcd == "etcd34" else os.path.join(options.etcd35, "etcd")

@@ -14,7 +14,7 @@ from drills.suites import ADOPTED, runs_on, under_load
 from harness.checks import expect
 from systemdlab.processes import until
 
-pytestmark = runs_on(ADOPTED)
+pytestmark = [runs_on(ADOPTED), pytest.mark.thorough]
 
 FAKE_UNIT = "drill-fake-etcd.service"
 

@@ -3,13 +3,15 @@
 import json
 import time
 
+import pytest
+
 from drills.backups import enable_backups
 from drills.suites import ETCD34, FLEET, runs_on, under_load
 from drills.targets import DIRECTORY
 from harness.checks import expect
 from systemdlab.processes import until
 
-pytestmark = [runs_on(FLEET, ETCD34, long=[ETCD34]), under_load]
+pytestmark = [runs_on(FLEET, ETCD34), under_load, pytest.mark.qualify("drills-recovery")]
 
 
 def backup_command(host, *args, check=True):

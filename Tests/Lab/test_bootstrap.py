@@ -12,12 +12,12 @@ from harness.checks import expect
 from systemdlab.processes import LabError, run, until
 
 
-@runs_on(FLEET, *UPSTREAM, brief=FLEET)
+@runs_on(FLEET, *UPSTREAM)
 def test_the_package_is_installed_on_all_hosts(testbed):
     testbed.cluster.install()
 
 
-@runs_on(FLEET, *UPSTREAM, brief=FLEET)
+@runs_on(FLEET, *UPSTREAM)
 @pytest.mark.usefixtures("installed")
 def test_agents_are_enrolled(testbed):
     """Enrolls all hosts except h5, which joins with a token."""
@@ -30,7 +30,6 @@ def test_agents_are_enrolled(testbed):
 
 
 @runs_on(FLEET)
-@pytest.mark.brief
 @pytest.mark.usefixtures("installed")
 def test_a_host_joins_with_a_token(testbed):
     fleet, host = testbed.cluster, testbed.cluster.host("h5")
@@ -62,7 +61,6 @@ def test_a_host_joins_with_a_token(testbed):
 
 
 @runs_on(FLEET)
-@pytest.mark.brief
 @pytest.mark.usefixtures("enrolled")
 def test_an_unsafe_bootstrap_is_refused(testbed):
     """Drills 3 and 13: an inventory with a duplicate address, and a host with unknown member data."""
@@ -90,6 +88,7 @@ def test_an_unsafe_bootstrap_is_refused(testbed):
 
 @runs_on(FLEET)
 @pytest.mark.usefixtures("enrolled")
+@pytest.mark.qualify("drills-membership")
 def test_a_bootstrap_that_lost_a_host_is_aborted(testbed):
     """Drill 2: h3 loses power before its member starts. The bootstrap is rolled back, also on h3 once it returns, and the next attempt
     creates a different cluster."""
@@ -135,6 +134,7 @@ def try_ordinary_client(testbed, host):
 
 @runs_on(FLEET)
 @pytest.mark.usefixtures("enrolled")
+@pytest.mark.thorough
 def test_a_bootstrap_is_resumed_after_an_agent_was_killed(testbed):
     """Drill 1: an agent is killed while the membership is pending. Resuming yields one cluster, with the original token."""
     fleet, victim = testbed.cluster, testbed.cluster.host("h2")
@@ -165,7 +165,7 @@ def test_a_bootstrap_is_resumed_after_an_agent_was_killed(testbed):
     print("the cluster was then decommissioned, and its data quarantined")
 
 
-@runs_on(FLEET, *UPSTREAM, brief=FLEET)
+@runs_on(FLEET, *UPSTREAM)
 def test_one_apply_creates_a_cluster(testbed):
     fleet = testbed.cluster
     output = fleet.bootstrap()

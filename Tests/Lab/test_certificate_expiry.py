@@ -28,7 +28,6 @@ def repaired_hosts(output):
     return sorted(re.findall(r"\[ok \] \d/\d (?:renew|repair) (h\d)", output))
 
 
-@pytest.mark.brief
 def test_expired_certificates_of_one_member_are_repaired(testbed):
     """Drill 31, first part."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -52,6 +51,7 @@ def test_expired_certificates_of_one_member_are_repaired(testbed):
     print(f"repaired in {took:.1f} s; {longest_gap_summary(testbed, started_at)}")
 
 
+@pytest.mark.qualify("drills-recovery")
 def test_expired_certificates_of_all_members_are_repaired(testbed):
     """Drill 31, second part: there is no quorum and no valid member certificate, but the agents are reachable."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -70,7 +70,7 @@ def test_expired_certificates_of_all_members_are_repaired(testbed):
     print(f"three repaired in {took:.1f} s, healthy {healthy:.1f} s later; {longest_gap_summary(testbed, started_at)}")
 
 
-@pytest.mark.long
+@pytest.mark.qualify("drills-recovery")
 def test_a_missing_certificate_is_replaced_by_apply(testbed):
     fleet = testbed.cluster
     host = fleet.followers()[0]
@@ -109,12 +109,13 @@ def renew_automatically(testbed, *hosts):
     return took
 
 
+@pytest.mark.qualify("drills-recovery")
 def test_certificates_renew_automatically(testbed):
     took = renew_automatically(testbed, testbed.cluster.followers()[0])
     print(f"after {took[0]:.1f} s, without a restart")
 
 
-@pytest.mark.long
+@pytest.mark.qualify("drills-recovery")
 def test_certificates_renew_automatically_on_all_hosts(testbed):
     """Each host renews on its own, so all may do it at once."""
     took = renew_automatically(testbed, *testbed.cluster.hosts)

@@ -12,7 +12,7 @@ from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
 from systemdlab.processes import LabError, until
 
-pytestmark = [runs_on(FLEET), under_load]
+pytestmark = [runs_on(FLEET), under_load, pytest.mark.qualify("drills-membership")]
 
 # The agent steps of a replacement: on the spare, on a host that keeps its member, and on the leader. The steps for intermediate CAs are
 # not first, because only a spare that has just lost its member is certain to need new ones.
@@ -66,13 +66,11 @@ def test_an_agent_is_killed_at_some_steps_of_a_replacement(testbed):
     print(replace_with_kills_at(testbed, SAMPLE_KILL_POINTS))
 
 
-@pytest.mark.long
 def test_an_agent_is_killed_at_every_step_of_a_replacement(testbed):
     """Drill 6."""
     print(replace_with_kills_at(testbed, ALL_KILL_POINTS))
 
 
-@pytest.mark.long
 def test_the_quorum_is_lost_in_the_middle_of_a_replacement(testbed):
     """Drill 8: the operation stops, names the member that restores the quorum, and can be resumed once that member is back."""
     fleet, started_at = testbed.cluster, time.monotonic()

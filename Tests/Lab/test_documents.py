@@ -22,7 +22,7 @@ def expect_kv2_replaced(fleet):
     assert h2.property(UNIT, "ActiveState") == "inactive"
 
 
-@runs_on(README, brief=README)
+@runs_on(README)
 def test_the_main_uses_in_the_readme(testbed, shell):
     fleet, readme = testbed.cluster, sections(shell.read("README.md"))
     started_at = time.monotonic()

@@ -6,6 +6,8 @@ import subprocess
 import time
 from types import SimpleNamespace
 
+import pytest
+
 from drills import invariants
 from drills.cluster import CONFIG, NAME, UNIT
 from drills.damage import HOST_PROBLEM, crash_repeatedly
@@ -18,6 +20,7 @@ from systemdlab.processes import until
 pytestmark = [runs_on(FLEET), under_load]
 
 
+@pytest.mark.thorough
 def test_manual_changes_are_reported_and_repaired(testbed):
     """An edited file and a masked unit are repaired. Only the stopped member is restarted."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -47,6 +50,7 @@ def test_manual_changes_are_reported_and_repaired(testbed):
     print(longest_gap_summary(testbed, started_at))
 
 
+@pytest.mark.qualify("drills-hosts")
 def test_an_operator_without_the_ca_cannot_take_over_hosts(testbed):
     """A colleague has only the inventory. The hosts must keep their CA, and the members their certificates."""
     fleet = testbed.cluster
@@ -66,6 +70,7 @@ def test_an_operator_without_the_ca_cannot_take_over_hosts(testbed):
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op")
 
 
+@pytest.mark.qualify("drills-hosts")
 def test_status_is_unknown_when_no_host_is_reachable(testbed):
     """Five unreachable hosts cost a single timeout, and none is reported as lost."""
     fleet, operator = testbed.cluster, SimpleNamespace(address="10.73.0.1")
@@ -84,6 +89,7 @@ def test_status_is_unknown_when_no_host_is_reachable(testbed):
     print(f"reported after {took:.1f} s")
 
 
+@pytest.mark.qualify("drills-hosts")
 def test_members_without_agents_are_not_reported_healthy(testbed):
     """The members serve, but their disks and files are not monitored."""
     fleet = testbed.cluster
@@ -100,6 +106,7 @@ def test_members_without_agents_are_not_reported_healthy(testbed):
     wait_until_resolved(fleet)
 
 
+@pytest.mark.qualify("drills-hosts")
 def test_all_commands_follow_the_same_conventions(testbed):
     """Help, JSON output, usage errors and exit codes are consistent across commands."""
     fleet = testbed.cluster
@@ -124,6 +131,7 @@ def test_all_commands_follow_the_same_conventions(testbed):
         fleet.inventory.write_text(original)
 
 
+@pytest.mark.qualify("drills-hosts")
 def test_missing_data_of_a_running_member_is_reported(testbed):
     """The member notices nothing, because its files are still open. Its agent detects the loss, and the other agents at their next poll."""
     fleet = testbed.cluster
@@ -147,6 +155,7 @@ def test_missing_data_of_a_running_member_is_reported(testbed):
     print(f"shown by systemctl after {took:.1f} s")
 
 
+@pytest.mark.qualify("drills-hosts")
 def test_a_full_disk_and_a_crash_loop_are_reported(testbed):
     """Only the agent can report these: a member runs for a while on a full disk, and a crashing one reports nothing between starts."""
     fleet = testbed.cluster

@@ -17,7 +17,7 @@ from harness.checks import expect
 from harness.clock import clock_library
 from systemdlab.processes import until
 
-pytestmark = [runs_on(FLEET), under_load]
+pytestmark = [runs_on(FLEET), under_load, pytest.mark.qualify("drills-hosts")]
 
 
 @contextlib.contextmanager
@@ -62,7 +62,6 @@ def test_clock_skew_is_reported(testbed):
     print(f"{found[0]}; {longest_gap_summary(testbed, started_at)}")
 
 
-@pytest.mark.long
 def test_a_clock_that_is_weeks_ahead_causes_no_renewal(testbed):
     """By the host's own clock, its certificates are due for renewal, and so would every new one be."""
     fleet = testbed.cluster
@@ -79,7 +78,6 @@ def test_a_clock_that_is_weeks_ahead_causes_no_renewal(testbed):
     fleet.wait_status_healthy()
 
 
-@pytest.mark.long
 def test_a_member_moves_to_a_new_address(testbed):
     """The host loses its address and gets another one, and later the first one again. Its member keeps its ID and its data."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -164,7 +162,6 @@ def wait_for_fresh_poll(fleet, hosts):
                 f"the agent of {host.name} does not poll the cluster", pause=0.5)
 
 
-@pytest.mark.long
 def test_a_change_waits_after_an_unplanned_election(testbed):
     """The QUORUM safety check with a 30 s quiet time: a change waits after the leader was killed, but not after a planned transfer."""
     fleet, started_at = testbed.cluster, time.monotonic()

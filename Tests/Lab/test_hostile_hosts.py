@@ -12,7 +12,7 @@ from drills.gaps import longest_gap_summary
 from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
 
-pytestmark = [runs_on(FLEET), under_load, pytest.mark.long]
+pytestmark = [runs_on(FLEET), under_load, pytest.mark.qualify("drills-recovery")]
 
 # Root's directories, each with a file `secret`. The agent's sandbox may write to both, and the first is on the member's disk.
 TARGETS = ("/var/lib/covey/drill-target", "/etc/systemd/system/drill-target")

@@ -109,7 +109,6 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
 
 
 @runs_on(TUTORIAL)
-@pytest.mark.long
 def test_two_clusters_share_their_hosts(testbed, shell):
     hosts, directory = testbed.cluster.all_hosts[:3], testbed.cluster.directory
     addresses = " ".join(host.address for host in hosts)

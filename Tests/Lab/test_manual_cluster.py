@@ -11,7 +11,7 @@ from drills.suites import MANUAL, runs_on, under_load
 from harness.checks import expect
 from systemdlab.processes import LabError, run, until
 
-pytestmark = [runs_on(MANUAL), pytest.mark.brief]
+pytestmark = [runs_on(MANUAL), pytest.mark.thorough]
 
 
 def restarts(host):

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from drills import invariants
 from drills.cluster import AGENT_STATE, DATA, UNIT
 from drills.damage import FOREIGN_DATA, DATA_LOST, restore_own_data, start_on_foreign_data, restart_on_old_data
@@ -18,6 +20,7 @@ def expect_settled(testbed):
     expect("Nothing to do" in testbed.cluster.operate("apply"), "apply is not a no-op")
 
 
+@pytest.mark.qualify("drills-hosts")
 def test_a_member_does_not_start_on_the_data_of_another(testbed):
     """The member refuses to start, and systemd does not keep restarting it."""
     fleet, started_at = testbed.cluster, time.time()
@@ -34,6 +37,7 @@ def test_a_member_does_not_start_on_the_data_of_another(testbed):
     print(output[0]["COVEY_ERROR"].split(". ")[0])
 
 
+@pytest.mark.thorough
 def test_an_old_copy_of_the_data_does_not_vote(testbed):
     fleet, started_at = testbed.cluster, time.time()
     old = fleet.followers()[0]
@@ -44,6 +48,7 @@ def test_an_old_copy_of_the_data_does_not_vote(testbed):
     print(f"longest write gap {testbed.writer.longest_gap(since, time.monotonic()):.2f} s")
 
 
+@pytest.mark.qualify("drills-hosts")
 def test_records_of_an_agent_are_deleted(testbed):
     """The records are recreated. The member is not restarted, and doctor does not advise moving its data."""
     fleet = testbed.cluster
@@ -61,6 +66,7 @@ def test_records_of_an_agent_are_deleted(testbed):
     expect(host.property(UNIT, "MainPID") == process, f"{host.name}: the member was restarted")
 
 
+@pytest.mark.qualify("drills-hosts")
 def test_a_host_is_reinstalled(testbed):
     """A host is reinstalled with the same name and address and an empty disk. `apply` rebuilds its member, after confirmation. The
     host's audit log starts over."""
@@ -82,6 +88,7 @@ def test_a_host_is_reinstalled(testbed):
     print(f"{took:.1f} s")
 
 
+@pytest.mark.qualify("drills-hosts")
 def test_no_member_is_removed_while_a_remaining_one_is_partitioned(testbed):
     """A remaining member is reachable by the operator but not by its peers. Only the members' own peer connectivity reveals this."""
     fleet, new = testbed.cluster, testbed.cluster.spare

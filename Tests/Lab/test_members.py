@@ -23,6 +23,7 @@ def expect_quarantined(fleet, host):
 
 
 @runs_on(FLEET)
+@pytest.mark.qualify("drills-membership")
 def test_host_names_and_order_do_not_change_the_membership(testbed):
     """Drill 15: reordering or renaming hosts is not a membership change; only addresses matter."""
     fleet = testbed.cluster
@@ -53,6 +54,7 @@ def expect_transfer_before_removal(remaining, member_id, since):
 
 
 @runs_on(FLEET)
+@pytest.mark.qualify("drills-membership")
 def test_all_members_are_replaced_one_by_one(testbed):
     """Replaces each member with the current spare. A leader first transfers leadership to a remaining member (drill 17)."""
     fleet = testbed.cluster
@@ -88,6 +90,7 @@ def test_a_live_member_is_replaced(testbed):
 
 
 @runs_on(FLEET, *UPSTREAM)
+@pytest.mark.qualify("drills-membership")
 def test_all_members_restart_one_by_one(testbed):
     fleet = testbed.cluster
     leader = fleet.leader()
@@ -103,6 +106,7 @@ def test_all_members_restart_one_by_one(testbed):
 
 
 @runs_on(FLEET)
+@pytest.mark.qualify("drills-membership")
 def test_a_broken_member_is_restarted_first(testbed):
     """Drill 18: no second member is stopped while one is down."""
     fleet = testbed.cluster
@@ -120,7 +124,7 @@ def test_a_broken_member_is_restarted_first(testbed):
     print(longest_gap_summary(testbed, started_at))
 
 
-@runs_on(FLEET, *UPSTREAM, brief=FLEET, long=UPSTREAM)
+@runs_on(FLEET, *UPSTREAM)
 def test_a_dead_member_is_replaced(testbed):
     """Drill 5: a host loses power and drops all packets. When it returns, it is no longer a member."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -137,7 +141,7 @@ def test_a_dead_member_is_replaced(testbed):
     print(f"{took:.1f} s, {gap}; the host that came back is not a member")
 
 
-@runs_on(FLEET, *UPSTREAM, brief=FLEET)
+@runs_on(FLEET, *UPSTREAM)
 def test_all_member_hosts_reboot_at_once(testbed):
     """Drill 4. Without their agents, the hosts do not wait for each other."""
     fleet = testbed.cluster
@@ -194,13 +198,14 @@ def raft_term(fleet):
 
 
 @runs_on(FLEET)
+@pytest.mark.qualify("drills-membership")
 def test_the_cluster_scales_up_and_down(testbed):
     started_at = time.monotonic()
     print(f"{scale(testbed, 5, 3, 1, 3)}; {longest_gap_summary(testbed, started_at)}")
 
 
 @runs_on(FLEET)
-@pytest.mark.long
+@pytest.mark.qualify("drills-membership")
 def test_the_cluster_scales_up_and_down_five_times(testbed):
     started_at = time.monotonic()
     scale(testbed, 1)

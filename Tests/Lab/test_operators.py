@@ -68,12 +68,14 @@ def interrupt_replacements(testbed, points, seed):
     return f"seed {seed}: {', '.join(outcomes)}; {longest_gap_summary(testbed, started_at)}"
 
 
+@pytest.mark.thorough
 def test_an_operator_presses_ctrl_c(testbed, options):
     """Interrupts at a random point, and prints the seed."""
     seed = options.seed
     print(interrupt_replacements(testbed, [random.Random(seed).choice(list(INTERRUPTION_POINTS))], seed))
 
 
+@pytest.mark.qualify("drills-membership")
 def test_a_change_resumes_with_its_original_inventory(testbed):
     """The inventory may be edited or outdated when an operation is resumed. Here it lacks the new host."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -95,13 +97,14 @@ def test_a_change_resumes_with_its_original_inventory(testbed):
     print(longest_gap_summary(testbed, started_at))
 
 
-@pytest.mark.long
+@pytest.mark.qualify("drills-membership")
 def test_a_change_is_interrupted_at_every_point(testbed, options):
     """Interrupts at every point, in random order."""
     seed = options.seed
     print(interrupt_replacements(testbed, random.Random(seed).sample(list(INTERRUPTION_POINTS), len(INTERRUPTION_POINTS)), seed))
 
 
+@pytest.mark.thorough
 def test_two_operators_at_once(testbed):
     """Two replacements compete for the spare. One succeeds, the other is notified who holds the lock, and only one change happens."""
     fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()
@@ -124,7 +127,7 @@ def test_two_operators_at_once(testbed):
     print(f"exit codes {sorted(codes.values())}; {longest_gap_summary(testbed, started_at)}")
 
 
-@pytest.mark.long
+@pytest.mark.qualify("drills-membership")
 def test_changes_are_refused_while_a_member_is_down(testbed):
     """The refusal names the member that is down, and nothing is changed."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -143,7 +146,7 @@ def test_changes_are_refused_while_a_member_is_down(testbed):
     print(longest_gap_summary(testbed, started_at))
 
 
-@pytest.mark.long
+@pytest.mark.qualify("drills-membership")
 def test_a_setting_is_changed(testbed):
     """`apply` restarts the affected members one by one, the leader last. An agent is killed between writing the unit file and the
     daemon-reload; its member must still start with the new settings."""
@@ -179,6 +182,7 @@ def test_a_setting_is_changed(testbed):
     print(f"{outcome}; {longest_gap_summary(testbed, started_at)}")
 
 
+@pytest.mark.qualify("drills-membership")
 def test_the_package_is_removed_and_reinstalled(testbed):
     """Removing the package from one host puts the cluster at risk. Reinstalling it is enough to recover."""
     fleet, started_at = testbed.cluster, time.monotonic()

@@ -16,7 +16,7 @@ from drills.suites import FLEET, UPSTREAM, runs_on
 from harness.checks import expect
 from systemdlab.processes import until
 
-pytestmark = runs_on(FLEET, *UPSTREAM, long=UPSTREAM)
+pytestmark = [runs_on(FLEET, *UPSTREAM), pytest.mark.qualify("drills-recovery")]
 CLUSTER_REPLACED = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
 
 
@@ -104,7 +104,6 @@ def test_the_cluster_is_restored_from_a_snapshot(testbed):
     print(f"serves again after {took:.1f} s")
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("cluster")
 def test_a_backup_has_more_than_the_survivor(testbed):
     """The survivor was stopped before the last writes, and the other members lose their data."""

@@ -18,7 +18,7 @@ from harness.checks import expect
 from harness.environment import installed
 from systemdlab.processes import run, until
 
-pytestmark = [under_load, pytest.mark.long]
+pytestmark = [under_load, pytest.mark.qualify("drills-recovery")]
 
 
 def pids(fleet):

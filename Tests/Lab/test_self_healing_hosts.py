@@ -22,6 +22,7 @@ def set_policy(fleet, *settings):
     fleet.operate("apply", "--yes")
 
 
+@pytest.mark.thorough
 def test_hosts_that_reboot_at_once_take_turns(testbed):
     fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()
     for host in fleet.hosts:
@@ -33,7 +34,7 @@ def test_hosts_that_reboot_at_once_take_turns(testbed):
     print(longest_gap_summary(testbed, started_at))
 
 
-@pytest.mark.long
+@pytest.mark.qualify("drills-hosts")
 def test_a_reboot_waits_for_a_drained_host(testbed):
     fleet = testbed.cluster
     drained, waiting = fleet.leader(), fleet.followers()[0]
@@ -56,7 +57,7 @@ def test_a_reboot_waits_for_a_drained_host(testbed):
     expect(start_time(init_pid) is None, f"{leader.name} has not rebooted")
 
 
-@pytest.mark.long
+@pytest.mark.qualify("drills-hosts")
 def test_a_short_partition_changes_nothing_and_a_dead_host_is_replaced(testbed):
     fleet = testbed.cluster
     set_policy(fleet, "policy: {quietTime: 2s, autoReplace: on, replaceAfter: 40s}")
@@ -85,7 +86,7 @@ def test_a_short_partition_changes_nothing_and_a_dead_host_is_replaced(testbed):
     set_policy(fleet)
 
 
-@pytest.mark.long
+@pytest.mark.qualify("drills-hosts")
 def test_a_store_that_is_full_of_history_recovers(testbed):
     fleet, storage = testbed.cluster, testbed.cluster.storage
 

@@ -15,7 +15,7 @@ from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
 from systemdlab.processes import until
 
-pytestmark = [runs_on(FLEET), under_load]
+pytestmark = [runs_on(FLEET), under_load, pytest.mark.qualify("drills-hosts")]
 
 MEGABYTE = 1 << 20
 SLOW_DISK = "1f864de6b6274e5f9f1701904ddad520"
@@ -28,7 +28,6 @@ def test_the_learner_is_cut_off_while_it_is_promoted(testbed):
     print(replace_with_fault_at_promotion(testbed, lambda old, new: new.partition(fleet.hosts), lambda new: new.heal(), 4))
 
 
-@pytest.mark.long
 def test_responses_to_the_operator_are_lost_while_a_learner_is_promoted(testbed):
     """Drill 9, one-way partition: requests arrive at the agents, but their responses are lost."""
     fleet, lines = testbed.cluster, []
@@ -70,7 +69,6 @@ def replace_with_fault_at_promotion(testbed, fault, heal, seconds):
     return f"fault injected {when} the promotion, {outcome}; {longest_gap_summary(testbed, started_at)}"
 
 
-@pytest.mark.long
 def test_a_slow_learner_is_not_promoted(testbed):
     """Drill 10: at 1 MiB/s the learner cannot catch up within the timeout, so the addition is rolled back."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -152,7 +150,6 @@ def full_state_disk(host):
         systemctl start {AGENT}"""])
 
 
-@pytest.mark.long
 def test_a_full_state_disk_does_not_block_the_replacement_of_its_host(testbed):
     """The host cannot store the cluster record. Its replacement is started, aborted, and then carried out."""
     fleet, started_at = testbed.cluster, time.monotonic()
@@ -232,7 +229,6 @@ def reported_fsync_latency(host, slow):
     return int(shown[1]) if shown else -1
 
 
-@pytest.mark.long
 def test_leadership_moves_away_from_a_slow_disk(testbed):
     """Drill 27, automatic: the agent transfers leadership by policy, and the journal records why."""
     fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()

@@ -2,10 +2,12 @@
 
 import re
 
+import pytest
+
 from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
 
-pytestmark = [runs_on(FLEET), under_load]
+pytestmark = [runs_on(FLEET), under_load, pytest.mark.qualify("drills-recovery")]
 
 
 def test_an_outdated_inventory_is_refused(testbed):

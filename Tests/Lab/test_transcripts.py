@@ -1,4 +1,4 @@
-"""Records what an operator sees during a bootstrap, a replacement and a failure. Selected only with --transcripts=DIRECTORY."""
+"""Records what an operator sees during a bootstrap, a replacement and a failure."""
 
 import pytest
 

@@ -1,12 +1,7 @@
 #!/usr/bin/env bash
-# Builds the server with each sanitizer and runs a cluster of it:  Tests/Sanitizers/run.sh [--build-only] [thread] [address]
+# Builds the server with each sanitizer and runs a cluster of it:  Tests/Sanitizers/run.sh [thread] [address]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-build_only=false
-if [ "${1:-}" = --build-only ]; then
-    build_only=true
-    shift
-fi
 [ $# -gt 0 ] || set -- thread address
 tests=()
 for kind in "$@"; do
@@ -18,4 +13,4 @@ for kind in "$@"; do
         -debug-info-format "${DEBUG_INFO:-none}" "${flags[@]}"
     tests+=("Tests/Sanitizers/test_sanitized_cluster.py::test_no_reports[$kind]")
 done
-"$build_only" || exec .deps/venv/bin/pytest -v --durations=2 "${tests[@]}"
+exec .deps/venv/bin/pytest -v --tier=sanitized-cluster --durations=2 "${tests[@]}"

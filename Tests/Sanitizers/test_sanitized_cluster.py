@@ -23,6 +23,8 @@ from harness.cluster import Watch, until
 from harness.environment import Environment
 from harness.server import compile_protos
 
+pytestmark = pytest.mark.qualify("sanitized-cluster")
+
 # The variable with each sanitizer's options, and a function that only instrumented code calls.
 SANITIZERS = {"thread": ("TSAN_OPTIONS", "__tsan_func_entry"), "address": ("ASAN_OPTIONS", "__asan_report_load8")}
 FLAGS = [

@@ -17,8 +17,8 @@ class Suite:
     cluster_class: type = Fleet
     # The pytest option that locates the members' etcd binary, if they run etcd.
     etcd: str | None = None
-    # All drills of the suite belong to the long set.
-    is_long: bool = False
+    # The shard of `make qualify` that runs the whole suite, whatever the markers of its drills are.
+    shard: str | None = None
     # Keyword arguments for `Lab`.
     lab: dict = field(default_factory=dict)
 
@@ -29,37 +29,35 @@ MANUAL = Suite("manual", 3, Cluster)
 FLEET = Suite("fleet", 5, Authenticated)
 # Agent-managed members that run upstream etcd, with authentication enabled by a client. Recoveries and migrations keep several copies of
 # the data, which need larger disks.
-ETCD34 = Suite("etcd-3.4", 4, Upstream, etcd="etcd34", lab=dict(data_megabytes=1024))
-ETCD35 = Suite("etcd-3.5", 4, Upstream, etcd="etcd35", is_long=True, lab=ETCD34.lab)
+ETCD34 = Suite("etcd-3.4", 4, Upstream, etcd="etcd34", shard="drills-etcd", lab=dict(data_megabytes=1024))
+ETCD35 = Suite("etcd-3.5", 4, Upstream, etcd="etcd35", shard="drills-etcd", lab=ETCD34.lab)
 UPSTREAM = (ETCD34, ETCD35)
 # Clusters that the commands in a document create. The disks are sparse files, large enough for the default quota.
 README = Suite("readme", 4, lab=dict(data_megabytes=16384))
-TUTORIAL = Suite("tutorial", 4, lab=README.lab)
+TUTORIAL = Suite("tutorial", 4, shard="drills-installation", lab=README.lab)
 # Hosts that Ansible manages, which needs Python on them.
-ANSIBLE = Suite("ansible", 3, is_long=True, lab=dict(README.lab, packages=("python3",)))
+ANSIBLE = Suite("ansible", 3, shard="drills-installation", lab=dict(README.lab, packages=("python3",)))
 # An existing etcd cluster that agents adopt.
-ADOPTED = Suite("adopted", 4, Adopted, etcd="etcd35", is_long=True)
+ADOPTED = Suite("adopted", 4, Adopted, etcd="etcd35")
 # The data and the log are on disks of their own.
-DISKS = Suite("disks", 4, is_long=True)
+DISKS = Suite("disks", 4, shard="drills-installation")
 # Everything but a backup is lost. Each drill creates its own cluster.
-TOTAL_LOSS = Suite("total-loss", 3, Authenticated, is_long=True, lab=dict(data_megabytes=1024, packages=("libcurl4",)))
+TOTAL_LOSS = Suite("total-loss", 3, Authenticated, shard="drills-recovery", lab=dict(data_megabytes=1024, packages=("libcurl4",)))
 # A cluster that the release in the directory --previous-release has created.
-PREVIOUS = Suite("previous-release", 4, Authenticated, is_long=True)
+PREVIOUS = Suite("previous-release", 4, Authenticated, shard="previous-release")
 # Writes docs/transcripts.
-TRANSCRIPTS = Suite("transcripts", 4)
+TRANSCRIPTS = Suite("transcripts", 4, shard="drills-installation")
 
 SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, ANSIBLE, ADOPTED, DISKS, TOTAL_LOSS, PREVIOUS, TRANSCRIPTS]
 
 under_load = pytest.mark.usefixtures("load")
 
 
-def runs_on(*suites, brief=None, long=()):
-    """Returns a marker that runs a drill once in each suite. The run in the suite `brief` also belongs to the brief set, and the
-    runs in the suites `long` belong only to the long set."""
+def runs_on(*suites):
+    """Returns a marker that runs a drill once in each suite."""
     def parameter(suite):
         marks = [pytest.mark.xdist_group(suite.name)]
-        marks += [pytest.mark.long] if suite.is_long or suite in long else []
-        marks += [pytest.mark.brief] if suite is brief else []
+        marks += [pytest.mark.qualify(suite.shard)] if suite.shard else []
         return pytest.param(suite, id=suite.name, marks=marks)
 
     return pytest.mark.parametrize("suite", [parameter(suite) for suite in suites])

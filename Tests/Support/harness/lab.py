@@ -2,11 +2,21 @@
 
 import contextlib
 import os
+from pathlib import Path
 
-from . import cleanup
+import pytest
+
+from . import ROOT, cleanup
 
 # The IDs of the labs that --keep-lab has left running.
 kept = []
+
+
+def debian_package(options):
+    path = options.package or max(Path(ROOT, ".build/package").glob("covey_*.deb"), default=None)
+    if not path or not os.path.exists(path) or not os.access(options.covey, os.X_OK):
+        pytest.fail("the package or the binary is missing; run `make package`, or pass --package=FILE --covey=BINARY", pytrace=False)
+    return Path(path).resolve()
 
 
 @contextlib.contextmanager
