@@ -1,4 +1,4 @@
-"""The lab's prerequisites. If one is missing, the lab reports it and does nothing. In CI, missing packages are installed first."""
+"""The lab's prerequisites. If one is missing, the lab reports it and does nothing. `make test-deps` installs the packages."""
 
 import os
 import shutil
@@ -29,21 +29,10 @@ def missing():
     return {binary: package for binary, package in BINARIES.items() if not shutil.which(binary, path=path)}
 
 
-def install():
-    packages = sorted(set(missing().values()))
-    if not packages:
-        return
-    quiet = dict(check=True, stdout=subprocess.DEVNULL, env=dict(os.environ, DEBIAN_FRONTEND="noninteractive", RUNLEVEL="1"))
-    subprocess.run(["apt-get", "update", "-qq"], **quiet)
-    subprocess.run(["apt-get", "install", "-y", "-qq", "--no-install-recommends", *packages], **quiet)
-
-
 def reason_to_skip():
     """None when the lab can run here."""
     if os.geteuid() != 0:
         return "it needs root: namespaces, mounts and control groups"
-    if os.environ.get("CI") == "true":
-        install()
     not_installed = missing()
     if not_installed:
         return f"not installed: {' '.join(sorted(not_installed))} (apt-get install {' '.join(sorted(set(not_installed.values())))})"
