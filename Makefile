@@ -64,7 +64,12 @@ endef
 	for file in *.deb; do dpkg-deb -x $$file .; rm $$file; done
 	@test -x $@
 
-.deps/ready: .deps/libraries Tests/requirements.txt | .deps/prometheus/usr/bin/promtool
+# The reference for comparisons: the newest etcd 3.5 that Debian has. The rule above leaves apt with the index that names the mirror.
+ETCD_DEBIAN_RELEASE ?= forky
+.deps/etcd/usr/bin/etcd: | .deps/prometheus/usr/bin/promtool
+	Tests/unpack-debian.sh .deps/etcd $(ETCD_DEBIAN_RELEASE) 'etcd-server=3.5.*' 'etcd-client=3.5.*'
+
+.deps/ready: .deps/libraries Tests/requirements.txt | .deps/prometheus/usr/bin/promtool .deps/etcd/usr/bin/etcd
 	$(call install_missing,$(TEST_PACKAGES))
 	@[ -x .deps/venv/bin/python ] || { echo "creating the Python environment for tests"; python3 -m venv .deps/venv; }
 	@.deps/venv/bin/pip install -q --disable-pip-version-check --no-deps -r Tests/requirements.txt
