@@ -34,10 +34,6 @@ package enum ExternalTools {
 
     /// Debian's 3.4.23.
     package static var etcd34Server: String? { existing("/usr/bin/etcd") }
-    package static var etcd34Control: String? { existing("/usr/bin/etcdctl") }
-
-    /// etcd 3.6 and 3.7 servers, which no package registry has. LATER_ETCD lists locally built ones: `/tmp/3.6/etcd:/tmp/3.7/etcd`.
-    package static var laterEtcd: [String] { (environment("LATER_ETCD") ?? "").split(separator: ":").map(String.init) }
 
     package static var h2load: String? { existing("/usr/bin/h2load") }
     package static var curl: String? { existing("/usr/bin/curl") }

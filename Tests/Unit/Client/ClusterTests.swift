@@ -153,8 +153,9 @@ private func certificates(_ directory: String) throws {
         #expect(try await client.members().count == 3)
     }
 
-    @Test func `the client works with etcd 3.4`() async throws {
-        guard let old = ExternalTools.etcd34Server else { return }
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd34Server), "needs etcd 3.4"))
+    func `the client works with etcd 3.4`() async throws {
+        let old = try #require(ExternalTools.etcd34Server, "run: make deps")
         let server = await TestEtcdServer(old, ["--enable-v2=false"]).start()
         let client = try Client(ClientConfiguration(endpoints: [server.endpoint]))
         let watch = try await client.watch(.key("k"))

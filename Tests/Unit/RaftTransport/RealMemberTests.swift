@@ -96,10 +96,11 @@ private final class Voter {
 
 @Suite(.serialized) struct RealMemberTests {
     private static let etcd35 = ExternalTools.etcd35.map { $0 + "/etcd" }
-    static let servers = [etcd35, ExternalTools.etcd34Server].compactMap { $0 }
+    static let servers = [etcd35, ExternalTools.etcd34Server]
 
-    @Test(.enabled(if: ExternalTools.required(etcd35), "needs etcd"), arguments: servers)
-    func `a real member elects itself with our vote, and we take its log`(_ program: String) throws {
+    @Test(.enabled(if: servers.allSatisfy(ExternalTools.required), "needs etcd 3.4 and 3.5"), arguments: servers)
+    func `a real member elects itself with our vote, and we take its log`(_ binary: String?) throws {
+        let program = try #require(binary, "run: make deps")
         let test = try TestLoop()
         let (realPort, ourPort) = (freePort(), freePort())
         let (realURL, ourURL) = ("http://127.0.0.1:\(realPort)", "http://127.0.0.1:\(ourPort)")
@@ -179,8 +180,9 @@ private final class Voter {
         _ = server
     }
 
-    @Test(.enabled(if: ExternalTools.required(etcd35), "needs etcd"), arguments: servers)
-    func `a real leader whose log is too short for us sends its database`(_ program: String) throws {
+    @Test(.enabled(if: servers.allSatisfy(ExternalTools.required), "needs etcd 3.4 and 3.5"), arguments: servers)
+    func `a real leader whose log is too short for us sends its database`(_ binary: String?) throws {
+        let program = try #require(binary, "run: make deps")
         let test = try TestLoop()
         let (realPort, ourPort) = (freePort(), freePort())
         let (realURL, ourURL) = ("http://127.0.0.1:\(realPort)", "http://127.0.0.1:\(ourPort)")

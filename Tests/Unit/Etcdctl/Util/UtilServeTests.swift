@@ -61,10 +61,11 @@ struct `Util: interoperability with etcd` {
         await theirs.kill()
     }
 
-    private static let servers = [ExternalTools.etcd35.map { $0 + "/etcd" }, ExternalTools.etcd34Server].compactMap { $0 }
+    private static let servers = [ExternalTools.etcd35.map { $0 + "/etcd" }, ExternalTools.etcd34Server]
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd"), arguments: servers)
-    func `a killed etcd member moves to Covey and back with its unapplied entries`(program: String) async throws {
+    @Test(.enabled(if: servers.allSatisfy(ExternalTools.required), "needs etcd 3.4 and 3.5"), arguments: servers)
+    func `a killed etcd member moves to Covey and back with its unapplied entries`(binary: String?) async throws {
+        let program = try #require(binary, "run: make deps")
         // The database is written when a snapshot of the log is, and otherwise stays behind.
         let lazy = ["--snapshot-count", "50", "--backend-batch-interval", "1h", "--backend-batch-limit", "1000000"]
         let real = await TestEtcdServer(program, lazy).start()
