@@ -8,7 +8,9 @@ import tempfile
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.join(HERE, "../..")
-LOADER = "/lib64/ld-linux-x86-64.so.2"
+# Distributions link etcd and Kubernetes dynamically.
+C_RUNTIME = ["/lib64/ld-linux-x86-64.so.2"] + [
+    "/lib/x86_64-linux-gnu/" + name for name in ("libc.so.6", "libdl.so.2", "libpthread.so.0", "libresolv.so.2")]
 SERVERS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 
 
@@ -67,8 +69,8 @@ def write(archive, directory, images):
         layer = BUILD.Layer(0)
         for path, file in files.items():
             layer.file(path, BUILD.content(file), 0o755)
-        # Even binaries without shared libraries may need the dynamic loader.
-        layer.file(LOADER, BUILD.content(LOADER), 0o755)
+        for path in C_RUNTIME:
+            layer.file(path, BUILD.content(path), 0o755)
         blob = layout.blob(layer.tar(), "layer.v1.tar")
         config = layout.blob({
             "architecture": "amd64", "os": "linux", "rootfs": {"type": "layers", "diff_ids": [blob["digest"]]},
