@@ -4,12 +4,11 @@ import contextlib
 import re
 import shutil
 import subprocess
-import time
 
 import pytest
 
 from drills.fleet import AGENT
-from drills.reboots import expect_turns
+from drills.reboots import one_at_a_time
 from drills.shell import LAB_SETTINGS, leftovers
 from drills.suites import ANSIBLE, TUTORIAL, runs_on
 from systemdlab.processes import until
@@ -133,12 +132,12 @@ def test_two_clusters_share_their_hosts(testbed, shell):
 
     for host in hosts:
         until(lambda: host.text("systemd-inhibit", "--list").count("Covey") == 2, 30, f"an agent on {host.name} holds no inhibitor")
-    since = time.time()
-    for host, init_pid in [(host, host.reboot()) for host in hosts]:
-        host.wait_rebooted(init_pid)
+    with one_at_a_time(hosts, "covey-server@first.service", "covey-server@second.service"):
+        for host, init_pid in [(host, host.reboot()) for host in hosts]:
+            host.wait_rebooted(init_pid)
+        wait_until_healthy("first")
+        wait_until_healthy("second")
     for name in ("first", "second"):
-        wait_until_healthy(name)
-        expect_turns(hosts, f"covey-server@{name}.service", since)
         assert " reboot " in shell.run(f"covey op ls -f {name}.yaml")
 
     processes = [host.property("covey-server@second", "MainPID") for host in hosts]

@@ -8,7 +8,7 @@ from drills import invariants
 from drills.cluster import UNIT
 from drills.fleet import AGENT
 from drills.gaps import longest_gap_summary
-from drills.reboots import expect_turns
+from drills.reboots import one_at_a_time
 from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
 from systemdlab.processes import start_time, until
@@ -24,13 +24,13 @@ def set_policy(fleet, *settings):
 
 @pytest.mark.thorough
 def test_hosts_that_reboot_at_once_take_turns(testbed):
-    fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()
+    fleet, started_at = testbed.cluster, time.monotonic()
     for host in fleet.hosts:
         until(lambda: "Covey" in host.text("systemd-inhibit", "--list"), 30, f"the agent on {host.name} holds no inhibitor")
-    for host, init_pid in [(host, host.reboot()) for host in fleet.hosts]:
-        host.wait_rebooted(init_pid)
-    fleet.wait_status_healthy()
-    expect_turns(fleet.hosts, UNIT, since)
+    with one_at_a_time(fleet.hosts, UNIT):
+        for host, init_pid in [(host, host.reboot()) for host in fleet.hosts]:
+            host.wait_rebooted(init_pid)
+        fleet.wait_status_healthy()
     print(longest_gap_summary(testbed, started_at))
 
 
