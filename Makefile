@@ -1,7 +1,8 @@
 # Covey's make targets. `make` alone lists them.
 #
-#   make up      installs what is missing, builds, and runs a cluster on this machine (see README)
-#   make test    runs every test (THOROUGH=true: the long ones too, as CI does)
+#   make up        installs what is missing, builds, and runs a cluster on this machine (see README)
+#   make test      runs the main tests (THOROUGH=true: more of them, as CI does)
+#   make qualify   runs all other tests, for hours
 
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -33,7 +34,7 @@ RELEASE := $(RELEASE_BUILD) --pkg-config-path .build/link -Xlinker $(LINK_OBJECT
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps test-deps build release release-arm64 tools up check test bench simulate simulate-coverage simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
+.PHONY: help deps test-deps build release release-arm64 tools up check test qualify previous-release bench simulate simulate-coverage simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
 
 help:
 	@grep -E '^[-a-z0-9]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
@@ -111,6 +112,9 @@ check: deps ## lint, build, and run the tests that need no external tool (about 
 test: test-deps ## run unit and integration tests, simulations and the main drills; THOROUGH=true runs what CI does
 	@Tests/run.sh
 
+qualify: ## run the long tests on the package (root), and write a report: make qualify SHARDS='soak fuzz'
+	@Tests/Qualification/qualify.py $(SHARDS) $(if $(PACKAGE),--package='$(PACKAGE)') $(if $(MINUTES),--minutes=$(MINUTES))
+
 bench: deps $(LINK_OBJECT) ## benchmark Covey and etcd in the same run: make bench CASE='put range'
 	$(RELEASE) --product covey
 	$(RELEASE) --product covey-bench
@@ -180,10 +184,13 @@ PREVIOUS ?= $(shell sed -nE 's/^\#\# [0-9.]+ \(.*commit ([0-9a-f]+)\)$$/\1/p' CH
 	cd $(@D)/source && Units/package/build .build/release/covey .. && cp .build/release/covey ..
 	rm -rf $(@D)/source
 
-drill-upgrade: test-deps package ## upgrade from the newest release in the changelog (root), or from PREVIOUS=COMMIT
+previous-release:
 	$(if $(PREVIOUS),,$(error the changelog names no release; choose a commit: make drill-upgrade PREVIOUS=COMMIT))
 	$(MAKE) .build/previous/$(PREVIOUS)/covey
-	$(PYTEST) -sv Tests/Lab/test_previous_release.py --tier=all --previous-release=.build/previous/$(PREVIOUS)
+	ln -sfn $(PREVIOUS) .build/previous/selected
+
+drill-upgrade: test-deps package previous-release ## upgrade from the newest release in the changelog (root), or from PREVIOUS=COMMIT
+	$(PYTEST) -sv Tests/Lab/test_previous_release.py --tier=all --previous-release=.build/previous/selected
 
 transcripts: test-deps package ## regenerate docs/transcripts from a drill on real hosts
 	$(PYTEST) -xv Tests/Lab --tier=all -k transcripts --transcripts=docs/transcripts

@@ -29,8 +29,9 @@ def command(env, platform):
     if platform == "amd64":
         return [env.covey]
     if platform == OLDEST_GLIBC:
-        directory = os.path.abspath(os.environ.get("TEST_OLDEST_GLIBC") or pytest.skip("needs TEST_OLDEST_GLIBC=DIRECTORY"))
-        return [directory + "/ld-linux-x86-64.so.2", "--library-path", directory, env.covey]
+        prefix = os.path.abspath(os.environ.get("TEST_OLDEST_GLIBC") or pytest.skip("needs TEST_OLDEST_GLIBC=CONDA_PREFIX"))
+        glibc = prefix + "/x86_64-conda-linux-gnu/sysroot/lib64"
+        return [glibc + "/ld-linux-x86-64.so.2", "--library-path", f"{glibc}:{prefix}/lib", env.covey]
     qemu = shutil.which("qemu-aarch64-static") or pytest.skip("needs the Debian package qemu-user-static")
     binary = installed(ROOT + "/.build/arm64/covey", "make release-arm64")
     return [qemu, "-L", ROOT + "/.build/arm64/sysroot", "-p", str(ARM64_PAGE_BYTES[platform]), binary]

@@ -1,0 +1,76 @@
+"""The shards of `make qualify`, in the order in which they run. A Python test joins one with `pytest.mark.qualify("NAME")`."""
+
+from dataclasses import dataclass, field
+
+PYTEST = ".deps/venv/bin/pytest -v --tier=$SHARD"
+DRILLS = PYTEST + " -s --seed=random"
+
+
+@dataclass
+class Conda:
+    """Packages from conda-forge, and the path among their files that the tests need."""
+    packages: str
+    path: str
+
+
+@dataclass
+class Shard:
+    # Runs in bash, with SHARD, a new random SEED, and options for pytest that select the package and its binary.
+    command: str
+    # Debian packages, besides those of `make test`.
+    debian: str = ""
+    # By the variable that receives the path. Nothing is installed for a variable that is already set.
+    conda: dict[str, Conda] = field(default_factory=dict)
+    make_targets: str = ""
+    # Variables with the paths of binaries that cannot be installed. Without them, the shard is reported as not run.
+    binaries: tuple[str, ...] = ()
+    # Keeps temporary files in /dev/shm, as `make test` does for the integration tests.
+    is_in_memory: bool = False
+
+
+KUBERNETES = {"KUBERNETES": Conda("kubernetes=1.34.3", "bin")}
+KUBERNETES_UPGRADE = {"KUBERNETES": Conda("kubernetes=1.33.4", "bin"), "KUBERNETES_NEXT": KUBERNETES["KUBERNETES"]}
+SERVICES = {"TEST_MINIO": Conda("minio-server=2025.01.20.14.49.07", "bin/minio"), "TEST_VAULT": Conda("vault=2.0.1", "bin/vault")}
+OLDEST_GLIBC = {"TEST_OLDEST_GLIBC": Conda("sysroot_linux-64=2.34 libstdcxx-ng=11 libsystemd0", ".")}
+
+SIMULATION = """
+.build/release/covey-sim --seeds $SEED..$((SEED + 4999))
+.build/release/covey-opsim --seeds $SEED..$((SEED + 2999))
+.build/release/covey-opsim --seeds $SEED --unattended 1000
+"""
+PLANTED_DEFECTS = """
+Tests/planted-defects.sh .build/release/covey-sim 1..2000
+.build/release/covey-opsim --seeds 1..1000 --break all
+"""
+
+SHARDS = {
+    "lifecycle-1": Shard(DRILLS, conda=KUBERNETES),
+    "lifecycle-2": Shard(DRILLS, conda=KUBERNETES),
+    "lifecycle-3": Shard(DRILLS, conda=KUBERNETES),
+    "lifecycle-large": Shard(DRILLS, conda=KUBERNETES),
+    "clients": Shard(PYTEST, debian="default-jdk-headless cargo librust-rustls-dev librust-rustls-pemfile-dev", is_in_memory=True),
+    "operations": Shard(PYTEST + " -n 3 --io-threads=3", is_in_memory=True),
+    "services": Shard(PYTEST + " -n 2", debian="chromium", conda=SERVICES, is_in_memory=True),
+    "drills-membership": Shard(DRILLS),
+    "drills-hosts": Shard(DRILLS),
+    "drills-recovery": Shard(DRILLS, conda={"SEAWEEDFS": Conda("seaweedfs=4.18", "bin/weed")}),
+    "drills-etcd": Shard(DRILLS),
+    "drills-installation": Shard(DRILLS, debian="ansible-core"),
+    "previous-release": Shard(f"make previous-release; {DRILLS} --previous-release=.build/previous/selected"),
+    "kubernetes": Shard("Tests/Kubernetes/run --tier=$SHARD", conda=KUBERNETES, is_in_memory=True),
+    "kubelets-upgrade": Shard(DRILLS, debian="gcc", conda=KUBERNETES_UPGRADE),
+    "kubelets-migration": Shard(DRILLS, debian="gcc", conda=KUBERNETES),
+    "kubelets-adoption": Shard(DRILLS, debian="gcc", conda=KUBERNETES),
+    "etcd36": Shard('Tests/Kubernetes/run --tier=$SHARD --etcd36="$ETCD36"', conda=KUBERNETES, binaries=("ETCD36",), is_in_memory=True),
+    "etcd37": Shard(PYTEST + ' -n 2 --etcd36="$ETCD36" --etcd37="$ETCD37"', binaries=("ETCD36", "ETCD37"), is_in_memory=True),
+    "oldest-glibc": Shard(PYTEST, conda=OLDEST_GLIBC),
+    "arm64": Shard(f"make release-arm64; {PYTEST}", debian="qemu-user-static"),
+    "soak": Shard(DRILLS + " --seconds=600 --io-threads=3", is_in_memory=True),
+    "memory": Shard(PYTEST + " -s --seconds=1500", is_in_memory=True),
+    "simulation": Shard(SIMULATION, make_targets="tools"),
+    "planted-defects": Shard(PLANTED_DEFECTS, make_targets="tools"),
+    "fuzz": Shard("Tests/Fuzz/run.sh all 60", make_targets="tools", is_in_memory=True),
+    "sanitized-cluster": Shard("Tests/Sanitizers/run.sh", is_in_memory=True),
+    "address-sanitizer": Shard("Tests/sanitize.sh address", is_in_memory=True),
+    "thread-sanitizer": Shard("Tests/sanitize.sh thread", is_in_memory=True),
+}
