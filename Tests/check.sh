@@ -6,6 +6,7 @@ cd "$(dirname "$0")/.."
 export SWIFT_BACKTRACE=enable=no TESTS_ALONE=true
 
 make --no-print-directory lint
+.deps/venv/bin/pytest -q Tests/Qualification
 swift build --build-tests
 bundle=$(swift build --show-bin-path)/coveyPackageTests.xctest
 logs=$(mktemp -d)
@@ -34,4 +35,4 @@ for process in "${running[@]}"; do wait "$process" || failed=1; done
 running=()
 grep -haE '^✘|unexpected signal|^[^ ]+ Test run with' "$logs"/* | cut -c 1-400
 [ "$failed" = 0 ] || { echo "FAILED. The complete output:" >&2; cat "$logs"/*; exit 1; }
-echo "passed. For the integration tests and the long ones, run: make test"
+echo "passed. For the integration tests and the drills, run: make test"
