@@ -30,7 +30,7 @@ OPTIONS = {
         help="the binary under test (default: $TEST_PROGRAM, or the release build)"),
     "--fuzzer": dict(metavar="BINARY", default=ROOT + "/.build/release/covey-fuzz", help="the generator of random requests"),
     "--etcd34": dict(metavar="BINARY", default="/usr/bin/etcd", help="etcd 3.4"),
-    "--etcd35": dict(metavar="DIRECTORY", default=ROOT + "/.deps/etcd-3.5.1", help="etcd, etcdctl and etcdutl 3.5.1"),
+    "--etcd35": dict(metavar="DIRECTORY", default=ROOT + "/.deps/etcd/usr/bin", help="etcd, etcdctl and etcdutl 3.5"),
     "--etcd36": dict(metavar="BINARY", help="etcd 3.6"),
     "--etcd37": dict(metavar="BINARY", help="etcd 3.7"),
     "--subject": dict(metavar="KIND", default="covey", help="the default kind of cluster member; etcd35 validates a test itself"),
@@ -46,7 +46,7 @@ OPTIONS = {
     "--rounds": dict(type=int, help="rounds in the randomized storage and WebSocket tests"),
     "--keys": dict(type=int, default=100_000, help="keys in the tests of large requests; a multiple of 125"),
     "--calls": dict(type=int, help="the most calls in each fuzzing test"),
-    "--compare-etcd": dict(action="store_true", help="repeat each attack on etcd 3.5.1 and print its results"),
+    "--compare-etcd": dict(action="store_true", help="repeat each attack on etcd 3.5 and print its results"),
     "--endpoint": dict(metavar="HOST:PORT", help="attack this running server without TLS; attacks write to it"),
     "--pid": dict(type=int, help="the process of --endpoint, to measure its memory and CPU time"),
     "--keep-data": dict(action="store_true", help="keep the data and logs of every test"),
@@ -160,7 +160,7 @@ def scenario(env, options, directory):
 
 @pytest.fixture
 def etcd35(env):
-    """The directory with etcd, etcdctl and etcdutl 3.5.1."""
+    """The directory with etcd, etcdctl and etcdutl 3.5."""
     return env.etcd35
 
 

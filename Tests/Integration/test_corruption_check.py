@@ -167,7 +167,7 @@ def test_two_corrupt_members_raise_a_cluster_wide_alarm(scenario):
 
 def test_old_etcd_members_are_not_compared(scenario):
     """etcd 3.5.1 predates the check. It responds that the revision is compacted, so it has no vote."""
-    c = cluster_without_checksums(scenario, kind=["covey", "covey", "etcd35"], flags=FLAGS)
+    c = cluster_without_checksums(scenario, kind=["covey", "covey", "etcd351"], flags=FLAGS)
     fill(c)
     c.lead(c[1])
     compact(c)

@@ -1,4 +1,4 @@
-"""Sends the same random operations to Covey and to etcd 3.5.1, and compares every response.
+"""Sends the same random operations to Covey and to etcd 3.5, and compares every response.
 
 Operations: puts, deletes, ranges with every option, nested transactions, leases, compactions, HashKV, users and permissions. Watchers
 stay open throughout, and their events are compared in order. `--seed` and `--operations` reproduce a run.

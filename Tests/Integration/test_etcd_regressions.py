@@ -1,6 +1,6 @@
 """Reproduces bugs that etcd has fixed, to show that Covey does not have them. docs/spec/etcd-history.md is the index.
 
-With `--subject=etcd35` the tests run against etcd 3.5.1, where those for later fixes must fail.
+With `--subject=etcd35 --etcd35=.deps/etcd-3.5.1` the tests run against etcd 3.5.1, where those for later fixes must fail.
 """
 
 import base64

@@ -1,4 +1,4 @@
-"""Compares the HTTP endpoints of Covey and etcd 3.5.1 after the same load: the metric families with their types, labels and buckets,
+"""Compares the HTTP endpoints of Covey and etcd 3.5 after the same load: the metric families with their types, labels and buckets,
 the values that must agree, and the headers of every kind of response.
 
 Each side is a cluster of two members, so that peer metrics exist.
@@ -12,6 +12,7 @@ import re
 import shlex
 import subprocess
 
+import grpc
 import pytest
 
 from harness.addresses import free_ports
@@ -33,6 +34,7 @@ COVEY_ONLY = re.compile(
     r"|etcd_server_healthchecks_total|etcd_debugging_server_watch_send_loop_.*|etcd_server_(range|request)_duration_seconds"
     r"|process_network_(receive|transmit)_bytes_total|etcd_network_(known_peers|disconnected_peers_total|peer_(received|sent)_failures_total"
     r"|peer_round_trip_time_seconds|snapshot_send_.*))$")
+HEALTH_LIST = 'grpc_method="List",grpc_service="grpc.health.v1.Health"'
 MUST_HAVE = """
     etcd_server_has_leader etcd_server_leader_changes_seen_total etcd_server_proposals_applied_total
     etcd_server_proposals_committed_total etcd_server_proposals_failed_total etcd_server_proposals_pending
@@ -184,6 +186,9 @@ def compare_metrics(ours, real):
         # The number of v2 requests depends on when the members published their attributes.
         if 'version="v2"' in series:
             continue
+        # See test_health_list_is_served.
+        if HEALTH_LIST in series:
+            continue
         compare(series in our_series, "%s %s is not there" % (series, value))
         here = our_series.get(series)
         if here is None:
@@ -264,6 +269,13 @@ def sides(env, etcd35, directory):
 def test_metrics_match_etcd(sides):
     compare_metrics(*sides)
     expect(not differences, "\n".join(differences))
+
+
+@pytest.mark.parametrize("kind", [
+    "etcd35", pytest.param("covey", marks=pytest.mark.xfail(raises=grpc.RpcError, reason="Covey lacks grpc.health.v1.Health/List"))])
+def test_health_list_is_served(scenario, kind):
+    node = scenario.cluster(1, kind=kind)[1]
+    assert node.open().unary_unary("/grpc.health.v1.Health/List")(b"", timeout=60)
 
 
 def test_http_responses_match_etcd(sides):

@@ -475,3 +475,16 @@ def test_join_after_peer_urls_changed(scenario):
         c.same()
         leader.call("Cluster/MemberRemove", ID=ours.member)
         c.forget(ours)
+
+
+@pytest.mark.xfail(raises=grpc.RpcError, reason="Covey and etcd since 3.5.3 refuse each other's simple tokens")
+@pytest.mark.parametrize("issuer, receiver", [("covey", "etcd35"), ("etcd35", "covey")])
+def test_simple_tokens_are_valid_on_all_members(scenario, issuer, receiver):
+    c = scenario.cluster(kind=[issuer, receiver], flags={"all": ["--bcrypt-cost=4"]})
+    c[1].call("Auth/UserAdd", name="root", password="secret")
+    c[1].call("Auth/UserGrantRole", user="root", role="root")
+    c[1].call("Auth/AuthEnable")
+    metadata = [("token", c[1].call("Auth/Authenticate", name="root", password="secret").token)]
+    c[1].put("key", "1", metadata=metadata)
+    until("the receiver has applied the login", lambda: c[2].metric("etcd_mvcc_put_total"))
+    c[2].put("key", "2", metadata=metadata)

@@ -13,6 +13,7 @@ import pytest
 from harness.addresses import free_ports
 from harness.agents import AGENT_METRICS_PORT, Deployment, Process, server_setting, until, write_script
 
+OLDER_ETCD = [pytest.param(kind, marks=pytest.mark.qualify("operations")) for kind in ("etcd34", "etcd351")]
 LATER_ETCD = [pytest.param(kind, marks=pytest.mark.qualify(kind)) for kind in ("etcd36", "etcd37")]
 NO_TLS = "{clientCA: {mode: none}, peerCA: {mode: none}}"
 
@@ -238,14 +239,14 @@ def test_replacement_survives_an_agent_crash_and_a_dead_member_is_replaced(env, 
     operator.covey("kubeadm", code=(1, 3))
 
 
-@pytest.mark.parametrize("kind", ["etcd35", pytest.param("etcd34", marks=pytest.mark.thorough), *LATER_ETCD])
+@pytest.mark.parametrize("kind", ["etcd35", *OLDER_ETCD, *LATER_ETCD])
 def test_replacement_and_restart_work_with_upstream_etcd(env, directory, kind):
     tls = "{clientCA: {mode: none}}" if kind == "etcd34" else None
     cluster = Deployment(env, directory, server=server_setting(env, kind), tls=tls).bootstrap()
     operator = cluster.operator
     version = etcd_version(env, operator, kind)
     assert version in operator.covey("status")
-    objection = {"etcd34": "spec.tls.clientCA: has mode none", "etcd35": "has version %s, but kubeadm needs 3.5.24" % version}.get(kind)
+    objection = {"etcd34": "spec.tls.clientCA: has mode none", "etcd351": "has version 3.5.1, but kubeadm needs 3.5.24"}.get(kind)
     assert (objection or "kubeadm.k8s.io") in operator.covey("kubeadm", code=1 if objection else 0)
 
     def metrics():

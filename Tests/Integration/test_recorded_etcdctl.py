@@ -21,6 +21,7 @@ import pytest
 
 from harness import ROOT
 from harness.addresses import free_port, reserve
+from harness.environment import ETCD351, installed
 from harness.checks import Failure
 from harness.cluster import until
 
@@ -424,6 +425,12 @@ class ClusterReplay(Replay):
                 member.wait()
 
 
+@pytest.fixture
+def etcd351():
+    """The directory with the release that made the recordings."""
+    return installed(ETCD351, "make deps")
+
+
 def replay(server_command, tool, recording):
     kind = ClusterReplay if "cluster" in recording else Replay
     session = kind(server_command, tool, os.path.join(ROOT, "Tests/Unit/Etcdctl/Data", recording + ".jsonl"))
@@ -433,13 +440,13 @@ def replay(server_command, tool, recording):
 
 
 @pytest.mark.parametrize("recording", ["single-node-3.5.1", "cluster3-3.5.1"])
-def test_coveys_etcdctl_against_etcd(env, etcd35, recording):
-    replay(etcd35 + "/etcd", env.covey, recording)
+def test_coveys_etcdctl_against_etcd(env, etcd351, recording):
+    replay(etcd351 + "/etcd", env.covey, recording)
 
 
 @pytest.mark.parametrize("recording", ["single-node-3.5.1", "cluster3-3.5.1"])
-def test_etcds_etcdctl_against_covey(env, etcd35, recording):
-    replay(env.server, etcd35 + "/etcdctl", recording)
+def test_etcds_etcdctl_against_covey(env, etcd351, recording):
+    replay(env.server, etcd351 + "/etcdctl", recording)
 
 
 @pytest.mark.parametrize("recording", [

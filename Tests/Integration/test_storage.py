@@ -1,4 +1,4 @@
-"""Tests the store under large operations, defragmentation, kills and restarts, with etcd 3.5.1 as the reference.
+"""Tests the store under large operations, defragmentation, kills and restarts, with etcd 3.5 as the reference.
 
 After each kind of operation a copy of the data directory must pass `covey util verify`, start, and have the same hash.
 """

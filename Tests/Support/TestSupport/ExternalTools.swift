@@ -29,8 +29,8 @@ package enum ExternalTools {
     /// Python with grpcio and protobuf.
     package static var python: String? { existing(root + "/.deps/venv/bin/python") }
 
-    /// The directory with etcd 3.5.1's etcd, etcdctl and etcdutl.
-    package static var etcd35: String? { existing(root + "/.deps/etcd-3.5.1") }
+    /// The directory with etcd, etcdctl and etcdutl of the newest 3.5 release that Debian packages.
+    package static var etcd35: String? { existing(root + "/.deps/etcd/usr/bin") }
 
     /// Debian's 3.4.23.
     package static var etcd34Server: String? { existing("/usr/bin/etcd") }

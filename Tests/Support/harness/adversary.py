@@ -7,7 +7,7 @@ attack's own expectations, the harness checks what other clients would notice:
 - Afterwards the same process must still run and accept a put.
 - Peak memory may grow by at most `memory_max` megabytes. CPU time and the bystander's slowest put are printed but not asserted.
 
-`--compare-etcd` repeats each attack on etcd 3.5.1 and prints its results. `--endpoint` attacks a server that is already running.
+`--compare-etcd` repeats each attack on etcd 3.5 and prints its results. `--endpoint` attacks a server that is already running.
 """
 
 import os

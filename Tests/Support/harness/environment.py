@@ -7,6 +7,11 @@ import subprocess
 
 import pytest
 
+from . import ROOT
+
+# Only for the tests that are about this release. Its members are of the kind "etcd351".
+ETCD351 = ROOT + "/.deps/etcd-3.5.1"
+
 
 class Environment:
     """Shared by all tests of a process. The kinds of members are "covey", "etcd34", "etcd35", "etcd36" and "etcd37"."""
@@ -16,10 +21,11 @@ class Environment:
         self.subject = options.subject
         self.covey = os.path.abspath(options.covey)
         self.server = shlex.join([self.covey, "server"])
-        # For comparisons with etcd 3.5.1.
+        # For comparisons with etcd 3.5.
         self.server35 = self.server + " --compatibility-version 3.5"
         self._etcd35, self._fuzzer = os.path.abspath(options.etcd35), os.path.abspath(options.fuzzer)
         self.commands = {"covey": [self.covey, "server"], "etcd35": [os.path.join(self._etcd35, "etcd")]}
+        self.commands["etcd351"] = [ETCD351 + "/etcd"]
         for kind in ("etcd34", "etcd36", "etcd37"):
             if getattr(options, kind):
                 self.commands[kind] = [os.path.abspath(getattr(options, kind))]
@@ -31,7 +37,7 @@ class Environment:
 
     @property
     def etcd35(self):
-        """The directory with etcd, etcdctl and etcdutl 3.5.1."""
+        """The directory with etcd, etcdctl and etcdutl 3.5."""
         self.require("etcd35")
         return self._etcd35
 

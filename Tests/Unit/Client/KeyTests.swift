@@ -104,7 +104,7 @@ import Testing
         let members = try await client.members()
         let status = try await client.status(of: endpoint)
         #expect(members.map(\.clientURLs) == [[endpoint]])
-        #expect(status.memberID == members[0].id && status.isLeader && status.version == "3.5.1")
+        #expect(status.memberID == members[0].id && status.isLeader && status.version.hasPrefix("3.5."))
         try await client.defragment(endpoint)
         #expect(try await client.hash(of: endpoint) != 0)
         #expect(try await client.alarms() == [])

@@ -1,4 +1,4 @@
-// Joins a real etcd 3.5.1 as the second member of its cluster of two, which cannot start without us.
+// Joins a real etcd 3.5 as the second member of its cluster of two, which cannot start without us.
 
 import Glibc
 import Linux

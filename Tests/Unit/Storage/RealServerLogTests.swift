@@ -8,7 +8,7 @@ import Testing
 import WAL
 
 @Suite struct RealServerLogTests {
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd 3.5.1"))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd 3.5"))
     func `a real server starts from a log that we continued over several segments`() throws {
         let place = StorageTestDirectory()
         let tools = try #require(ExternalTools.etcd35)

@@ -103,7 +103,7 @@ import Testing
         #expect(status.totalKeys == 0 && status.revision == 0)
     }
 
-    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd 3.5.1"))
+    @Test(.enabled(if: ExternalTools.required(ExternalTools.etcd35), "needs etcd 3.5"))
     func `real tools check and restore it, a real server serves it`() throws {
         let large = ExternalTools.environment("COVEY_LARGE") != nil
         let tools = try #require(ExternalTools.etcd35)

@@ -93,7 +93,7 @@ final class ToolSandbox {
     func fingerprint(_ name: String) -> String { shell("find \(name) | sort; find \(name) -type f | sort | xargs sha256sum") }
 }
 
-/// Runs etcdctl 3.5.1 against a server.
+/// Runs etcdctl 3.5 against a server.
 struct RealEtcdctl {
     let endpoint: String
 
