@@ -136,7 +136,7 @@ simulate-operations: tools ## simulate operators and agents with faults: make si
 	.build/release/covey-opsim --seeds $(or $(SEEDS),1..1000)
 
 attack: deps release ## attack Covey and etcd as a hostile client would: make attack ONLY=random_bytes
-	$(PYTEST) -sv Tests/Adversary --compare-etcd --seed=$(or $(SEED),random) $(if $(ONLY),-k '$(ONLY)')
+	$(PYTEST) -sv Tests/Adversary --tier=all --compare-etcd --seed=$(or $(SEED),random) $(if $(ONLY),-k '$(ONLY)')
 
 fuzz: deps release tools ## fuzz the decoders and a whole cluster: make fuzz SECONDS=60 TARGET=cluster
 	Tests/Fuzz/run.sh $(or $(TARGET),all) $(or $(SECONDS),60)

@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
-# `make test`: runs all tests. A build failure ends the run; any other failing part does not. What this machine
+# `make test`: the second tier (ADR 43). A build failure ends the run; any other failing part does not. What this machine
 # cannot run (without root, for example) is skipped and listed at the end. With CI=true a skip is a failure. THOROUGH=true adds the
-# long tests.
+# tests that CI runs as well.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Swift tests that start other processes. They run one at a time, because a test that waits for a process blocks one of the few threads
 # that tests share, and a test that measures memory would see that of its neighbors. `make check` leaves them out.
-external='^(ClientTests|EtcdctlTests|OperationsTests|RaftTransportTests)\.'
+operations='^OperationsTests\.'
+background='^(ClientTests|EtcdctlTests|RaftTransportTests)\.'
+external="$operations|$background"
 if [ "${1:-}" = --external-filter ]; then
     printf '%s\n' "$external"
     exit
@@ -88,9 +90,11 @@ test_totals() {
                 if ($i ~ /^passed/) passed += $(i - 1)
                 if ($i ~ /^(failed|error)/) failed += $(i - 1)
                 if ($i ~ /^skipped/) skipped += $(i - 1)
+                if ($i ~ /^xfailed/) expected += $(i - 1)
             }
         }
-        END { printf "%d passed, %d failed, %d skipped", (passed < 0 ? 0 : passed), failed, skipped }'
+        END { printf "%d passed, %d failed, %d skipped", (passed < 0 ? 0 : passed), failed, skipped }
+        END { if (expected) printf ", %d failed as expected", expected }'
 }
 
 # Repeats the skips and failures at the end, because often only the end of a long log is kept.
@@ -128,10 +132,8 @@ check_fuzz_targets() {
     done
 }
 
-drills() {
-    make --no-print-directory package || return
-    COLUMNS=200 .deps/venv/bin/pytest -sv Tests/Lab --maxfail=3 --seed=random
-}
+drills() { COLUMNS=200 .deps/venv/bin/pytest -sv --durations=5 Tests/Lab --maxfail=3 --seed=random; }
+lifecycle() { COLUMNS=200 .deps/venv/bin/pytest -sv --durations=5 Tests/Lifecycle; }
 
 # Servers sync every write, and integration tests learn little from waiting for a shared disk, so their data is kept in memory if
 # there is enough of it. The unit tests cover the behavior of real disks.
@@ -180,8 +182,8 @@ python_fault_tests() {
     return "$code"
 }
 python_background_tests() { python_tests 5 2 'background and not serial'; }
-swift_operations_tests() { swift_tests 0 '^OperationsTests\.'; }
-swift_background_tests() { swift_tests 5 '^(ClientTests|RaftTransportTests|EtcdctlTests)\.'; }
+swift_operations_tests() { swift_tests 0 "$operations"; }
+swift_background_tests() { swift_tests 5 "$background"; }
 
 # The debug build and the simulators need only CPU time, so they run at the lowest priority while other parts wait for their servers.
 declare -A idle_jobs
@@ -200,25 +202,21 @@ wait_for() {
 }
 
 part "formatting" make --no-print-directory lint
-required_part "release build" make --no-print-directory release tools
+required_part "release build and package" make --no-print-directory package tools
 part "documents and their links" make --no-print-directory docs
 start_when_idle build swift build --build-tests
 part "integration tests in Python" concurrently python_fault_tests python_background_tests
-part "drills: the package on systemd hosts" drills
+part "the lifecycle and the drills, on systemd hosts" concurrently lifecycle drills
 required_part "debug build, warnings are errors" wait_for build
 part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/generate.sh --check
 part "fuzz targets compile" check_fuzz_targets
 part "unit tests" swift test --skip-build --parallel --skip "$external"
-start_when_idle simulation .build/release/covey-sim --seeds "${SEEDS:-1..$(thorough && echo 2000 || echo 500)}"
-start_when_idle planted Tests/planted-defects.sh .build/release/covey-sim 1..2000
-start_when_idle operations .build/release/covey-opsim --seeds "${SEEDS:-1..$(thorough && echo 1000 || echo 200)}"
-start_when_idle year .build/release/covey-opsim --seeds 1 --unattended "$(thorough && echo 1000 || echo 100)"
-start_when_idle defects .build/release/covey-opsim --seeds 1..1000 --break all
+start_when_idle simulation .build/release/covey-sim --seeds "${SEEDS:-1..$(thorough && echo 1000 || echo 200)}"
+start_when_idle operations .build/release/covey-opsim --seeds "${SEEDS:-1..$(thorough && echo 500 || echo 100)}"
+start_when_idle year .build/release/covey-opsim --seeds 1 --unattended 100
 part "integration tests in Swift" concurrently swift_operations_tests swift_background_tests
 part "simulation" wait_for simulation
-part "the simulation finds planted defects" wait_for planted
 part "simulation of operations" wait_for operations
 part "simulation of an unattended year" wait_for year
-part "the simulation of operations finds planted defects" wait_for defects
 
 finish

@@ -13,7 +13,7 @@ from harness.checks import expect
 from harness.cluster import PEER_PORT
 from harness.http2 import HTTP2
 
-pytestmark = pytest.mark.background
+pytestmark = [pytest.mark.background, pytest.mark.thorough]
 
 RANGE = "/etcdserverpb.KV/Range"
 PUT = "/etcdserverpb.KV/Put"

@@ -10,7 +10,7 @@ from harness.adversary import attack
 from harness.checks import expect
 from harness.cluster import error_text, until
 
-pytestmark = pytest.mark.background
+pytestmark = [pytest.mark.background, pytest.mark.thorough]
 
 FULL = "RESOURCE_EXHAUSTED etcdserver: mvcc: database space exceeded"
 

@@ -5,7 +5,7 @@ import pytest
 from harness.adversary import attack
 from harness.cluster import PEER_PORT
 
-pytestmark = pytest.mark.background
+pytestmark = [pytest.mark.background, pytest.mark.thorough]
 
 
 @attack(memory_max=20)

@@ -7,7 +7,7 @@ import pytest
 from harness.adversary import attack
 from harness.checks import expect
 
-pytestmark = pytest.mark.background
+pytestmark = [pytest.mark.background, pytest.mark.thorough]
 
 DESCEND, BY_REVISION = 2, 3
 

@@ -18,7 +18,7 @@ seconds=${1:-60}
 if [ "$target" = cluster ]; then
     # Half of the time with authentication.
     exec "$root/.deps/venv/bin/pytest" -sv "$here/test_cluster_fuzzing.py" --fuzzer="$root/.build/release/covey-fuzz" --seed=random \
-        --tier=fuzz --seconds="$(((seconds + 1) / 2))" "$@"
+        --tier=all --seconds="$(((seconds + 1) / 2))" "$@"
 fi
 case $target in
 wire) file=FuzzWire.swift modules='Base/Primitives Base/Protobuf Cluster/AgentProtocol Base/JSON Base/Zlib Net/GRPC Net/HTTP2' ;;

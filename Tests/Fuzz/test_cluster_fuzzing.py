@@ -10,7 +10,7 @@ import pytest
 from harness.checks import expect
 from harness.cluster import CLIENT_PORT, PEER_PORT, Cluster, until
 
-pytestmark = [pytest.mark.serial, pytest.mark.qualify("fuzz")]
+pytestmark = [pytest.mark.serial, pytest.mark.thorough]
 
 
 def peer_endpoint(node, path, body=None):

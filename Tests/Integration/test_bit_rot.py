@@ -10,10 +10,13 @@ import urllib.error
 import urllib.request
 
 import grpc
+import pytest
 
 from harness.checks import expect
 from harness.cluster import CLIENT_PORT, PEER_PORT, until
 from harness.storage import puts, run, single, util
+
+pytestmark = pytest.mark.thorough
 
 REPAIRED = "the store was repaired"
 WAITING = "waiting for a member that can repair it"

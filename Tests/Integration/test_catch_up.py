@@ -2,8 +2,12 @@
 
 import glob
 
+import pytest
+
 from harness.checks import expect
 from harness.cluster import Writer, until
+
+pytestmark = pytest.mark.thorough
 
 FROM_WAL = "sending entries from the WAL"
 

@@ -13,6 +13,8 @@ from harness import mixed
 from harness.checks import expect
 from harness.cluster import Writer, until
 
+pytestmark = pytest.mark.thorough
+
 RELEASE = {"etcd34": "3.4", "etcd35": "3.5", "etcd36": "3.6", "etcd37": "3.7"}
 # From 3.6 on, etcd can also be configured to truncate its log early.
 SHORT_LOG_FLAGS = ["--snapshot-count", "100", "--snapshot-catchup-entries", "10"]

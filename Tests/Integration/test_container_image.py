@@ -13,6 +13,8 @@ from harness.checks import expect
 from harness.cluster import Loopback, until
 from harness.container import Container, Image, build_image
 
+pytestmark = pytest.mark.thorough
+
 PKI, DATA = "/etc/kubernetes/pki/etcd", "/var/lib/etcd"
 METRICS_PORT = 2381
 # The flags that kubeadm writes for image tags before 3.6.0, and from 3.6.0 on.

@@ -4,10 +4,13 @@ CORRUPT alarm must stop writes. For stores with checksums, see test_bit_rot.py."
 import os
 
 import grpc
+import pytest
 
 from harness.checks import expect
 from harness.cluster import error_text, until
 from harness.mixed import try_remove
+
+pytestmark = pytest.mark.thorough
 
 CORRUPT = 2
 FLAGS = {"covey": ["--feature-gates", "CompactHashCheck=true", "--compact-hash-check-time", "300ms"]}

@@ -10,6 +10,8 @@ import pytest
 from harness.checks import expect
 from harness.cluster import until
 
+pytestmark = pytest.mark.thorough
+
 # EX_CONFIG of sysexits.h. systemd does not restart a member that exits with it.
 EX_CONFIG = 78
 FENCED = "member is fenced because it lost acknowledged data"

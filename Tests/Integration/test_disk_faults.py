@@ -9,6 +9,8 @@ import pytest
 from harness.checks import expect
 from harness.cluster import Writer, until
 
+pytestmark = pytest.mark.thorough
+
 
 def test_snapshots_under_continuous_writes(scenario):
     """Snapshots are taken even if store commits never catch up with a continuous writer."""

@@ -17,7 +17,7 @@ from harness import cleanup
 from harness.addresses import free_ports
 from harness.checks import Failure, expect
 
-pytestmark = pytest.mark.background
+pytestmark = [pytest.mark.background, pytest.mark.thorough]
 
 READY = "ready to serve client requests"
 

@@ -8,6 +8,8 @@ import pytest
 
 from harness.cluster import CLIENT_PORT, until
 
+pytestmark = pytest.mark.thorough
+
 REFUSED = "rpc not supported for learner"
 
 

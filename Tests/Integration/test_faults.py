@@ -241,6 +241,7 @@ def test_faults_under_load(scenario):
         tally.operations, unknown, dict(tally.faults), tally.gap_line(), "; ".join(dict.fromkeys(seen))))
 
 
+@pytest.mark.qualify("server-load")
 def test_replacements_under_load(scenario):
     """Replaces members one by one, adding each as a learner first, while leaders are killed."""
     config = next(configs(scenario, first=1))

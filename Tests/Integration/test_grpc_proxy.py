@@ -17,7 +17,7 @@ from harness.addresses import free_ports
 from harness.checks import expect
 from harness.server import UNLIMITED, Server, becomes_true, launch
 
-pytestmark = pytest.mark.background
+pytestmark = [pytest.mark.background, pytest.mark.thorough]
 
 # Arguments of etcdctl commands whose output is compared.
 COMMANDS = [
@@ -192,6 +192,7 @@ def test_namespace(covey, etcd35, member, directory, methods):
     proxy.stop()
 
 
+@pytest.mark.qualify("server-load")
 def test_heavy_load(covey, member, directory, methods):
     """Many concurrent calls, large values, a snapshot, and a call that reaches its deadline."""
     proxy = Proxy(covey, member.url, directory)

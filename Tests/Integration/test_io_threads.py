@@ -17,6 +17,8 @@ import pytest
 from harness.checks import expect
 from harness.cluster import CLIENT_PORT, until
 
+pytestmark = pytest.mark.thorough
+
 IO_THREADS = {"covey": ["--io-threads", "3"]}
 DENIED = "PERMISSION_DENIED etcdserver: permission denied"
 

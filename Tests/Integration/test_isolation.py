@@ -11,9 +11,12 @@ import subprocess
 import time
 
 import grpc
+import pytest
 
 from harness.checks import Failure, expect
 from harness.cluster import CHANNEL, CLIENT_PORT, until
+
+pytestmark = pytest.mark.thorough
 
 PROXY_PORT, METRICS_PORT = 34390, 34381
 

@@ -19,7 +19,7 @@ from harness.checks import expect
 from harness.cluster import CLIENT_PORT, until
 from harness.websocket import TEXT, WebSocket
 
-pytestmark = pytest.mark.serial
+pytestmark = [pytest.mark.serial, pytest.mark.qualify("server-load")]
 
 VALUE = bytes(range(250)) * 2
 ALL = dict(key=b"k/", range_end=b"k0")

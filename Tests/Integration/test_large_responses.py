@@ -20,7 +20,7 @@ from harness.checks import expect
 from harness.http2 import HTTP2
 from harness.server import UNLIMITED, Server
 
-pytestmark = pytest.mark.background
+pytestmark = [pytest.mark.background, pytest.mark.thorough]
 
 KV = "/etcdserverpb.KV/"
 KEY, VERSION, CREATE, MOD, VALUE = range(5)

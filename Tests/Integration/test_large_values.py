@@ -12,7 +12,7 @@ import pytest
 from harness.cluster import CLIENT_PORT, error_text, until
 from harness.storage import puts, revision, run, single, util
 
-pytestmark = pytest.mark.background
+pytestmark = [pytest.mark.background, pytest.mark.thorough]
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 

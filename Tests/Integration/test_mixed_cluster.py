@@ -18,6 +18,8 @@ from harness.checks import Failure, expect
 from harness.cluster import CLIENT_PORT, PEER_PORT, Watch, Writer, error_text, until
 from harness.mixed import ETCD_RETAINED_ENTRIES, SHORT_LOG, put_many, snapshots_received, try_remove
 
+pytestmark = pytest.mark.thorough
+
 
 def join_etcd_cluster(scenario, kind):
     """A Covey member joins a running etcd cluster, is promoted, leads it, and sends and receives snapshots."""
@@ -212,6 +214,7 @@ def expect_same_users(c):
     expect(len({repr(s) for s in by_member.values()}) == 1, "users and roles differ: %s" % by_member)
 
 
+@pytest.mark.qualify("server-load")
 def test_all_kinds_under_load(scenario):
     """Runs rounds of load on one member of each kind while members are killed, stopped and restarted, and compares all state."""
     c = scenario.cluster(kind=["covey", "etcd35", "etcd34"], flags=SHORT_LOG)

@@ -176,7 +176,7 @@ def test_inventory_stays_in_step_with_a_replacement_and_a_member_can_move(env, d
     operator.expect_keys()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_port_change_that_fails_midway_is_reported_and_can_be_reverted(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, text = cluster.operator, cluster.operator.file.read_text()
@@ -195,7 +195,7 @@ def test_port_change_that_fails_midway_is_reported_and_can_be_reverted(env, dire
         operator.ctl("get", "greeting", host=host)
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_client_tls_is_switched_on_and_off(env, directory):
     cluster = Deployment(env, directory, tls="{clientCA: {mode: none}}").bootstrap()
     operator = cluster.operator
@@ -331,7 +331,7 @@ esac""" % (version, prelude, cluster.binary))
     cluster.operator.configure(server="{artifact: {file: %s, allowUnsigned: true}}" % binary)
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_canary_that_fails_requests_is_rolled_back(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, packaged = cluster.operator, cluster.n1.release()
@@ -375,7 +375,7 @@ def test_canary_that_corrupts_data_is_rolled_back(env, directory):
     assert operator.ctl("get", "data/00", host=cluster.n1).stdout == "data/00\nvalue-0\n"
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_data_stays_readable_for_the_rollback_target(env, directory):
     cluster = Deployment(env, directory, voters=1)
     operator, marker = cluster.operator, cluster.n1.data / "member/covey.json"
@@ -502,7 +502,7 @@ def test_hosts_create_and_update_a_cluster_from_their_inventory_files(env, direc
     operator.expect_keys()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_hosts_grow_a_cluster_from_one_member_although_an_agent_crashes(env, directory):
     cluster = Deployment(env, directory, voters=1)
     operator, n3 = cluster.operator, cluster.n3

@@ -11,6 +11,8 @@ from harness import cleanup
 from harness.agents import AGE_RECIPIENT, Deployment, server_setting, until
 from harness.clock import clock_library
 
+pytestmark = pytest.mark.thorough
+
 
 def recover(operator, report):
     """Follows the advice of a status report, and then that of `covey recover plan`."""
@@ -216,7 +218,7 @@ def test_one_recovered_voter_is_not_healthy_until_the_others_have_rejoined(env, 
     operator.expect_keys()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_abandoned_hosts_are_the_last_resort_if_the_survivor_is_lost(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, abandoned = cluster.operator, [cluster.n2, cluster.n3]
@@ -236,7 +238,7 @@ def test_abandoned_hosts_are_the_last_resort_if_the_survivor_is_lost(env, direct
     operator.expect_keys()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_cluster_is_recovered_after_all_hosts_have_moved(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator = cluster.operator
@@ -261,7 +263,7 @@ def test_cluster_is_recovered_after_all_hosts_have_moved(env, directory):
     operator.expect_keys()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_full_store_is_recovered_and_gets_a_larger_quota(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator = cluster.operator
@@ -312,8 +314,8 @@ def test_decommissioned_data_comes_back_from_quarantine(env, directory):
 
 @pytest.mark.parametrize("kind, enabled_by", [
     ("covey", "client"),
-    pytest.param("covey", "inventory", marks=pytest.mark.thorough),
-    pytest.param("etcd35", "client", marks=pytest.mark.thorough),
+    pytest.param("covey", "inventory", marks=pytest.mark.qualify("operations")),
+    pytest.param("etcd35", "client", marks=pytest.mark.qualify("operations")),
     ("etcd35", "inventory")])
 def test_operations_work_with_authentication(env, directory, kind, enabled_by):
     cluster = Deployment(env, directory, server=server_setting(env, kind)).bootstrap()
@@ -361,7 +363,7 @@ def test_operations_work_with_authentication(env, directory, kind, enabled_by):
     check()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_members_are_replaced_with_a_login_in_place_of_client_certificates(env, directory):
     cluster = Deployment(env, directory, tls="{clientCA: {mode: none}, peerCA: {mode: none}}").bootstrap()
     operator = cluster.operator
@@ -399,8 +401,8 @@ def half_migrated(env, directory):
     return cluster, [host for host in cluster.voters if not (host.data / "member/covey.json").exists()]
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("removal", ["replace", pytest.param("evict", marks=pytest.mark.qualify("operations"))])
+@pytest.mark.qualify("operations")
+@pytest.mark.parametrize("removal", ["replace", "evict"])
 def test_member_that_is_lost_during_a_migration_is_replaced(env, directory, removal):
     cluster, (lost, _) = half_migrated(env, directory)
     operator = cluster.operator
@@ -419,7 +421,7 @@ def test_member_that_is_lost_during_a_migration_is_replaced(env, directory, remo
     operator.expect_keys()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_quorum_is_lost_during_a_migration_with_tls_and_the_survivor_is_already_migrated(env, directory):
     cluster, lost = half_migrated(env, directory)
     for host in lost:

@@ -15,6 +15,8 @@ from harness.addresses import free_ports, free_subnet
 from harness.agents import (
     AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Machine, Process, message, openssl, server_setting, until, write_script)
 
+pytestmark = pytest.mark.thorough
+
 UINT64_MAX = 2**64 - 1
 # Every exit code of an operation that has not crashed.
 ANY_OUTCOME = range(6)
@@ -168,7 +170,7 @@ def test_host_that_forges_its_files_runs_no_code_and_loses_no_data(env, director
     expect_no_harm()
 
 
-@pytest.mark.parametrize("kind", ["covey", pytest.param("etcd35", marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("kind", ["covey", pytest.param("etcd35", marks=pytest.mark.qualify("operations"))])
 def test_intermediate_cas_certify_only_their_own_host_and_only_while_it_is_a_member(env, directory, kind):
     cluster = Deployment(env, directory, server=server_setting(env, kind)).bootstrap()
     operator, n1, n2, n3 = cluster.operator, *cluster.voters
@@ -242,8 +244,8 @@ def test_evicted_host_is_refused_even_with_newly_minted_certificates(env, direct
 
 
 @pytest.mark.parametrize("kind, attack", [
-    ("covey", "add"), pytest.param("covey", "remove", marks=pytest.mark.thorough),
-    pytest.param("etcd35", "update", marks=pytest.mark.thorough)])
+    ("covey", "add"), pytest.param("covey", "remove", marks=pytest.mark.qualify("operations")),
+    pytest.param("etcd35", "update", marks=pytest.mark.qualify("operations"))])
 def test_host_that_has_changed_the_member_list_can_be_evicted(env, directory, kind, attack):
     cluster = Deployment(env, directory, server=server_setting(env, kind)).bootstrap()
     operator, n3, ids = cluster.add_operator("alice"), cluster.n3, cluster.operator.member_ids()
@@ -433,7 +435,7 @@ def test_cluster_is_reclaimed_without_a_kit_and_without_an_outage(env, directory
     laptop.expect_keys()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_reclaim_takes_no_hooks_and_works_with_a_dead_host(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     laptop = cluster.machine("laptop")
@@ -460,8 +462,8 @@ def test_reclaim_takes_no_hooks_and_works_with_a_dead_host(env, directory):
     laptop.expect_keys()
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("kind", ["covey", pytest.param("etcd35", marks=pytest.mark.qualify("operations"))])
+@pytest.mark.qualify("operations")
+@pytest.mark.parametrize("kind", ["covey", "etcd35"])
 def test_data_comes_back_although_the_ca_keys_and_the_certificates_are_lost(env, directory, kind):
     cluster = Deployment(env, directory, server=server_setting(env, kind), tls="{renewal: operator}").bootstrap()
     laptop = cluster.machine("laptop")
@@ -485,7 +487,7 @@ def laptop_with_the_first_kit(cluster):
     return laptop
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_stolen_ca_stays_out_of_use_although_a_rotation_was_under_way_and_an_old_kit_resumes_a_recovery(env, directory):
     cluster = Deployment(env, directory, auth="{enabled: true}", tls="{renewal: operator}").bootstrap()
     operator, laptop = cluster.operator, laptop_with_the_first_kit(cluster)
@@ -514,7 +516,7 @@ def test_stolen_ca_stays_out_of_use_although_a_rotation_was_under_way_and_an_old
         assert host.accepts("client", current) and not any(host.accepts("client", credentials) for credentials in stolen)
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_neither_a_spare_that_missed_a_rotation_nor_a_kit_from_its_middle_brings_the_old_ca_back(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, laptop, alice = cluster.operator, Machine(env.covey, directory + "/laptop"), cluster.add_operator("alice")
@@ -556,8 +558,8 @@ def test_kit_from_the_middle_of_a_rotation_does_not_enroll_hosts_with_the_old_ag
     assert spare.accepts("agent", Credentials.at(laptop.state / "main/operator/agent")) and not spare.accepts("agent", old)
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("role", ["peer", pytest.param("client", marks=pytest.mark.qualify("operations"))])
+@pytest.mark.qualify("operations")
+@pytest.mark.parametrize("role", ["peer", "client"])
 def test_rotation_is_completed_although_the_new_key_is_lost_before_any_host_has_used_it(env, directory, role):
     cluster = Deployment(env, directory).bootstrap()
     laptop, old = laptop_with_the_first_kit(cluster), cluster.n2.credentials(role).copy(cluster.directory / "old")
@@ -588,7 +590,7 @@ def test_old_kit_recovers_a_cluster_whose_peer_ca_it_lacks(env, directory):
     laptop.wait_until_healthy(["n1", "n3", "n4"])
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_host_that_a_recovery_excluded_is_not_added_again_unnoticed(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator = cluster.operator

@@ -15,7 +15,7 @@ from harness.checks import expect
 from harness.cluster import until
 from harness.load import FLAGS, Load
 
-pytestmark = pytest.mark.serial
+pytestmark = [pytest.mark.serial, pytest.mark.thorough]
 
 UNUSED_MAC = "02:00:00:00:00:ff"
 

@@ -26,7 +26,7 @@ from harness.checks import Failure
 from harness.cluster import until
 
 # The recordings contain fixed ports, so one worker runs these tests one after another.
-pytestmark = [pytest.mark.background, pytest.mark.xdist_group("recorded_ports")]
+pytestmark = [pytest.mark.background, pytest.mark.xdist_group("recorded_ports"), pytest.mark.thorough]
 
 # Intentional differences, as sequence number -> reason. A listed difference that no longer occurs also fails the test.
 DEVIATIONS = {

@@ -29,8 +29,8 @@ def wait_for_replacements(witness, count):
     return [member["name"] for member in json.loads(witness.record().membership)["members"]]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.qualify("operations")
 def test_dead_members_are_replaced_until_most_of_the_first_hosts_are_gone(env, directory, engine):
     cluster = deploy(env, directory, engine, policy="{quietTime: 1s, autoReplace: on, replaceAfter: 8s, replaceInterval: 0s}").bootstrap()
     operator = cluster.operator
@@ -84,7 +84,7 @@ def test_nospace_is_cleared_once_the_live_data_fits(env, directory, engine):
     operator.expect_keys()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_leadership_returns_to_its_zone_after_a_drain(env, directory):
     cluster = deploy(env, directory)
     operator = cluster.operator

@@ -2,7 +2,11 @@
 
 import json
 
+import pytest
+
 from harness.agents import Deployment
+
+pytestmark = pytest.mark.thorough
 
 
 def test_clusters_on_one_host_are_independent(env, directory):

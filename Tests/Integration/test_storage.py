@@ -19,7 +19,7 @@ from harness.checks import Failure, expect
 from harness.cluster import Writer, error_text, until
 from harness.storage import puts, revision, run, single, util
 
-pytestmark = pytest.mark.background
+pytestmark = [pytest.mark.background, pytest.mark.thorough]
 
 NO_SPACE = "RESOURCE_EXHAUSTED etcdserver: mvcc: database space exceeded"
 FAILPOINT_EXIT = 86
@@ -202,6 +202,7 @@ class Workload:
         expect(not [name for name in files if name.startswith("defrag")], "the unfinished copy is removed: %s" % files)
 
 
+@pytest.mark.qualify("server-load")
 def test_large_operations_with_kills(scenario):
     w = Workload(scenario)
     w.both("Lease/LeaseGrant", ID=1 << 40, TTL=3600)

@@ -91,6 +91,7 @@ def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
 
 
 @under_load
+@pytest.mark.qualify("drills-etcd")
 def test_the_cluster_is_backed_up_and_a_member_is_replaced(testbed, adopted):
     """The new member runs etcd under Covey's unit, with externally issued certificates."""
     fleet = testbed.cluster

@@ -50,6 +50,7 @@ SHARDS = {
     "lifecycle-large": Shard(DRILLS, conda=KUBERNETES),
     "clients": Shard(PYTEST, debian="default-jdk-headless cargo librust-rustls-dev librust-rustls-pemfile-dev", is_in_memory=True),
     "operations": Shard(PYTEST + " -n 3 --io-threads=3", is_in_memory=True),
+    "server-load": Shard(PYTEST + " --io-threads=3", is_in_memory=True),
     "services": Shard(PYTEST + " -n 2", debian="chromium", conda=SERVICES, is_in_memory=True),
     "drills-membership": Shard(DRILLS),
     "drills-hosts": Shard(DRILLS),
