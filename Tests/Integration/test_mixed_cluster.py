@@ -249,13 +249,12 @@ def test_all_kinds_under_load(scenario):
         load.stop()
         total += load.done
         problems += load.problems
-        # With authentication on, a token from one member is valid on all.
+        # Each member issues its own token; see test_simple_tokens_are_valid_on_all_members.
         c[1].call("Auth/AuthEnable")
-        token = until("a token", lambda: c[2].call("Auth/Authenticate", name="root", password="r").token)
         for node in c:
+            token = until("a token", lambda: node.call("Auth/Authenticate", name="root", password="r").token)
             until("the token holds on " + node.name, lambda: node.put("auth/on", node.name, metadata=(("token", token),)), 10)
             node.refused(["INVALID_ARGUMENT etcdserver: user name is empty"], "KV/Put", key=b"auth/no", value=b"x")
-        expect(c[3].call("Auth/Authenticate", name="root", password="r").token, "a user made through Covey logs in at 3.4")
         c[3].call("Auth/AuthDisable", metadata=(("token", token),))
         until("auth is off everywhere", lambda: all(n.put("auth/off", "1") for n in c))
         compared += c.same(20)
