@@ -34,7 +34,7 @@ RELEASE := $(RELEASE_BUILD) --pkg-config-path .build/link -Xlinker $(LINK_OBJECT
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps test-deps build release release-arm64 tools up check test qualify previous-release bench simulate simulate-coverage simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
+.PHONY: help deps test-deps build link-inputs release release-arm64 tools up check test qualify previous-release bench simulate simulate-coverage simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
 
 help:
 	@grep -E '^[-a-z0-9]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
@@ -89,6 +89,9 @@ $(LINK_OBJECT): Units/package/link.c .deps/libraries
 	@for name in openssl libssl libcrypto libcrypt libnghttp2 lmdb yaml-0.1 libzstd zlib libsystemd; do \
 		sed 's|-L$${[a-z]*}|-L$(@D)|g' "$$(pkg-config --variable=pcfiledir $$name)/$$name.pc" > $(@D)/$$name.pc; done
 	@clang -c -O2 -fPIC -fno-math-errno -DCOMMIT='"$(COMMIT)"' -o $@ $<
+
+# Images and tarballs take the names of the bundled libraries from this directory, even for a binary that was built elsewhere.
+link-inputs: $(LINK_OBJECT)
 
 release: $(LINK_OBJECT) ## build the release binary: .build/release/covey
 	$(RELEASE) --product covey

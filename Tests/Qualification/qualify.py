@@ -220,8 +220,7 @@ def main():
     RESULTS.mkdir(parents=True, exist_ok=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with locked("prepare"):
-        if not options.package:
-            make("package")
+        make("link-inputs" if options.package else "package")
         build = unpack(Path(options.package or max(ROOT.glob(".build/package/covey_*.deb"), key=os.path.getmtime)))
     has_passed = qualify(options.shards, build, options.minutes)
     print(f"The report is {RESULTS}/report.md")
