@@ -17,6 +17,7 @@ import pytest
 
 from harness.addresses import free_ports
 from harness.checks import Failure, expect
+from harness.environment import ETCD351
 from harness.server import becomes_true, launch
 
 pytestmark = pytest.mark.background
@@ -252,8 +253,7 @@ MAY_BE_ZERO = re.compile(
     r"|mvcc_range_total|debugging_mvcc_range_total)|grpc_server_|process_|os_fd|promhttp|etcd_server_apply")
 
 
-@pytest.fixture
-def sides(env, etcd35, directory):
+def loaded_sides(env, etcd35, directory):
     """Covey and etcd after the same load."""
     differences.clear()
     both = [Side("ours", shlex.split(env.server35), directory), Side("real", [etcd35 + "/etcd"], directory)]
@@ -266,8 +266,8 @@ def sides(env, etcd35, directory):
     return both
 
 
-def test_metrics_match_etcd(sides):
-    compare_metrics(*sides)
+def test_metrics_match_etcd(env, etcd35, directory):
+    compare_metrics(*loaded_sides(env, etcd35, directory))
     expect(not differences, "\n".join(differences))
 
 
@@ -278,6 +278,8 @@ def test_health_list_is_served(scenario, kind):
     assert node.open().unary_unary("/grpc.health.v1.Health/List")(b"", timeout=60)
 
 
-def test_http_responses_match_etcd(sides):
-    compare_responses(*sides)
+def test_http_responses_match_etcd(env, directory):
+    """Compares with upstream's own build of 3.5.1. Debian builds 3.5 with a newer JSON gateway, which responds like that of 3.6."""
+    env.require("etcd351")
+    compare_responses(*loaded_sides(env, ETCD351, directory))
     expect(not differences, "\n".join(differences))
