@@ -74,6 +74,8 @@ def build(extra_packages=()):
         unfinished = image.with_suffix(f".{os.getpid()}")
         debian = subprocess.Popen(
             [
+                # After an interrupt, the removal of the scratch directory must not see the mounts of /sys and /dev/shm in it.
+                "unshare", "--mount",
                 "mmdebstrap", "--quiet", "--variant=minbase", "--mode=root", f"--include={','.join([*BASE, *extra_packages])}",
                 "--dpkgopt=force-unsafe-io", "--dpkgopt=path-exclude=/usr/share/man/*", "--dpkgopt=path-exclude=/usr/share/doc/*",
                 "--dpkgopt=path-exclude=/usr/share/locale/*", '--aptopt=Acquire::Languages "none"',
