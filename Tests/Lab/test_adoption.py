@@ -72,6 +72,7 @@ def test_the_cluster_is_adopted_without_a_restart(testbed):
 
 
 @under_load
+@pytest.mark.qualify("drills-etcd")
 def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
     fleet = testbed.cluster
     forward = migrate(testbed, "covey")
