@@ -95,9 +95,8 @@ final class AuthService {
             [unowned self] (caller, request, reply) throws(GRPCStatus) in
             let identity = try state.requireAdmin(caller)
             var request = request
-            if request.password.isEmpty && !request.hashedPassword.isEmpty {
-                return member.proposals.add(request, identity: identity, reply)
-            }
+            // An empty password is never hashed. As in etcd, the user gets the request's hash, and an empty one matches no login.
+            guard !request.password.isEmpty else { return member.proposals.add(request, identity: identity, reply) }
             try RequestChecks.password(request.password)
             guard membersAcceptHashedPasswords else { return member.proposals.add(request, identity: identity, reply) }
             withHash(of: request.password, caller, reply) { [unowned self] hashed in
