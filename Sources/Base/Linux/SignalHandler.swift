@@ -20,6 +20,11 @@ package final class SignalHandler: EventHandler {
         _ = try loop.register(descriptor, self)
     }
 
+    /// For a daemon. SIGHUP never ends one, because certificate and log rotation hooks send it to all hosts at once.
+    package convenience init(_ loop: EventLoop, reload: @escaping () -> Void, stop: @escaping (Int32) -> Void) throws(SystemError) {
+        try self.init(loop, [SIGTERM, SIGINT, SIGHUP]) { $0 == SIGHUP ? reload() : stop($0) }
+    }
+
     deinit { close(descriptor) }
 
     package func ready(readable: Bool, writable: Bool) {

@@ -131,7 +131,9 @@ package final class InhibitorLock {
         let service = "org.freedesktop.systemd1.Service"
         var status = UnitStatus()
         status.loadState = try text(path, unitInterface, "LoadState")
-        status.activeState = try text(path, unitInterface, "ActiveState")
+        // A unit keeps serving while it reloads, so no caller may take that for an outage.
+        let activeState = try text(path, unitInterface, "ActiveState")
+        status.activeState = activeState == "reloading" ? "active" : activeState
         status.subState = try text(path, unitInterface, "SubState")
         status.unitFileState = try text(path, unitInterface, "UnitFileState")
         guard status.loadState == "loaded", unit.hasSuffix(".service") else { return status }

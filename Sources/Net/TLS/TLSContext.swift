@@ -60,6 +60,15 @@ package final class TLSContext: Sendable {
             context: configuration.verification == .required && !configuration.revocationFile.isEmpty ? self : nil)
     }
 
+    /// Reads the files now, even if they seem unchanged, and reports the result.
+    package func reload() {
+        state.withLock { state in
+            state.stamp = FileStats()
+            state.rejected = nil
+        }
+        _ = current()
+    }
+
     /// The certificate presented to peers, for metrics and expiry warnings.
     package var certificate: Certificate? { state.withLock { $0.material.certificate } }
 

@@ -78,7 +78,8 @@ final class AgentDaemon {
         let loop = try EventLoop()
         self.loop = loop
         // This must come before any thread is created, because threads inherit the blocked signals.
-        signals = try SignalHandler(loop) { _ in loop.stop() }
+        var loadedTLS: TLSContext?
+        signals = try SignalHandler(loop, reload: { loadedTLS?.reload() }, stop: { _ in loop.stop() })
         directories.recoverInterruptedRenewal()
         let signatures = try CertificateSignatures(directories.credentials)
         self.signatures = signatures
@@ -99,7 +100,8 @@ final class AgentDaemon {
         configuration.minimumVersion = .tls13
         configuration.applicationProtocols = ["h2"]
         configuration.revocationFile = directories.revokedIdentities
-        tls = try TLSContext(configuration)
+        tls = try TLSContext(configuration) { TerminalOutput.error("covey agent: \($0)\n") }
+        loadedTLS = tls
         service = AgentService(loop, agent, caFile: directories.ca)
         metrics = AgentMetrics(host: host.name)
         metricsServer = HTTPServer(loop: loop, router: GRPCRouter())

@@ -64,7 +64,7 @@ struct MemberCertificateRenewal: Sendable {
             return (host.machine.paths, try host.machine.unit().active, inventory, try host.machine.entry(in: inventory))
         }
         let serial = pending.serials["server"] ?? pending.serials["peer"] ?? "kept"
-        let isRunning = ["active", "activating", "reloading"].contains(state)
+        let isRunning = ["active", "activating"].contains(state)
         let end = Clock.monotonic() + Self.verificationTimeout
         var problem: String?
         while isRunning {

@@ -32,6 +32,8 @@ package struct BackupWorker: Sendable {
         if parent > 0 && !SupervisedProcess.endWithParent(parent, SIGTERM) { return 1 }
         let signals = StopSignalWaiter()
         signal(SIGPIPE, SIG_IGN)
+        // The worker notices changed files by itself.
+        signal(SIGHUP, SIG_IGN)
         BackupRunner.cleanUp(directories[cluster].backups)
         let outcome = Outcome()
         Task {

@@ -188,7 +188,7 @@ package final class SystemdBackend: ServiceBackend {
 
     package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool {
         let status = try withBus { bus throws(DBusError) in try bus.status("covey-backup@\(cluster).service") }
-        return ["active", "activating", "reloading"].contains(status.activeState)
+        return ["active", "activating"].contains(status.activeState)
     }
 
     package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {

@@ -83,6 +83,8 @@ package enum HostFileRenderer {
         if let upstream = inventory.engine.binary {
             // The empty `ExecStart=` clears the unit's default command. etcd notifies systemd of readiness, but sends no watchdog pings.
             out += "ExecStart=\nExecStart=\(binary ?? upstream) --config-file=/etc/covey/%i/server.yaml\nWatchdogSec=0\n"
+            // SIGHUP ends etcd, which needs no signal: it reads its certificates at each handshake.
+            out += "ExecReload=\nExecReload=/bin/true\n"
         } else if let binary {
             out += "ExecStart=\nExecStart=\(binary) server --config-file=/etc/covey/%i/server.yaml\n"
         }

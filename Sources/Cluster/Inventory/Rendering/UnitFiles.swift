@@ -42,6 +42,7 @@ package enum UnitFiles {
         Type=notify
         NotifyAccess=main
         ExecStart=/usr/bin/covey server --config-file=/etc/covey/%i/server.yaml
+        ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
         User=covey
         Group=covey
         Slice=covey.slice
@@ -55,7 +56,8 @@ package enum UnitFiles {
         # The server reports READY once it serves clients. After a long absence it has to catch up first.
         TimeoutStartSec=infinity
         TimeoutStopSec=90
-        Restart=on-failure
+        # `on-failure` would leave the process down after a stray SIGTERM or SIGINT.
+        Restart=always
         RestartSec=5
         # A member that was removed from its cluster exits with 0, even before it is ready, and must stay down. A member whose data
         # belongs to another member exits with 78; only a person can correct that.
@@ -93,6 +95,7 @@ package enum UnitFiles {
         Type=notify
         NotifyAccess=main
         ExecStart=/usr/bin/covey agent
+        ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
         # The agent runs as root because it starts units and creates files for the server's user. It keeps only three of root's
         # capabilities: to change the owner of files, to read and move that user's data, and to change file modes.
         User=root
@@ -105,7 +108,8 @@ package enum UnitFiles {
         StateDirectoryMode=0700
         UMask=0022
         WatchdogSec=60
-        Restart=on-failure
+        # `on-failure` would leave the process down after a stray SIGTERM or SIGINT.
+        Restart=always
         RestartSec=5
         OOMScoreAdjust=-500
         # The agent's work can wait; the member's clients cannot.
@@ -197,6 +201,7 @@ package enum UnitFiles {
         [Service]
         Type=exec
         ExecStart=/usr/bin/covey backup-worker %i
+        ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
         User=covey
         Group=covey
         Slice=covey.slice

@@ -123,7 +123,7 @@ final class RunningServer {
         FileDescriptorLimit.raise()
         do throws(SystemError) {
             // This comes before any thread is created, because threads inherit the blocked signals.
-            signals = try SignalHandler(loop) { [weak self] signal in self?.received(signal) }
+            signals = try SignalHandler(loop, reload: { [weak self] in self?.reload() }, stop: { [weak self] in self?.received($0) })
         } catch { return refuse("\(error)") }
         configuration.logStartup(to: logger)
         do {
@@ -632,6 +632,12 @@ final class RunningServer {
         }
         storeIntegrity.begin(member, scrubInterval: UInt64(max(0, configuration.scrubInterval))) { [weak self] in self?.shutDown() }
         backgroundTasks += [MemoryTrimmer(member), PrefixActivityTimer(member)]
+    }
+
+    private func reload() {
+        logger.reopen()
+        logger.info("received SIGHUP; reloading certificates. Other settings need a restart")
+        for context in [tls?.clients, tls?.peers, tls?.toPeers] { context?.reload() }
     }
 
     // MARK: Stop

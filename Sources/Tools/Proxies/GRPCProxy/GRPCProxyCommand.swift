@@ -85,7 +85,7 @@ enum GRPCProxyCommand {
             let loop = try EventLoop()
             var ended: Int32?
             let running = try RunningProxy(settings, loop, logger)
-            let signals = try SignalHandler(loop) { signal in
+            let signals = try SignalHandler(loop, reload: running.reload) { signal in
                 ended = signal
                 running.stop { loop.stop() }
             }

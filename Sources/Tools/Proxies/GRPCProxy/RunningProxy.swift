@@ -109,6 +109,11 @@ final class RunningProxy {
             })
     }
 
+    func reload() {
+        logger.reopen()
+        tls?.reload()
+    }
+
     /// Stops accepting connections, and gives open calls up to two seconds to finish.
     func stop(_ done: @escaping () -> Void) {
         guard !listeners.isEmpty else { return done() }

@@ -33,7 +33,7 @@ enum TCPProxyCommand {
             FileDescriptorLimit.raise()
             let loop = try EventLoop()
             var ended: Int32?
-            let signals = try SignalHandler(loop) { signal in
+            let signals = try SignalHandler(loop, reload: logger.reopen) { signal in
                 ended = signal
                 loop.stop()
             }
