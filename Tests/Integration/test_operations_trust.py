@@ -178,7 +178,8 @@ def test_intermediate_cas_certify_only_their_own_host_and_only_while_it_is_a_mem
     leaf, own = cluster.directory / "leaf", ["DNS:n3", "IP:" + n3.address]
     for role, issuer in issuers.items():
         assert n1.accepts(role, issuer.issue(leaf, "/CN=n3", own), n3)
-        for foreign in ("DNS:n2", "IP:" + n2.address):
+        # Only the peer CA's intermediates are constrained to addresses: see SECURITY.md.
+        for foreign in ["DNS:n2"] + (["IP:" + n2.address] if role == "peer" else []):
             assert not n1.accepts(role, issuer.issue(leaf, "/CN=n3", own + [foreign]), n3), foreign
         assert not n1.accepts(role, issuer.issue(leaf, "/CN=n2", ["DNS:n2", "IP:" + n2.address]), n2)
 

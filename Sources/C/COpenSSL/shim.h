@@ -37,6 +37,14 @@ static inline const X509_NAME *covey_subjects_at(const STACK_OF(X509_NAME) *stac
 static inline GENERAL_NAMES *covey_alternative_names(const X509 *certificate) {
     return (GENERAL_NAMES *)X509_get_ext_d2i(certificate, NID_subject_alt_name, NULL, NULL);
 }
+static inline int covey_permitted_subtrees_count(const X509 *certificate, int type) {
+    NAME_CONSTRAINTS *constraints = (NAME_CONSTRAINTS *)X509_get_ext_d2i(certificate, NID_name_constraints, NULL, NULL);
+    int count = 0;
+    for (int i = 0; constraints && i < sk_GENERAL_SUBTREE_num(constraints->permittedSubtrees); i++)
+        count += sk_GENERAL_SUBTREE_value(constraints->permittedSubtrees, i)->base->type == type;
+    NAME_CONSTRAINTS_free(constraints);
+    return count;
+}
 static inline int covey_names_count(const GENERAL_NAMES *names) { return sk_GENERAL_NAME_num(names); }
 static inline int covey_names_type(const GENERAL_NAMES *names, int i) { return sk_GENERAL_NAME_value(names, i)->type; }
 static inline const ASN1_STRING *covey_names_string(const GENERAL_NAMES *names, int i) {

@@ -219,6 +219,8 @@ package struct ClusterCAs: Sendable {
         profile.setUnits(uid: inventory.uid, host: host.name)
         profile.pathLength = 0
         profile.permittedHosts = CertificateKind.intermediateNames(role, host, inventory)
+        // Applications verify the client CA's chains, and those on gRPC's C core cannot check addresses. SECURITY.md has the cost.
+        profile.constrainsAddresses = role == .peer
         return try issue(profile, CAKind(role), request, owner: host.name)
     }
 

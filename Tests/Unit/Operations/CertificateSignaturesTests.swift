@@ -75,7 +75,8 @@ import Testing
             return kind.problem([leaf, ca.certificate], nil, trusted: trusted, host, inventory, now: cas.now)
         }
         #expect(try problem(own) == nil && CertificateKind.nameNotCovered(by: ca, kind.ca, own, inventory) == nil)
-        #expect(try CertificateKind.nameNotCovered(by: ca, kind.ca, other, inventory) == other.address)
+        #expect(try CertificateKind.nameNotCovered(by: ca, kind.ca, other, inventory) == (kind == .peer ? other.address : other.name))
+        #expect(ca.certificate.constrainsAddresses == (kind == .peer))
         // A client certificate has no names to constrain.
         if kind != .client { #expect(try problem(other) != nil) }
     }

@@ -69,8 +69,8 @@ import Primitives
     package var commonName: String { subjectEntries(NID_commonName).last ?? "" }
     package var organizations: [String] { subjectEntries(NID_organizationName) }
     package var units: [String] { subjectEntries(NID_organizationalUnitName) }
-    /// Whether this CA may only issue certificates for certain names.
-    package var hasNameConstraints: Bool { unsafe X509_get_ext_by_NID(pointer, NID_name_constraints, -1) >= 0 }
+    /// Whether this CA's name constraints list the IP addresses that it may certify.
+    package var constrainsAddresses: Bool { unsafe covey_permitted_subtrees_count(pointer, GEN_IPADD) > 0 }
 
     /// The prefix of the organizational unit (OU) that names the cluster host to which a certificate belongs.
     package static let hostUnitPrefix = "host:"

@@ -25,6 +25,8 @@ package struct CertificateTemplate: Sendable, Equatable {
     /// kinds is listed, the other is excluded entirely. A DNS name also permits its subdomains, and `*.example.org` permits all subdomains
     /// of `example.org`. If a leaf has no DNS name and its common name contains a dot, OpenSSL checks the common name as a DNS name.
     package var permittedHosts: [String] = []
+    /// False leaves IP addresses unconstrained. BoringSSL rejects a leaf with an address if its CA has any constraint on addresses.
+    package var constrainsAddresses = true
     /// The serial number, unsigned and big-endian; nil for a random one.
     package var serial: [UInt8]?
     /// Seconds since 1970.
@@ -163,12 +165,12 @@ enum CertificateBuilder {
             all.append((NID_ext_key_usage, profile.usages.map(\.rawValue).joined(separator: ",")))
         }
         if !profile.hosts.isEmpty { all.append((NID_subject_alt_name, try alternativeNames(profile.hosts))) }
-        if !profile.permittedHosts.isEmpty { all.append((NID_name_constraints, try nameConstraints(profile.permittedHosts))) }
+        if !profile.permittedHosts.isEmpty { all.append((NID_name_constraints, try nameConstraints(profile))) }
         return all
     }
 
     /// Encodes `NameConstraints` (RFC 5280, 4.2.1.10) as DER, because OpenSSL's text syntax cannot express the empty DNS name.
-    private static func nameConstraints(_ hosts: [String]) throws(PKIError) -> String {
+    private static func nameConstraints(_ profile: CertificateTemplate) throws(PKIError) -> String {
         func element(_ tag: UInt8, _ content: [UInt8]) -> [UInt8] {
             if content.count < 0x80 { return [tag, UInt8(content.count)] + content }
             let length = Array((0..<8).reversed().map { UInt8(truncatingIfNeeded: content.count >> (8 * $0)) }.drop { $0 == 0 })
@@ -179,9 +181,9 @@ enum CertificateBuilder {
         func ipSubtree(_ address: [UInt8], mask: UInt8) -> [UInt8] { element(0x30, element(0x87, address + address.map { _ in mask })) }
         var names: [UInt8] = []
         var addresses: [UInt8] = []
-        for host in hosts {
+        for host in profile.permittedHosts {
             if let address = IPAddressText.parse(host) {
-                addresses += ipSubtree(address, mask: 0xff)
+                if profile.constrainsAddresses { addresses += ipSubtree(address, mask: 0xff) }
                 continue
             }
             // A constraint with a leading dot matches only subdomains.
@@ -193,8 +195,11 @@ enum CertificateBuilder {
         }
         // A kind of name without any subtree would be unconstrained. The empty DNS name and the zero mask match everything.
         var excluded = names.isEmpty ? dnsSubtree("") : []
-        if addresses.isEmpty { excluded += [4, 16].flatMap { ipSubtree([UInt8](repeating: 0, count: $0), mask: 0) } }
-        let subtrees = element(0xa0, names + addresses) + (excluded.isEmpty ? [] : element(0xa1, excluded))
+        if addresses.isEmpty && profile.constrainsAddresses {
+            excluded += [4, 16].flatMap { ipSubtree([UInt8](repeating: 0, count: $0), mask: 0) }
+        }
+        let permitted = names + addresses
+        let subtrees = (permitted.isEmpty ? [] : element(0xa0, permitted)) + (excluded.isEmpty ? [] : element(0xa1, excluded))
         return "critical,DER:" + Hexadecimal.encode(element(0x30, subtrees))
     }
 

@@ -2164,11 +2164,12 @@ package enum AgentPB {
         package var problem: String = ""
         package var due: Int64 = 0
         package var isExternal: Bool = false
+        package var hasOutdatedConstraints: Bool = false
 
         package init() {}
         package init(
             name: String = "", serial: String = "", issuer: String = "", notBefore: Int64 = 0, notAfter: Int64 = 0,
-            fingerprint: String = "", problem: String = "", due: Int64 = 0, isExternal: Bool = false
+            fingerprint: String = "", problem: String = "", due: Int64 = 0, isExternal: Bool = false, hasOutdatedConstraints: Bool = false
         ) {
             self.name = name
             self.serial = serial
@@ -2179,6 +2180,7 @@ package enum AgentPB {
             self.problem = problem
             self.due = due
             self.isExternal = isExternal
+            self.hasOutdatedConstraints = hasOutdatedConstraints
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2193,12 +2195,14 @@ package enum AgentPB {
                 case 7: try reader.read(&problem)
                 case 8: try reader.read(&due)
                 case 9: try reader.read(&isExternal)
+                case 10: try reader.read(&hasOutdatedConstraints)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(10, hasOutdatedConstraints)
             writer.field(9, isExternal)
             writer.field(8, due)
             writer.field(7, problem)
@@ -2222,6 +2226,7 @@ package enum AgentPB {
                 FieldDescriptor(7, "problem", .string),
                 FieldDescriptor(8, "due", .int64),
                 FieldDescriptor(9, "is_external", .bool),
+                FieldDescriptor(10, "has_outdated_constraints", .bool),
             ])
     }
 

@@ -38,7 +38,10 @@ package struct IntermediateCAs {
         CARole.allCases.filter { FileSystem.mayExist(path($0) + ".crt") }.map { role in
             do throws(PKIError) {
                 let ca = try load(role)
-                return AgentPB.CertificateState(role.rawValue, ca.certificate, problem: try problem(ca, role, inventory))
+                var state = AgentPB.CertificateState(role.rawValue, ca.certificate, problem: try problem(ca, role, inventory))
+                // Not a `problem`, because renewals must go on until an operator replaces it.
+                state.hasOutdatedConstraints = role == .client && ca.certificate.constrainsAddresses
+                return state
             } catch { return AgentPB.CertificateState(role.rawValue, nil, problem: "cannot be read: \(error)") }
         }
     }

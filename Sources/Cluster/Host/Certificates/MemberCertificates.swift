@@ -367,6 +367,7 @@ package final class MemberCertificates {
         return leaves(inventory).map { leaf in
             var state = AgentPB.CertificateState(leaf.kind.rawValue, leaf.certificate, problem: leaf.problem)
             (state.due, state.isExternal) = (leaf.due, leaf.directory != nil)
+            state.hasOutdatedConstraints = leaf.kind == .server && leaf.isIssuedHere && leaf.issuer?.constrainsAddresses == true
             return state
         }
     }

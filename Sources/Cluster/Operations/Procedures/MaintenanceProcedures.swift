@@ -141,13 +141,14 @@ package struct CertificateRenewal: Procedure {
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
         let provisioner = CertificateProvisioner(operation)
-        return arguments.words.map { host in
+        let renewals = arguments.words.map { host in
             Phase("renew \(host)", "the member presents the new certificate") {
                 try await provisioner.provision([host], isForced: true)
                 try await provisioner.updateOwnCABundles(on: host)
                 try await provisioner.verifyServedCertificates(host)
             }
         }
+        return renewals + [.unlisted { try await provisioner.updateIntermediatesOfSpares() }]
     }
 }
 

@@ -39,7 +39,9 @@ package struct CertificateProvisioner: Sendable {
             let held = view.agents[host]?.intermediates.first {
                 $0.name == role.rawValue && $0.problem.isEmpty && !revoked.contains($0.serial)
             }
-            return held.map { environment.certificates?.isCurrent($0, role) ?? true } != true
+            guard let held else { return true }
+            guard let issuer = environment.certificates else { return false }
+            return !issuer.isCurrent(held, role) || held.hasOutdatedConstraints && issuer.lostCAs.isEmpty
         }
     }
 
@@ -102,6 +104,18 @@ package struct CertificateProvisioner: Sendable {
             }
         }
         return Set(missing.map(\.host))
+    }
+
+    /// Replaces the spares' intermediate CAs that have outdated constraints, so that no automatic replacement brings one into use.
+    func updateIntermediatesOfSpares() async throws(OperationError) {
+        guard operation.environment.certificates != nil else { return }
+        let view = await operation.observe(.hosts)
+        let spares = inventory.hosts.filter { $0.role == .spare }.map(\.name).filter { name in
+            // The record decides, because a host whose CAs were revoked must not get new ones by what it reports.
+            let isTrusted = operation.record.issued.contains { $0.owner == name && $0.ca == CARole.client.rawValue }
+            return isTrusted && view.agents[name]?.intermediates.contains(where: \.hasOutdatedConstraints) == true
+        }
+        if !spares.isEmpty { try await installIntermediates(spares) }
     }
 
     /// For CAs that allow no intermediates: the hosts generate the keys, and this machine issues the certificates.

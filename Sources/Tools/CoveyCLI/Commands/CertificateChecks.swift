@@ -35,6 +35,13 @@ extension ClusterCommand {
                     : externalDirectory(leaf).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
                         ?? "covey certs \(isRepair ? "repair" : "renew") \(host)")
         }
+        if agent.certificates.contains(where: \.hasOutdatedConstraints) {
+            checks.append(
+                AgentPB.Check(
+                    name: "certs.constraints", verdict: .warn,
+                    evidence: "gRPC clients in Python, C++, Ruby and PHP reject the intermediate CA; replacing it needs the CA keys",
+                    remedy: "covey certs renew -f \(file.path)"))
+        }
         for role in CARole.issuedByCovey(inventory) where inventory.renewsOnHosts {
             let held = agent.intermediates.first { $0.name == role.rawValue }
             let isGood = held.map { session.isCurrent($0, role) } ?? false

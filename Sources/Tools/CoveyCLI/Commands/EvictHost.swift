@@ -89,7 +89,7 @@ struct EvictionChecklist {
             } else if role == .client {
                 let action = settings.files == nil ? "covey certs rotate-ca client\(option)" : "replace the CA in spec.tls.clientCA"
                 items.append(
-                    "Clients that check no revocation list still accept \(name) as a server, but only under its own name and address, "
+                    "Clients that check no revocation list still accept \(name) as a server, under any IP address, its own name, "
                         + "localhost and its extra SANs. If clients connect to any of those, such as a shared load balancer name or a "
                         + "local proxy: \(action)")
             }

@@ -1,0 +1,131 @@
+"""Other people's TLS libraries verify the default certificates of a managed cluster, by name and by address.
+
+Each client connects to a host's address, verifies the certificate for `name`, and raises an exception unless a request is served.
+"""
+
+import os
+import subprocess
+
+import grpc
+import pytest
+from pyreqwest.client import SyncClientBuilder
+
+from harness.agents import Credentials, Deployment, openssl
+from harness.checks import expect
+
+REQUEST = "GET /version HTTP/1.0\r\n\r\n"
+JAVA_CLIENT = os.path.join(os.path.dirname(__file__), "Data/TLSClient.java")
+
+
+def expect_version(*words):
+    # The input stays open, because gnutls-cli closes the connection at its end.
+    reader, writer = os.pipe()
+    with open(reader) as source, open(writer, "w", buffering=1) as sink:
+        sink.write(REQUEST)
+        done = subprocess.run(list(map(str, words)), stdin=source, capture_output=True, text=True, timeout=120)
+    expect("etcdserver" in done.stdout, "%s was not served" % words[0], done.stdout + done.stderr)
+
+
+def with_grpc(env, files, host, name):
+    tls = grpc.ssl_channel_credentials(*((files / file).read_bytes() for file in ("ca.crt", "client.key", "client.crt")))
+    options = [("grpc.ssl_target_name_override", name), ("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+    with grpc.secure_channel("%s:%d" % (host.address, host.ports["client"]), tls, options) as channel:
+        channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", timeout=30)
+
+
+def with_go(env, files, host, name):
+    # etcdctl has no option for the server's name, so it gets a hosts file of its own.
+    (files / "hosts").write_text("%s %s\n" % (host.address, name))
+    subprocess.run([
+        "unshare", "--map-root-user", "--mount", "sh", "-c", 'mount --bind hosts /etc/hosts && exec "$@"', "sh", env.etcd35 + "/etcdctl",
+        "--endpoints=https://%s:%d" % (name, host.ports["client"]), "--cacert=ca.crt", "--cert=client.crt", "--key=client.key", "get", "a",
+    ], cwd=files, env={"PATH": os.environ["PATH"]}, check=True)
+
+
+def with_openssl(env, files, host, name):
+    expect_version(
+        "openssl", "s_client", "-quiet", "-connect", "%s:%d" % (host.address, host.ports["client"]), "-CAfile", files / "ca.crt",
+        "-cert", files / "client.crt", "-cert_chain", files / "client.crt", "-key", files / "client.key", "-x509_strict",
+        "-verify_return_error", "-verify_ip" if name == host.address else "-verify_hostname", name)
+
+
+def with_gnutls(env, files, host, name):
+    expect_version(
+        "gnutls-cli", host.address, "--port", host.ports["client"], "--verify-hostname", name, "--x509cafile", files / "ca.crt",
+        "--x509certfile", files / "client.crt", "--x509keyfile", files / "client.key")
+
+
+def with_java(env, files, host, name):
+    expect_version("java", JAVA_CLIENT, files, host.address, host.ports["client"], name)
+
+
+def with_rustls(env, files, host, name):
+    builder = SyncClientBuilder().no_proxy().resolve(name, host.address, 0).add_root_certificate_pem((files / "ca.crt").read_bytes())
+    with builder.identity_pem((files / "client.crt").read_bytes() + (files / "client.key").read_bytes()).build() as client:
+        assert "etcdserver" in client.get("https://%s:%d/version" % (name, host.ports["client"])).build().send().text()
+
+
+def issue(cluster):
+    cluster.operator.covey("certs", "issue", "app")
+    return cluster.operator.directory / "app"
+
+
+@pytest.mark.parametrize("clients", [
+    pytest.param([with_grpc, with_go, with_openssl, with_gnutls, with_rustls], id="native"),
+    pytest.param([with_java], id="java", marks=pytest.mark.qualify("clients"))])
+def test_the_default_chain_is_accepted(env, directory, clients):
+    cluster = Deployment(env, directory, voters=1, tls='{leaf: {extraSANs: {n1: [etcd.test]}}}').bootstrap()
+    files, host = issue(cluster), cluster.n1
+    assert host.credentials("server").field("issuer") == host.intermediate("client").field("subject")
+
+    def expect_accepted():
+        for client in clients:
+            for name in (host.address, host.name, "etcd.test"):
+                client(env, files, host, name)
+
+    expect_accepted()
+    for client in clients:
+        with pytest.raises(Exception):
+            client(env, files, host, "other.test")
+
+    # During a rotation, the chain leads to the clients' CA through a cross-certificate.
+    cluster.operator.covey("certs", "rotate-ca", "client", "--yes", code=4)
+    assert "G2" in host.credentials("server").field("issuer")
+    expect_accepted()
+
+
+def constrain_addresses(cluster, host):
+    """Gives a host the intermediate client CA that release 0.1.0 would have issued."""
+    intermediate, root = host.intermediate("client"), Credentials.at(cluster.operator.state / "main/pki/client-ca")
+    names = ["DNS:" + host.name, "DNS:localhost", "IP:127.0.0.0/255.0.0.0", "IP:::1/ffff::"]
+    extensions, self_signed = cluster.directory / "extensions", cluster.directory / "self-signed"
+    extensions.write_text("nameConstraints=critical,%s\nauthorityKeyIdentifier=keyid\n" % ",".join("permitted;" + name for name in names))
+    # openssl certifies only a self-signed certificate again.
+    (cluster.directory / "own-key").write_text("authorityKeyIdentifier=keyid:always\n")
+    openssl(
+        "x509", "-in", intermediate.certificate, "-key", intermediate.key, "-preserve_dates", "-extfile", cluster.directory / "own-key",
+        "-out", self_signed)
+    intermediate.certificate.write_text(openssl(
+        "x509", "-in", self_signed, "-CA", root.certificate, "-CAkey", root.key, "-preserve_dates", "-extfile", extensions,
+        "-set_serial", "0x" + intermediate.field("serial")))
+
+
+def test_one_command_updates_an_existing_cluster(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, files, servers = cluster.operator, issue(cluster), cluster.server_pids()
+    operator.covey("ca", "distribute")
+    for host in cluster.hosts:
+        constrain_addresses(cluster, host)
+
+    # Without the CA keys, the old intermediates keep renewing.
+    cluster.add_operator("alice").covey("certs", "renew")
+    with pytest.raises(grpc.RpcError):
+        with_grpc(env, files, cluster.n1, cluster.n1.address)
+    assert "certs.constraints" in operator.covey("doctor", code=range(15))
+
+    operator.covey("certs", "renew")
+    for host in cluster.voters:
+        with_grpc(env, files, host, host.address)
+    assert "IP:" not in openssl("x509", "-in", cluster.n4.intermediate("client").certificate, "-noout", "-ext", "nameConstraints")
+    assert "certs.constraints" not in operator.covey("doctor", code=range(15))
+    assert cluster.server_pids() == servers
