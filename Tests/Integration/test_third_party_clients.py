@@ -1,19 +1,19 @@
-"""Tests the server with third-party clients: aetcd (gRPC) and etcd3gw (the JSON gateway)."""
+"""Third-party clients use a managed cluster with its default certificates: aetcd (gRPC) and etcd3gw (the JSON gateway)."""
 
 import asyncio
 import threading
 
 import aetcd
 import etcd3gw
+import grpc
 import pytest
 
+from harness.agents import Deployment
 from harness.checks import expect
-from harness.server import Server
 
-pytestmark = pytest.mark.background
 
-async def aetcd_client(port):
-    async with aetcd.Client(host="127.0.0.1", port=port) as c:
+async def aetcd_client(host):
+    async with aetcd.Client(host=host.address, port=host.ports["client"]) as c:
         await c.put(b"a", b"1")
         expect((await c.get(b"a")).value == b"1", "get")
         expect(await c.get(b"none") is None, "get of nothing")
@@ -50,10 +50,14 @@ async def aiter_of(result):
         yield item
 
 
-def gateway_client(port):
-    c = etcd3gw.client(host="127.0.0.1", port=port)
+def gateway_client(host, files):
+    c = etcd3gw.client(
+        host=host.address, port=host.ports["client"], protocol="https", ca_cert=str(files / "ca.crt"), cert_cert=str(files / "client.crt"),
+        cert_key=str(files / "client.key"))
+    # Otherwise the environment's proxy and CA bundle take precedence.
+    c.session.trust_env = False
     expect(c.status()["version"].startswith("3."), "status")
-    expect(len(c.members()) == 1, "members")
+    expect(len(c.members()) == 3, "members")
     c.put("g1", "v")
     expect(c.get("g1") == [b"v"], "get")
     expect(c.create("g2", "x") and not c.create("g2", "y"), "create")
@@ -74,14 +78,21 @@ def gateway_client(port):
 
 
 @pytest.fixture
-def port(env):
-    """The server has an I/O thread for these connections."""
-    return Server(env.server + " --io-threads 2", []).client
+def access(env, directory):
+    """A member's host, and the directory that `covey certs issue` has written."""
+    cluster = Deployment(env, directory).bootstrap()
+    cluster.operator.covey("certs", "issue", "app")
+    return cluster.n2, cluster.operator.directory / "app"
 
 
-def test_aetcd(port):
-    asyncio.run(aetcd_client(port))
+def test_aetcd(access, monkeypatch):
+    host, files = access
+    tls = grpc.ssl_channel_credentials(*((files / name).read_bytes() for name in ("ca.crt", "client.key", "client.crt")))
+    # aetcd has no TLS settings.
+    monkeypatch.setattr(
+        aetcd.rpc, "insecure_channel", lambda target, options: grpc.aio.secure_channel(target, tls, [("grpc.enable_http_proxy", 0)]))
+    asyncio.run(aetcd_client(host))
 
 
-def test_etcd3gw(port):
-    gateway_client(port)
+def test_etcd3gw(access):
+    gateway_client(*access)
