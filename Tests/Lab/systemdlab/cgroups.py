@@ -52,6 +52,10 @@ def make(lab_groups, host):
                         (directory / "cgroup.subtree_control").write_text(f"+{controller}")
                     except OSError:
                         pass  # not every machine has every controller; tests of limits check for themselves
+        # By default, all hosts together would get the CPU share of one compiler that runs beside them.
+        for name, default in (("cpu.shares", 1024), ("cpu.weight", 100)):
+            if (group / name).exists():
+                (group / name).write_text(str(8 * default))
 
 
 def enter(lab_groups, host):

@@ -19,7 +19,7 @@ MASKED = """
     apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service fstrim.timer
     systemd-timesyncd.service console-getty.service getty@.service getty-static.service dev-hugepages.mount
     sys-fs-fuse-connections.mount systemd-modprobe@.service modprobe@.service systemd-update-utmp.service
-    systemd-update-utmp-runlevel.service systemd-firstboot.service
+    systemd-update-utmp-runlevel.service systemd-firstboot.service postgresql.service postgresql@.service patroni.service
 """.split()
 
 # nspawn mounts the v1 controllers read-only; without this every MemoryMax= of a host is silently ignored.

@@ -28,11 +28,13 @@ class Lab:
     network = "10.73.0"
     operator_address = f"{network}.1"
 
-    def __init__(self, lab_id=None, data_megabytes=384, packages=(), options=()):
-        """`packages` are Debian packages for every host. `options` are passed to systemd-nspawn."""
+    def __init__(self, lab_id=None, data_megabytes=384, packages=(), options=(), on_disk=False):
+        """`packages` are Debian packages for every host. `options` are passed to systemd-nspawn. `on_disk` is for much data."""
         self.id = lab_id or os.environ.get("LAB_ID", "main")
         # Prefer tmpfs, so that boots do not wait for a busy disk. fsync timings measured there are meaningless.
-        self.state = Path("/dev/shm" if _has_enough_shared_memory() else "/var/tmp") / f"covey-lab-{self.id}"
+        memory, disk = (Path(parent, f"covey-lab-{self.id}") for parent in ("/dev/shm", "/var/tmp"))
+        is_in_memory = memory.exists() or not (on_disk or disk.exists()) and _has_enough_shared_memory()
+        self.state = memory if is_in_memory else disk
         self.data_megabytes, self.packages, self.options = data_megabytes, packages, options
         self.holder_file = PidFile(self.state / "holder")
 
