@@ -34,7 +34,7 @@ RELEASE := $(RELEASE_BUILD) --pkg-config-path .build/link -Xlinker $(LINK_OBJECT
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps test-deps build link-inputs release release-arm64 tools up check test qualify previous-release bench simulate simulate-coverage simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
+.PHONY: help deps test-deps build link-inputs release release-arm64 tools up check test qualify reference-deployment previous-release bench simulate simulate-coverage simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
 
 help:
 	@grep -E '^[-a-z0-9]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
@@ -117,6 +117,9 @@ test: test-deps ## run unit and integration tests, simulations and the main dril
 
 qualify: ## run the long tests on the package (root), and write a report: make qualify SHARDS='soak fuzz'
 	@Tests/Qualification/qualify.py $(SHARDS) $(if $(PACKAGE),--package='$(PACKAGE)') $(if $(MINUTES),--minutes=$(MINUTES))
+
+reference-deployment: test-deps release ## run a cluster with Kubernetes, Patroni and grpcio on systemd hosts, and leave it running (root)
+	PYTHONPATH=Tests/Support:Tests/Lab:Tests/Qualification .deps/venv/bin/python Tests/Lifecycle/deploy.py .build/release/covey
 
 bench: deps $(LINK_OBJECT) ## benchmark Covey and etcd in the same run: make bench CASE='put range'
 	$(RELEASE) --product covey

@@ -1,0 +1,273 @@
+"""Other people's software as users of the cluster. Each gets its access only from the guides and from the output of Covey's commands."""
+
+import abc
+import http.client
+import importlib.metadata
+import json
+import re
+import ssl
+import sys
+import uuid
+from pathlib import Path
+
+from systemdlab import image
+from systemdlab.processes import run
+
+from .hosts import GUEST, TESTS, install_unit, script, write
+from .operator import guide
+
+WHEELS = "/opt/wheels"
+PYTHON = ["env", f"PYTHONPATH={WHEELS}:{TESTS}/Lab:{TESTS}/Support", "python3"]
+# These applications are restarted as after a crash, which is quick, and leaves PostgreSQL running.
+CRASH = ("KillSignal=SIGKILL", "KillMode=process")
+
+
+class NotWorking(Exception):
+    """An application cannot do what it was asked to, at least not yet."""
+
+
+def require(condition, message):
+    if not condition:
+        raise NotWorking(message)
+
+
+def output(host, *words, timeout=120):
+    done = host.run(words, check=False, timeout=timeout)
+    require(done.returncode == 0, done.stderr[-1000:])
+    return done.stdout
+
+
+def request(connection, method, path, body=None, **headers):
+    try:
+        connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json", **headers})
+        response = connection.getresponse()
+        text = response.read().decode()
+    except (OSError, http.client.HTTPException) as error:
+        raise NotWorking(f"{method} {path}: {error!r}") from None
+    finally:
+        connection.close()
+    require(response.status < 300, f"{method} {path}: {response.status} {text[:300]}")
+    return text
+
+
+class Application(abc.ABC):
+    unit: str
+
+    def __init__(self, operator, hosts):
+        self.operator, self.hosts = operator, hosts
+        self.writes = {}
+
+    def restart(self):
+        for host in self.hosts:
+            host.run(["systemctl", "restart", self.unit])
+
+    def acknowledged(self):
+        """The revision of every acknowledged write, by its name."""
+        return dict(self.writes)
+
+    @abc.abstractmethod
+    def install(self):
+        """Installs the software, and creates its user in the cluster."""
+
+    @abc.abstractmethod
+    def configure(self):
+        """Installs new credentials and the current endpoints."""
+
+    @abc.abstractmethod
+    def exercise(self, retry):
+        """Writes and reads. `retry` repeats a function while it raises NotWorking."""
+
+    @abc.abstractmethod
+    def stored(self):
+        """What the application finds of its writes, in the form of `acknowledged`."""
+
+
+def download_wheels():
+    """Returns a directory with packages for the hosts' Python. Debian provides Patroni's dependencies, but its Patroni is too old for
+    authentication, and its grpcio does not use BoringSSL."""
+    python = {"bookworm": "3.11", "trixie": "3.13"}[image.SUITE]
+    pins = [f"{name}=={importlib.metadata.version(name)}" for name in ("grpcio", "typing_extensions")] + ["patroni==4.1.6"]
+    directory = image.directory() / "-".join([python, *pins])
+    if not directory.exists():
+        part = Path(f"{directory}.part")
+        run([sys.executable, "-m", "pip", "install", "--upgrade", "--no-deps", f"--python-version={python}", f"--target={part}", *pins])
+        run(["chmod", "-R", "a+rX", part])
+        part.rename(directory)
+    return directory
+
+
+class Recorder(Application):
+    """grpcio: see guest/recorder.py."""
+
+    unit = "recorder"
+    LOG = "/var/log/recorder"
+    LOAD_NODES = 300
+
+    def __init__(self, operator, host):
+        super().__init__(operator, [host])
+        self.host = host
+
+    def install(self):
+        self.host.run(["touch", self.LOG])
+        install_unit(self.host, self.unit, " ".join([*PYTHON, f"{GUEST}/recorder.py run {self.LOG}"]), *CRASH)
+        self.operator.run(*guide("authentication", "Enable users and roles"))
+
+    def configure(self):
+        [issue] = guide("authentication", "Issue a client certificate")
+        self.operator.run("rm -rf app\n" + issue)
+        for name in ("ca.crt", "client.crt", "client.key", "env"):
+            write(self.host, f"/etc/app/{name}", self.operator.read(f"app/{name}"))
+
+    def bulk(self, *words):
+        output(self.host, *PYTHON, f"{GUEST}/bulk.py", *words, timeout=600)
+
+    def add_bulk_data(self, megabytes):
+        self.bulk("fill", megabytes)
+        command = " ".join([*PYTHON, f"{GUEST}/bulk.py load {self.LOAD_NODES}"])
+        install_unit(self.host, "load", command, "[Unit]", f"PartOf={self.unit}.service")
+        self.host.run(["systemctl", "start", "load"])
+
+    def log(self, *kinds):
+        entries = map(json.loads, self.host.run(["cat", self.LOG]).stdout.split("\n")[:-1])
+        return [entry for entry in entries if entry["kind"] in kinds]
+
+    def acknowledged(self):
+        return {entry["key"]: entry["revision"] for entry in self.log("write")}
+
+    def exercise(self, retry):
+        # The next write may have been sent before this call.
+        first = len(self.log("write")) + 1
+
+        def expect_watched_write():
+            written = {entry["key"] for entry in self.log("write")[first:]}
+            require(written, "no write is acknowledged")
+            require(any(entry["key"] in written for entry in self.log("event")), "the watch is silent")
+
+        retry(expect_watched_write)
+
+    def stored(self):
+        return json.loads(output(self.host, *PYTHON, f"{GUEST}/recorder.py", "read"))
+
+
+class Patroni(Application):
+    unit = "patroni-node"
+    LEADER_KEY = "/service/shop/leader"
+    CONFIGURATION = """\
+scope: shop
+name: {name}
+restapi: {{listen: "{address}:8008", connect_address: "{address}:8008"}}
+bootstrap:
+  dcs: {{loop_wait: 2, postgresql: {{use_pg_rewind: true, parameters: {{shared_buffers: 16MB}}}}}}
+  initdb: [no-sync]
+postgresql:
+  listen: "{address}:5432"
+  connect_address: "{address}:5432"
+  data_dir: /var/lib/postgresql/shop
+  bin_dir: {binaries}
+  basebackup: {{checkpoint: fast}}
+  pg_hba: [local all all trust, host all all samenet trust, host replication all samenet trust]
+  authentication: {{superuser: {{username: postgres}}, replication: {{username: replicator}}}}
+"""
+
+    def install(self):
+        for host in self.hosts:
+            install_unit(host, self.unit, " ".join([*PYTHON, "-m patroni /etc/patroni/patroni.yml"]), "User=postgres", *CRASH)
+        self.operator.run(*guide("patroni", "Create a user"))
+        self.password = self.operator.read("patroni.password").strip()
+
+    def configure(self):
+        self.operator.run(*guide("patroni", "Issue a certificate"))
+        endpoints = re.findall(r"https://([0-9.:]+)", self.operator.run("covey env"))
+        [etcd] = guide("patroni", "Configure Patroni", "yaml")
+        etcd = re.sub(r"\[.*\]", json.dumps(endpoints), etcd).replace("PASSWORD", self.password)
+        for host in self.hosts:
+            for path in ("patroni.crt", "patroni.key", ".covey/main/client/ca.crt"):
+                write(host, f"/etc/patroni/{Path(path).name}", self.operator.read(path), "postgres")
+            binaries = script(host, "echo -n /usr/lib/postgresql/*/bin")
+            own = self.CONFIGURATION.format(name=host.name, address=host.address, binaries=binaries)
+            write(host, "/etc/patroni/patroni.yml", own + etcd, "postgres")
+
+    def api(self, host, method, path, body=None):
+        return request(http.client.HTTPConnection(host.address, 8008, timeout=30), method, path, body)
+
+    def sql(self, host, statement):
+        return output(host, "psql", "-U", "postgres", "-qAtc", statement).split()
+
+    def roles(self):
+        """Returns the primary and the replica."""
+        first, second = self.hosts
+        if self.sql(first, "select pg_is_in_recovery()") == ["t"]:
+            first, second = second, first
+        self.api(first, "GET", "/primary")
+        self.api(second, "GET", "/replica")
+        return first, second
+
+    def timeline(self):
+        """PostgreSQL's timeline, which every promotion increments."""
+        return json.loads(self.api(self.roles()[0], "GET", "/primary"))["timeline"]
+
+    def exercise(self, retry):
+        token = uuid.uuid4().hex
+
+        def commit():
+            primary, replica = self.roles()
+            # Patroni stores its configuration in the cluster.
+            self.api(primary, "PATCH", "/config", {"drill": token})
+            self.sql(primary, f"create table if not exists orders (token text); insert into orders values ('{token}')")
+            return replica
+
+        replica = retry(commit)
+        # A row has no revision, so no plan can excuse its loss.
+        self.writes[token] = 0
+        retry(lambda: require(token in self.api(replica, "GET", "/config"), "the replica has an old configuration"))
+        retry(lambda: require(token in self.sql(replica, "select token from orders"), "the replica is behind"))
+
+    def stored(self):
+        return dict.fromkeys(self.sql(self.roles()[0], "select token from orders"), 0)
+
+
+class Kubernetes(Application):
+    unit = "kube-apiserver"
+    OBJECTS = "/api/v1/namespaces/default/configmaps"
+    TOKEN = "drill"
+
+    def __init__(self, operator, host, binaries):
+        super().__init__(operator, [host])
+        self.host, self.binaries = host, binaries
+
+    def install(self):
+        self.host.put(Path(self.binaries, "kube-apiserver"), "/usr/local/bin/kube-apiserver")
+        write(self.host, "/etc/kubernetes/tokens", f"{self.TOKEN},admin,admin,system:masters\n")
+        script(self.host, "openssl genrsa -out /etc/kubernetes/accounts.key")
+        _, create_user = guide("kubernetes", "External cluster")
+        self.operator.run(create_user)
+
+    def configure(self):
+        print_configuration, _ = guide("kubernetes", "External cluster")
+        self.operator.run(print_configuration)
+        configuration = self.operator.read("etcd.yaml")
+        flags = ["--etcd-servers=" + ",".join(re.findall(r"https://[0-9.:]+", configuration))]
+        for kind, path in re.findall(r"(ca|cert|key)File: (\S+)", configuration):
+            write(self.host, path, self.operator.read(f"kubeadm-etcd/{Path(path).name}"))
+            flags.append(f"--etcd-{kind}file={path}")
+        flags += [
+            f"--advertise-address={self.host.address}", "--token-auth-file=tokens", "--service-cluster-ip-range=10.96.0.0/16",
+            "--service-account-issuer=https://drill", "--service-account-key-file=accounts.key",
+            "--service-account-signing-key-file=accounts.key"]
+        install_unit(
+            self.host, self.unit, " ".join(["kube-apiserver", *flags]), "WorkingDirectory=/etc/kubernetes", "Environment=LAB_CLOCK_VDSO=1",
+            *CRASH)
+
+    def api(self, method, path, body=None):
+        connection = http.client.HTTPSConnection(self.host.address, 6443, timeout=15, context=ssl._create_unverified_context())
+        return json.loads(request(connection, method, path, body, Authorization=f"Bearer {self.TOKEN}"))
+
+    def exercise(self, retry):
+        created = retry(lambda: self.api("POST", self.OBJECTS, {"metadata": {"name": uuid.uuid4().hex}}))["metadata"]
+        self.writes[created["name"]] = int(created["resourceVersion"])
+        # This list comes from the watch cache.
+        retry(lambda: require(created["name"] in self.stored("?resourceVersion=0"), "the watch cache is stale"))
+
+    def stored(self, query=""):
+        items = self.api("GET", self.OBJECTS + query)["items"]
+        return {item["metadata"]["name"]: int(item["metadata"]["resourceVersion"]) for item in items}

@@ -1,0 +1,107 @@
+"""Judges a deployment by what its applications experience."""
+
+import contextlib
+import time
+
+from harness.checks import Failure, expect
+
+from .applications import NotWorking
+from .hosts import concurrently
+
+# For how long an application is retried. The first only limits how long a broken run takes; the second is spent on each known outage.
+TIMEOUT_SECONDS, KNOWN_OUTAGE_SECONDS = 180, 20
+REVISION_BUMP = 1_000_000_000
+
+
+class KnownDefect(Exception):
+    """The only failure that a step's expected-failure mark accepts."""
+
+
+def retry(function, seconds=TIMEOUT_SECONDS):
+    deadline = time.monotonic() + seconds
+    while True:
+        try:
+            return function()
+        except NotWorking:
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(0.3)
+
+
+def missing_writes(acknowledged, stored, stated_losses):
+    return {
+        name: revision for name, revision in acknowledged.items()
+        if stored.get(name) != revision and not any(revision in loss for loss in stated_losses)}
+
+
+def watch_errors(log):
+    """From its first revision to its last event, each watch must have seen every acknowledged write, once and in order."""
+    watches = []
+    for entry in log:
+        if entry["kind"] == "watch":
+            watches.append([entry["revision"] - 1])
+        elif entry["kind"] == "event":
+            watches[-1].append(entry["revision"])
+
+    written = {entry["revision"] for entry in log if entry["kind"] == "write"}
+    errors = [f"{later} came after {earlier}" for seen in watches for earlier, later in zip(seen, seen[1:]) if later <= earlier]
+    return errors + [f"{revision} was skipped" for seen in watches for revision in written - set(seen) if seen[0] < revision < seen[-1]]
+
+
+class Oracle:
+    def __init__(self, deployment):
+        self.deployment = deployment
+        self.stated_losses = []
+        self.observed_defect = None
+
+    def accept_loss_after(self, revision):
+        """A confirmed plan has given up the rest of this revision's timeline."""
+        self.stated_losses.append(range(revision + 1, revision + REVISION_BUMP))
+
+    @contextlib.contextmanager
+    def known_defect(self, symptom):
+        """Postpones a failure whose message has `symptom`, so that the step can work around it and still be checked."""
+        try:
+            yield
+        except Failure as failure:
+            if symptom not in str(failure):
+                raise
+            self.observed_defect = KnownDefect(str(failure))
+
+    def expect_working(self, seconds=TIMEOUT_SECONDS):
+        def problem(application):
+            try:
+                application.exercise(lambda function: retry(function, seconds))
+            except NotWorking as error:
+                return f"{application.unit}: {error}"
+            return None
+
+        if problems := list(filter(None, concurrently(problem, self.deployment.applications))):
+            raise Failure(f"applications do not work, and Covey says {self.deployment.status()['level']}: {problems}")
+
+    def expect_working_after_restart(self, seconds=TIMEOUT_SECONDS):
+        concurrently(lambda application: application.restart(), self.deployment.applications)
+        self.expect_working(seconds)
+
+    def expect_outage_reported(self):
+        expect(self.deployment.status()["level"] != "HEALTHY", "Covey says HEALTHY during an outage")
+
+    def leadership(self):
+        """Changes when an application loses its lock or its primary."""
+        return {"lost locks": len(self.deployment.recorder.log("lock lost")), "timeline": retry(self.deployment.patroni.timeline)}
+
+    def check(self):
+        deployment = self.deployment
+        self.expect_working()
+        self.expect_working_after_restart()
+
+        for application in deployment.applications:
+            # The acknowledgements are read first, because writes continue.
+            missing = missing_writes(application.acknowledged(), retry(application.stored), self.stated_losses)
+            expect(not missing, f"{application.unit} has lost {len(missing)} acknowledged writes", list(missing.items())[:10])
+        errors = watch_errors(deployment.recorder.log("watch", "event", "write"))
+        expect(not errors, "a watch is wrong", errors[:10])
+        if deployment.megabytes:
+            retry(lambda: deployment.recorder.bulk("verify", deployment.megabytes))
+
+        deployment.wait_until_healthy()

@@ -1,0 +1,321 @@
+"""The events in a cluster's life, done as the guides say. Each starts and ends with three voters and three spares, so any order works."""
+
+import contextlib
+import dataclasses
+import re
+import time
+from collections.abc import Callable
+
+from drills.cluster import CONFIG, UNIT
+from harness.checks import expect
+from systemdlab.processes import until
+
+from .deployment import BACKUP_KEYS, CREDENTIALS, KIT
+from .hosts import concurrently, script
+from .operator import ANY_STATUS, SAFE
+from .oracle import KNOWN_OUTAGE_SECONDS, retry
+
+FALSELY_HEALTHY = "applications do not work, and Covey says HEALTHY"
+
+
+@dataclasses.dataclass
+class Step:
+    run: Callable
+    # The applications may lose their locks, and PostgreSQL its primary.
+    has_outage: bool = False
+    # Makes the step a strict expected failure. It must observe the defect within `Oracle.known_defect`.
+    defect: str | None = None
+
+
+STEPS = {}
+
+
+def step(**properties):
+    def register(function):
+        STEPS[function.__name__] = Step(function, **properties)
+        return function
+    return register
+
+
+@contextlib.contextmanager
+def setting(site, usual, temporary):
+    site.operator.edit_inventory(usual, temporary)
+    site.operator.run("covey apply --soak 0s")
+    yield
+    site.wait_until_healthy()
+    site.operator.edit_inventory(temporary, usual)
+    site.operator.run("covey apply --soak 0s")
+
+
+# Membership
+
+
+@step(has_outage=True, defect="replacing every member leaves the applications without an endpoint, and the status is HEALTHY")
+def replace_every_member(site, oracle, random):
+    spares = site.spares()
+    for old, new in zip(random.sample(site.voters(), 3), spares):
+        oracle.expect_working()
+        site.operator.run(f"covey member replace {old} {new} --yes")
+    assert site.voters() == spares
+    site.operator.run("covey ca distribute")
+    site.wait_until_healthy()
+
+    with oracle.known_defect(FALSELY_HEALTHY):
+        oracle.expect_working_after_restart(KNOWN_OUTAGE_SECONDS)
+    site.configure_applications()
+
+
+@step()
+def replace_automatically(site, oracle, random):
+    dead = random.choice(site.voters())
+    with setting(site, "replaceAfter: 10m", "replaceAfter: 10s"):
+        earlier = len(site.webhook_messages())
+        site.cut_power([dead])
+
+        def is_reported():
+            return any(message.get("state") == "done" and dead in message["text"] for message in site.webhook_messages()[earlier:])
+
+        until(is_reported, 90, f"the webhook reports no replacement of {dead}", pause=1)
+        oracle.expect_working()
+        site.hosts[dead].boot()
+        until(lambda: site.hosts[dead].property(UNIT, "LoadState") == "masked", 30, f"{dead} is not fenced on its return", pause=0.5)
+        site.operator.run("covey pull")
+        site.wait_until_healthy()
+        site.operator.run("covey apply --yes")
+        assert dead not in site.voters()
+
+
+@step()
+def evict_a_host(site, oracle, random):
+    evicted, successor = random.choice(site.voters()), random.choice(site.spares())
+    site.operator.run(f"covey host evict {evicted} --yes")
+    oracle.expect_working()
+    site.save_cas()
+    site.operator.run(f"covey member add {successor}")
+
+    site.cut_power([evicted])
+    name = evicted + "b"
+    site.hosts[name] = site.hosts.pop(evicted)
+    site.reinstall([name])
+    site.add_spare(name)
+    site.enroll([name])
+    site.operator.run("covey apply")
+    site.save_cas()
+
+
+@step()
+def reboot_all_hosts(site, oracle, random):
+    concurrently(lambda host: host.wait_rebooted(host.reboot()), site.hosts.values())
+
+
+# Certificates
+
+
+def certificates(site, voters, path=f"{CONFIG}/tls/server.crt", field="serial"):
+    return {site.hosts[name].text("openssl", "x509", "-noout", f"-{field}", "-in", path) for name in voters}
+
+
+@contextlib.contextmanager
+def replacing_certificates(site, **which):
+    voters = site.voters()
+    before = certificates(site, voters, **which)
+    yield
+    until(lambda: not before & certificates(site, voters, **which), 30, "a host has kept its certificate", pause=0.5)
+
+
+@step()
+def renew_certificates(site, oracle, random):
+    with replacing_certificates(site):
+        site.operator.run("covey certs renew")
+
+
+@step()
+def rotate_the_peer_ca(site, oracle, random):
+    with replacing_certificates(site, path=f"{CONFIG}/tls/peer.crt", field="issuer"):
+        site.operator.run("covey certs rotate-ca peer --yes")
+    site.save_cas()
+
+
+@step()
+def rotate_the_agent_ca(site, oracle, random):
+    with replacing_certificates(site, path="/etc/covey/agent/agent.crt", field="issuer"):
+        site.operator.run("covey certs rotate-ca agent --yes")
+    site.save_cas()
+
+
+@step()
+def rotate_the_client_ca(site, oracle, random):
+    with replacing_certificates(site, field="issuer"):
+        site.operator.run("covey certs rotate-ca client --yes", status=[4])
+    oracle.expect_working_after_restart()
+    site.configure_applications()
+    # Members notice a closed connection with a short delay.
+    finish = "covey certs rotate-ca client --quiet-period 0s --yes"
+    until(lambda: "has replaced" in site.operator.run(finish, status=[0, 4]), 15, "the old CA is not removed", pause=1)
+    site.save_cas()
+
+
+@step(has_outage=True, defect="the applications' certificates expire after a year, and the status is HEALTHY")
+def let_a_year_pass(site, oracle, random):
+    def advance():
+        # Members' certificates are valid for 30 days, and due after 20.
+        with replacing_certificates(site):
+            site.clock.advance(days=27)
+
+    for _ in range(13):
+        advance()
+    oracle.expect_working_after_restart()
+
+    advance()
+    site.wait_until_healthy()
+    with oracle.known_defect(FALSELY_HEALTHY):
+        oracle.expect_working_after_restart(KNOWN_OUTAGE_SECONDS)
+    site.configure_applications()
+
+
+# Releases
+
+
+def install_release(site):
+    site.operator.run('covey enroll --binary "$(command -v covey)"')
+
+
+def expect_members_on_own_release(site):
+    wanted = site.operator.run('sha256sum < "$(command -v covey)"')
+    for name in site.voters():
+        host = site.hosts[name]
+        expect(script(host, f"sha256sum < /proc/{host.property(UNIT, 'MainPID')}/exe") == wanted, f"{name} runs another release")
+
+
+@step()
+def upgrade(site, oracle, random):
+    """The new release differs by one appended byte."""
+    site.operator.run('echo >> "$(command -v covey)"')
+    install_release(site)
+    site.operator.run("covey upgrade --canary 2s --soak 1s")
+    expect_members_on_own_release(site)
+
+
+@step()
+def upgrade_and_roll_back(site, oracle, random):
+    upgrade(site, oracle, random)
+    oracle.expect_working()
+    site.operator.run("covey rollback --soak 0s")
+    site.operator.run('truncate --size -1 "$(command -v covey)"')
+    expect_members_on_own_release(site)
+    # The hosts still have the rejected binary, and a new member would run it.
+    install_release(site)
+
+
+# Data
+
+
+@step(has_outage=True)
+def exceed_the_quota(site, oracle, random):
+    with setting(site, "quota: 8GiB", f"quota: {64 + 2 * site.megabytes}MiB"):
+        # The pause keeps the alarm up until it has been observed.
+        site.operator.run("covey pause --reason drill")
+        site.recorder.bulk("overflow")
+        until(lambda: "NOSPACE" in site.operator.run("covey status", ANY_STATUS), 10, "the status does not name the alarm", pause=1)
+        oracle.expect_outage_reported()
+        site.operator.run("covey resume")
+        oracle.expect_working()
+
+
+def last_revision(site):
+    return max(site.recorder.acknowledged().values())
+
+
+def wait_for_backup(site):
+    """Returns a current revision once the target has it."""
+    revision = last_revision(site)
+
+    def is_restorable():
+        return any(int(end) >= revision for end in re.findall(r" \d+-(\d+) ", site.operator.run(f"covey backup ls {CREDENTIALS}")))
+
+    until(is_restorable, 60, f"revision {revision} does not reach the backup target", pause=1)
+    return revision
+
+
+def restore(site, oracle, options, at_least):
+    """Returns the restored revision. The Kubernetes guide requires that API servers are stopped meanwhile."""
+    for server in site.api_servers:
+        server.host.run(["systemctl", "stop", server.unit])
+    plan = site.operator.run(f"covey restore {options} {BACKUP_KEYS} --yes")
+    revision = int(re.search(r"holds revision (\d+)", plan)[1])
+    assert revision >= at_least
+    if re.search("LOST: (everything|up to)", plan):
+        oracle.accept_loss_after(revision)
+    for server in site.api_servers:
+        server.restart()
+    return revision
+
+
+@step(has_outage=True)
+def restore_to_a_point_in_time(site, oracle, random):
+    revision = wait_for_backup(site)
+    moment = int(site.clock.now()) + 1
+    until(lambda: site.clock.now() > moment + 1, 5, "the clock has stopped")
+    # The mistake to undo. Unless the restore brings this key back, the oracle reports it.
+    site.operator.run(f"covey ctl del {next(iter(site.recorder.acknowledged()))}")
+    oracle.expect_working()
+    wait_for_backup(site)
+    restore(site, oracle, time.strftime("--at %Y-%m-%dT%H:%M:%SZ", time.gmtime(moment)), revision)
+
+
+@step(has_outage=True, defect="a restore hands Patroni's leader lock back to its former holder")
+def restore_to_before_a_switchover(site, oracle, random):
+    revision = wait_for_backup(site)
+    former, successor = retry(site.patroni.roles)
+    site.patroni.api(former, "POST", "/switchover", {"leader": former.name, "candidate": successor.name})
+    oracle.expect_working()
+    restore(site, oracle, f"--revision {revision}", revision)
+
+    locks = site.operator.json(f"covey ctl get {site.patroni.LEADER_KEY} -w json").get("kvs", [])
+    with oracle.known_defect("has the lock again"):
+        expect(all(lock["create_revision"] > revision for lock in locks), f"{former.name} has the lock again")
+
+
+@step(has_outage=True)
+def lose_the_quorum(site, oracle, random):
+    survivor, *lost = random.sample(site.voters(), 3)
+    read = f"ETCDCTL_ENDPOINTS=https://{site.hosts[survivor].address}:2379 covey ctl get none -w json"
+    revision = site.operator.json(f'eval "$(covey env)"; {read}')["header"]["revision"]
+    site.cut_power(lost)
+    oracle.expect_outage_reported()
+
+    plan = site.operator.run(f"covey recover plan {CREDENTIALS}")
+    # Such a plan names no revision, but it cannot excuse what the survivor had already applied.
+    if "unknown since" in plan:
+        oracle.accept_loss_after(revision)
+    site.operator.run(re.search(r"To execute the plan: (.*)", plan)[1].replace("KEY-FILE", f"{SAFE}/key.txt") + " --yes")
+    oracle.expect_working()
+
+    site.reinstall(lost)
+    site.enroll(lost)
+    site.operator.run("covey apply --yes")
+
+
+@step(has_outage=True, defect="the recovery kit drops spec.ssh, so restoring from scratch fails as the guide describes it")
+def lose_everything(site, oracle, random):
+    voters, revision = site.voters(), wait_for_backup(site)
+    site.cut_power(site.hosts)
+    oracle.expect_outage_reported()
+    site.reinstall(site.hosts)
+    site.operator.replace_machine()
+
+    site.operator.run(f"covey kit import {KIT} -i {SAFE}/key.txt; cat cluster.yaml")
+    # The new voters take the addresses that the applications know.
+    for line, name in re.findall(r"(?m)^(    (kv\w+): .*)", site.operator.read("cluster.yaml")):
+        role = "" if name in voters else ", role: spare"
+        site.operator.edit_inventory(line, f"    {name}: {{address: {site.hosts[name].address}{role}}}")
+
+    options = f"--target {site.target} --to cluster.yaml"
+    with oracle.known_defect("Permission denied"):
+        restore(site, oracle, options, revision)
+    if oracle.observed_defect:
+        site.operator.edit_inventory("spec:\n", "spec:\n  ssh: {user: admin}\n")
+        restore(site, oracle, options, revision)
+    site.install_secrets(site.hosts)
+    site.operator.run("covey ca distribute")
+    site.save_cas()

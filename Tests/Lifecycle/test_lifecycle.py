@@ -1,0 +1,62 @@
+"""Takes the reference deployment through its life, and asks its applications after each step."""
+
+import dataclasses
+import random
+
+import pytest
+
+from reference.deployment import Deployment
+from reference.oracle import Oracle
+from reference.steps import STEPS
+
+
+@dataclasses.dataclass(repr=False)
+class Life:
+    name: str
+    marks: tuple = ()
+    # By default all steps, in an order that depends on the seed and the name.
+    steps: tuple = ()
+    has_kubernetes: bool = True
+    megabytes: int = 0
+
+    site: Deployment | None = None
+    oracle: Oracle | None = None
+    # The step that is running, or that has failed and left the deployment in an unknown state.
+    unfinished: str | None = None
+
+
+LIVES = [
+    # Neither Debian nor PyPI has kube-apiserver.
+    Life("short", has_kubernetes=False, steps=(
+        "rotate_the_client_ca", "upgrade_and_roll_back", "replace_automatically", "evict_a_host", "lose_everything")),
+    *(Life(f"random{number}", [pytest.mark.qualify(f"lifecycle-{number}")]) for number in (1, 2, 3)),
+    Life("large", [pytest.mark.qualify("lifecycle-large")], megabytes=500),
+]
+
+
+def test_step(deploy, options, life, name):
+    if life.unfinished:
+        pytest.fail(f"not run, because {life.unfinished} has failed", pytrace=False)
+    life.unfinished = name
+    if not life.site:
+        deploy(life)
+        life.oracle = Oracle(life.site)
+        life.oracle.check()
+    site, oracle, step = life.site, life.oracle, STEPS[name]
+
+    # Applications have static endpoints, so the operator updates them after each change of the membership.
+    if site.voters() != site.configured_voters:
+        site.configure_applications()
+        oracle.expect_working()
+
+    oracle.observed_defect = None
+    leadership = oracle.leadership()
+    step.run(site, oracle, random.Random(f"{options.seed} {life.name} {name}"))
+    oracle.check()
+    assert len(site.voters()) == 3
+    life.unfinished = None
+
+    if not step.has_outage:
+        assert oracle.leadership() == leadership
+    if oracle.observed_defect:
+        raise oracle.observed_defect
