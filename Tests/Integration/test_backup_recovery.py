@@ -18,6 +18,7 @@ from harness.addresses import free_ports
 from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Deployment, Machine, Process, until
 
 LOGIN = "--user=admin:secret"
+KEEP_ONLY_THE_NEWEST = "{hourly: 0, daily: 0, monthly: 0, pointInTime: 1s}"
 
 
 def now():
@@ -36,11 +37,11 @@ def add_key(machine):
 class BackedUpCluster(Deployment):
     """A cluster with authentication, which uploads its changes every second."""
 
-    def __init__(self, env, directory, target=None, retention="{}"):
+    def __init__(self, env, directory, target=None, retention="{}", **options):
         self.target = target or pathlib.Path(directory, "target")
         self.target.mkdir(parents=True, exist_ok=True)
         backup = "{targets: {near: %s}, encryptTo: [%s], changes: 1s, retention: %s}" % (self.target, AGE_RECIPIENT, retention)
-        super().__init__(env, directory, backup=backup, auth="{enabled: true}")
+        super().__init__(env, directory, backup=backup, auth="{enabled: true}", **options)
         add_key(self.operator)
         self.bootstrap()
         self.back_up()
@@ -452,3 +453,31 @@ def test_a_running_worker_uses_a_new_login(env, directory):
     login.touch(0o600)
     login.write_text("root:secret\n")
     BackedUpCluster.back_up(cluster)
+
+
+def back_up_until_pruned(cluster, manifests):
+    def is_pruned():
+        cluster.operator.ctl("put", "tick", "")
+        cluster.back_up()
+        return not any(manifest.exists() for manifest in manifests)
+    assert manifests
+    until(is_pruned, "the hosts do not prune their own backups")
+
+
+def test_a_copy_of_the_inventory_does_not_prune_the_original(env, directory):
+    production = BackedUpCluster(env, directory + "/production", voters=1)
+    production.operator.covey("backup", "pin", "latest")
+    production.wait_until_uploaded()
+    production.n1.kill()
+    files = set(production.target.glob("main/*/*/*"))
+
+    staging = BackedUpCluster(
+        env, directory + "/staging", production.target, KEEP_ONLY_THE_NEWEST, voters=1, uid=production.n1.record().uid)
+    back_up_until_pruned(staging, set(staging.target.glob("main/*/full/*.json")) - files)
+    pruned = staging.operator.covey("backup", "prune")
+    (pin,) = (file for file in files if file.suffix == ".pin")
+    unpinned = staging.operator.covey("backup", "unpin", pin.stem.lstrip("0"), code=(0, 1))
+
+    assert [file for file in files if not file.exists()] == []
+    assert "unauthenticated files" in pruned and "is not authenticated" in unpinned
+    until(lambda: "unauthenticated files" in staging.operator.covey("status", code=(0, 11, 12)), "the kept files are not reported")

@@ -98,7 +98,7 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
 }
 
 @Suite struct ArchiveTests {
-    private let timeline = BackupTimeline(cluster: "main", id: 7)
+    private var timeline = BackupTimeline(cluster: "main", id: 7)
     private let story = KeyHistory(2...120)
     private let owner = AgeIdentity.generate()
     private let start = BackupTimestamp.parse("2026-12-18T14:00:00Z")!
@@ -311,8 +311,6 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
             try target.read(name, at: offset, count: count).dropLast()
         }
         func write(_ name: String) throws(TargetError) -> any TargetUpload { try target.write(name) }
-        func remove(_ name: String) throws(TargetError) { try target.remove(name) }
-        func removeUnfinished(_ prefix: String, now: BackupTimestamp) throws(TargetError) {}
     }
 
     @Test func `reading back detects a truncated upload`() throws {
@@ -425,5 +423,70 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         #expect(try listing.incomplete.count == 1)
         _ = try BackupPruner.prune(archive, try listing, uid: "uid", retention, now: time(500))
         #expect(try listing.incomplete.isEmpty && listing.manifests.count == 1 && listing.changeFiles.count == files)
+    }
+}
+
+// MARK: Files of other signers
+
+extension ArchiveTests {
+    private var names: Set<String> { get throws { Set(try target.list("main/").map(\.name)) } }
+
+    private var otherTimeline: ArchiveTests {
+        var other = self
+        other.timeline.id += 1
+        return other
+    }
+
+    private func foreignSigner() throws -> BackupCredentials { try credentials(by: .create(name: "agents", now: 1000, validitySeconds: 1)) }
+
+    /// Keeps only the newest backup, and what the window needs.
+    @discardableResult private func prune(as other: BackupArchive? = nil, window: Int64 = 0) throws -> RetentionPolicy.Verdict {
+        let archive = other ?? archive
+        let retention = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: window)
+        return try BackupPruner.prune(archive, try archive.listing(of: "main", uid: "uid"), uid: "uid", retention, now: time(500))
+    }
+
+    private func merge() throws {
+        var later = try listing.manifests[0]
+        later.taken = time(500)
+        try BackupPruner.merge(archive, try listing, before: later)
+    }
+
+    @Test func `a cluster with the same UID and another CA prunes only its own backups`() throws {
+        let signed = try names
+        try target.writeAll(BackupName(timeline, revision: 3, taken: time(-200_000)).snapshot(isEncrypted: true), [1])
+        let (production, staging) = (try names, try foreignSigner())
+        let expired = try otherTimeline.backUp(100, staging)
+        try otherTimeline.backUp(119, staging)
+
+        let verdict = try prune(as: BackupArchive(target, staging.trust))
+        #expect(try production.subtracting(names) == [])
+        #expect(verdict.backups == [expired.name])
+        #expect(verdict.unauthenticated == signed.sorted())
+    }
+
+    @Test func `pruning keeps and reports the files of another signer in its own timeline`() throws {
+        let own = try names
+        try backUp(30, try foreignSigner())
+        try record(11...30, run: "0f", try foreignSigner())
+        let foreign = try names.subtracting(own)
+        try backUp(119, host)
+
+        let verdict = try prune()
+        #expect(try foreign.subtracting(names) == [])
+        #expect(verdict.backups.map(\.revision) == [40] && Set(verdict.changeFiles.map(\.run)) == ["0a"])
+        #expect(verdict.unauthenticated == foreign.sorted())
+    }
+
+    @Test func `merging keeps the files of another signer that look like its leftovers`() throws {
+        try merge()
+        try record(39...70, run: "0a", try foreignSigner())
+        let before = try names
+        try merge()
+        #expect(try names == before)
+    }
+
+    @Test func `nothing is pruned while signatures are not checked`() throws {
+        #expect(throws: ArchiveError.self) { try prune(as: BackupArchive(target, BackupTrust(cas: [], acceptsUnsigned: true))) }
     }
 }

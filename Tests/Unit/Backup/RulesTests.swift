@@ -256,7 +256,7 @@ private let child: BackupManifest = {
         var all = listing([backups[0]], segments)
         all.rejected = [manifest(5, "2026-12-01T00:00:00Z"), manifest(99, "2026-12-18T14:00:01Z")].map { .init($0, reason: "") }
         let policy = RetentionPolicy(hourly: 1, daily: 0, monthly: 0, pointInTimeSeconds: 0)
-        #expect(policy.removable(all, in: [timeline], now: at("2026-12-18T15:00:00Z")) == .init(backups: [all.rejected[0].manifest.name]))
+        #expect(policy.removable(all, in: [timeline], now: at("2026-12-18T15:00:00Z")) == .init())
     }
 
     @Test func `the backups of another cluster with the same name are left out`() {

@@ -100,7 +100,7 @@ package final class BackupArchive {
     }
 
     /// Nil if it was pruned since the listing.
-    private func readIfExists(_ name: String, _ bytesMax: Int) throws(ArchiveError) -> [UInt8]? {
+    func readIfExists(_ name: String, _ bytesMax: Int) throws(ArchiveError) -> [UInt8]? {
         do throws(TargetError) { return try target.read(name, at: 0, count: bytesMax) } catch {
             guard error.kind == .missing else { throw .target(error) }
             return nil

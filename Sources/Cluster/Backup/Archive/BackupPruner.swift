@@ -2,50 +2,51 @@
 // after a backup was verified in the target, so a failing target keeps everything it has.
 
 import BackupModel
-import BackupTargets
 import Primitives
 
 package enum BackupPruner {
-    /// A backup without a manifest that is this old is no longer being taken.
-    private static let unfinishedSeconds: Int64 = 86_400
     /// Damage at the beginning of a file costs all of it, so files are not merged beyond this size.
     private static let mergedBytesMax: Int64 = 256 << 20
 
-    /// Touches only the timelines of the cluster with this UID. `reallyRemoves`: false to only report what would be deleted.
+    /// Deletes only what the cluster with this UID has signed. `reallyRemoves`: false to only report what would be deleted.
     package static func prune(
         _ archive: BackupArchive, _ listing: BackupListing, uid: String, _ retention: RetentionPolicy, now: BackupTimestamp,
         reallyRemoves: Bool = true
     ) throws(ArchiveError) -> RetentionPolicy.Verdict {
-        let timelines = Set(listing.allManifests.filter { $0.uid == uid }.map(\.name.timeline))
-        if let problem = listing.unreadable.first {
-            return RetentionPolicy.Verdict(refusal: "\(problem); no backups are pruned until that file is removed")
-        }
+        let remover = try BackupRemover(archive, listing, uid: uid)
         var planner = PruningPlanner(archive, listing)
-        let (target, verdict) = (archive.target, try planner.removable(retention, in: timelines, now: now))
+        var verdict: RetentionPolicy.Verdict
+        if let problem = listing.unreadable.first {
+            verdict = RetentionPolicy.Verdict(refusal: "\(problem); no backups are pruned until that file is removed")
+        } else {
+            verdict = try planner.removable(retention, in: remover.timelines, now: now)
+        }
+
+        // Changes come first and the manifest second, so that an interrupted run leaves nothing that the next one would overlook.
+        var kept = Set(listing.changeFiles.filter { !remover.timelines.contains($0.timeline) })
+        for file in verdict.changeFiles.reversed() {
+            let isRemoved = try reallyRemoves ? remover.remove(file) : remover.mayRemove(file)
+            if !isRemoved { kept.insert(file) }
+        }
+        verdict.changeFiles.removeAll(where: kept.contains)
+        verdict.unauthenticated = (kept.map(\.description) + listing.rejected.flatMap { listing.files(of: $0.manifest.name) }).sorted()
         guard reallyRemoves, verdict.refusal == nil else { return verdict }
-        let forgotten = listing.incomplete.filter { timelines.contains($0.timeline) && $0.taken.seconds < now.seconds - unfinishedSeconds }
-        do throws(TargetError) {
-            // Changes come first and the manifest second, so that an interrupted run leaves nothing that the next one would overlook.
-            for file in verdict.changeFiles.reversed() { try target.remove(file.description) }
-            for name in verdict.backups + forgotten {
-                let files = [true, false].flatMap { [name.snapshot(isEncrypted: $0), name.operatorBundle(isEncrypted: $0)] }
-                for file in [name.manifest] + files where listing.sizes[file] != nil { try target.remove(file) }
-            }
-            for timeline in timelines { try target.removeUnfinished(timeline.directory, now: now) }
-        } catch { throw .target(error) }
+
+        for backup in verdict.backups { try remover.remove(backup) }
+        try remover.removeUnfinished(now: now)
         return verdict
     }
 
     /// Merges the files of each run that `backup` has superseded. A run with a damaged file is left as it is.
     package static func merge(_ archive: BackupArchive, _ listing: BackupListing, before backup: BackupManifest) throws(ArchiveError) {
-        let timelines = Set(listing.manifests.filter { $0.uid == backup.uid }.map(\.name.timeline))
-        for run in timelines.flatMap(listing.runs) where run.files.count > 1 && !run.isBroken && run.end.moment < backup.taken {
+        let remover = try BackupRemover(archive, listing, uid: backup.uid)
+        for run in remover.timelines.flatMap(listing.runs) where run.files.count > 1 && !run.isBroken && run.end.moment < backup.taken {
             do throws(ArchiveError) {
                 // An interrupted merge leaves its parts behind.
                 let leftovers = run.files.filter { !run.contiguous.contains($0) }
                 for file in run.contiguous where !leftovers.isEmpty { try archive.stream.verify(file) }
-                for file in leftovers { try onTarget { () throws(TargetError) in try archive.target.remove(file.description) } }
-                for group in groups(run.contiguous, listing) where group.count > 1 { try archive.stream.merge(group) }
+                for file in leftovers { try remover.remove(file) }
+                for group in groups(run.contiguous, listing) where group.count > 1 { try archive.stream.merge(group, remover) }
             } catch { guard error.isDamage else { throw error } }
         }
     }

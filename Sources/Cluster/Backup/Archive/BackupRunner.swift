@@ -271,6 +271,8 @@ package final class BackupRunner: Sendable {
                     log("\(place.name): \($0)")
                 }
                 report(damage: damage, place)
+                let kept = await place.maintainer.unauthenticatedFiles
+                reportFile.update(place.name) { $0.unauthenticatedFiles = Int64(kept) }
             } catch { failed(place, error) }
         }
     }

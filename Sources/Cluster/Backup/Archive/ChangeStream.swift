@@ -147,7 +147,7 @@ package struct ChangeStream {
     }
 
     /// Replaces consecutive files of one run with a single one.
-    func merge(_ files: [ChangeFileName]) throws(ArchiveError) {
+    func merge(_ files: [ChangeFileName], _ remover: BackupRemover) throws(ArchiveError) {
         guard let first = files.first, let last = files.last else { return }
         let sequence = first.sequence.lowerBound...last.sequence.upperBound
         let merged = ChangeFileName(
@@ -171,10 +171,10 @@ package struct ChangeStream {
         }
         do throws(ArchiveError) { try verify(merged) } catch {
             // Otherwise the next merge would prefer it to its parts.
-            try onTarget { () throws(TargetError) in try target.remove(merged.description) }
+            try remover.remove(merged)
             throw error
         }
-        for file in files where file != merged { try onTarget { () throws(TargetError) in try target.remove(file.description) } }
+        for file in files where file != merged { try remover.remove(file) }
     }
 }
 

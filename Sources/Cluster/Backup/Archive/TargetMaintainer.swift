@@ -23,6 +23,8 @@ actor TargetMaintainer {
     private var kept: BackupListing?
     /// Each problem is reported once, because a lost file never comes back.
     private var reported: Set<String> = []
+    /// How many files the last run kept because they are not authenticated.
+    private(set) var unauthenticatedFiles = 0
 
     init(_ settings: BackupRunner.Settings, _ target: TargetSettings, ownKey: AgeIdentity, _ space: StagingSpace) {
         (self.settings, thread, self.ownKey, self.space) = (settings, BackupTargetThread(target), ownKey, space)
@@ -51,6 +53,8 @@ actor TargetMaintainer {
         }
         if let refusal = verdict.refusal { log("nothing was pruned: \(refusal)") }
         if !verdict.backups.isEmpty { log("\(verdict.backups.count) old backups were pruned") }
+        unauthenticatedFiles = verdict.unauthenticated.count
+        if unauthenticatedFiles > 0 { log(BackupReport.notice(unauthenticatedFiles: Int64(unauthenticatedFiles))) }
         let left = try await listing()
         try await thread.run { target throws(ArchiveError) in
             try BackupPruner.merge(BackupArchive(target, settings.credentials.trust), left, before: backup)
@@ -69,13 +73,16 @@ actor TargetMaintainer {
     /// The files that are gone although the retention policy would have kept them.
     private func vanished(from found: BackupListing, now: BackupTimestamp) -> [String] {
         guard var kept else { return [] }
+        // Another cluster with this UID prunes its own timelines.
+        let own = Set(kept.manifests.map(\.name.timeline))
+        kept.changeFiles.removeAll { !own.contains($0.timeline) }
         let names = Set(found.allManifests.map(\.name))
         let backups = kept.manifests.map(\.name).filter { !names.contains($0) }
         let runs = Dictionary(grouping: found.changeFiles, by: \.run)
         let files = kept.changeFiles.filter { file in runs[file.run]?.contains { $0.sequence.contains(file.sequence.upperBound) } != true }
         // Another host or an operator may have pruned, after newer backups were taken.
         kept.manifests = kept.manifests.filter { !names.contains($0.name) } + found.manifests
-        (kept.rejected, kept.pinned) = (found.rejected, found.pinned)
+        kept.pinned = found.pinned
         let verdict = settings.backup.retention.removable(kept, in: Set(kept.manifests.map(\.name.timeline)), now: now)
         let removable = Set(verdict.changeFiles)
         let lost =

@@ -47,6 +47,12 @@ package struct BackupListing: Sendable {
         incomplete.removeAll { foreign.contains($0.timeline) }
     }
 
+    /// The listed files of a full backup, the manifest first.
+    package func files(of backup: BackupName) -> [String] {
+        let contents = [true, false].flatMap { [backup.snapshot(isEncrypted: $0), backup.operatorBundle(isEncrypted: $0)] }
+        return ([backup.manifest] + contents).filter { sizes[$0] != nil }
+    }
+
     package func runs(of timeline: BackupTimeline) -> [ChangeRun] { ChangeRun.all(changeFiles.filter { $0.timeline == timeline }) }
 
     /// The backups of a timeline that a restore may start from, the oldest first.

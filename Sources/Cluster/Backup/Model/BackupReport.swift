@@ -21,6 +21,8 @@ package struct BackupReport: Equatable, Sendable {
         package var changesFailure: String?
         /// What was found damaged or missing in the target, by the last verification or since.
         package var damage: String?
+        /// How many files the last pruning kept because they are not authenticated.
+        package var unauthenticatedFiles: Int64 = 0
         /// Whether the newest verified backup contains the CA keys.
         package var hasCAKeys = false
         /// The number of full backups that failed since this process started.
@@ -52,6 +54,10 @@ package struct BackupReport: Equatable, Sendable {
 
     package func health(_ schedule: BackupSchedule, now: BackupTimestamp) -> BackupHealth {
         BackupHealth(schedule, verified: verified?.taken, since: since, now: now, storeBytes: targets.map(\.snapshotBytes).max() ?? 0)
+    }
+
+    package static func notice(unauthenticatedFiles count: Int64) -> String {
+        "\(count) unauthenticated files are never pruned (see covey backup prune --dry-run)"
     }
 
     // MARK: JSON
@@ -96,6 +102,7 @@ extension BackupReport.Target {
         if let failure { members.append(.init("failure", .string(failure))) }
         if let changesFailure { members.append(.init("changesFailure", .string(changesFailure))) }
         if let request { members.append(.init("request", .number(request))) }
+        if unauthenticatedFiles > 0 { members.append(.init("unauthenticatedFiles", .number(unauthenticatedFiles))) }
         if let damage { members.append(.init("damage", .string(damage))) }
         members += [.init("hasCAKeys", .bool(hasCAKeys)), .init("failures", .number(failures))]
         return .object(members)
@@ -117,6 +124,7 @@ extension BackupReport.Target {
         failure = json["failure"]?.string
         changesFailure = json["changesFailure"]?.string
         (damage, hasCAKeys) = (json["damage"]?.string, json["hasCAKeys"]?.bool == true)
+        unauthenticatedFiles = json["unauthenticatedFiles"]?.int64 ?? 0
         failures = json["failures"]?.int64 ?? 0
     }
 }

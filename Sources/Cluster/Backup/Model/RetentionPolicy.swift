@@ -23,6 +23,8 @@ package struct RetentionPolicy: Equatable, Sendable {
     package struct Verdict: Equatable, Sendable {
         package var backups: [BackupName] = []
         package var changeFiles: [ChangeFileName] = []
+        /// The files that are kept whatever their age, because nothing proves that they are this cluster's.
+        package var unauthenticated: [String] = []
         /// Why pruning is suspended; nil if it is not.
         package var refusal: String?
 
@@ -31,23 +33,9 @@ package struct RetentionPolicy: Equatable, Sendable {
         }
     }
 
-    /// What may be deleted from these timelines now, oldest first. Backups that are not authenticated expire too, because hosts cannot
-    /// verify those from before a CA rotation. But they never displace one that is authenticated.
+    /// What has expired in these timelines, oldest first. Backups that are not authenticated neither expire nor displace others.
     package func removable(_ listing: BackupListing, in timelines: Set<BackupTimeline>, now: BackupTimestamp) -> Verdict {
-        var verdict = removable(listing.allManifests, listing, in: timelines, now: now)
-        guard !listing.rejected.isEmpty, verdict.refusal == nil else { return verdict }
-        let strict = removable(listing.manifests, listing, in: timelines, now: now)
-        let (signed, files) = (listing.manifests.map(\.name), Set(strict.changeFiles))
-        verdict.backups.removeAll { signed.contains($0) && !strict.backups.contains($0) }
-        let known = Set(signed.map(\.timeline))
-        verdict.changeFiles.removeAll { known.contains($0.timeline) && !files.contains($0) }
-        return verdict
-    }
-
-    private func removable(_ all: [BackupManifest], _ listing: BackupListing, in timelines: Set<BackupTimeline>, now: BackupTimestamp)
-        -> Verdict
-    {
-        let manifests = all.filter { timelines.contains($0.name.timeline) }.sorted { $0.name < $1.name }
+        let manifests = listing.manifests.filter { timelines.contains($0.name.timeline) }.sorted { $0.name < $1.name }
         let history = TimelineHistory(manifests).entries.map(\.timeline)
         let ascending = history.flatMap { timeline in manifests.filter { $0.name.timeline == timeline } }
         guard let newest = ascending.lastIndex(where: \.state.isVerified) else {

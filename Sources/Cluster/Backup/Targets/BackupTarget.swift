@@ -16,7 +16,10 @@ package protocol BackupTarget: AnyObject {
 
     /// The file appears under its name only when it is complete, and then replaces an existing one.
     func write(_ name: String) throws(TargetError) -> any TargetUpload
+}
 
+/// A target may be shared with other clusters. Deletion is therefore not part of `BackupTarget`, and is left to `BackupRemover`.
+package protocol PrunableTarget: BackupTarget {
     func remove(_ name: String) throws(TargetError)
 
     /// Deletes the leftovers of interrupted uploads under `prefix` that are more than a day old.

@@ -7,7 +7,7 @@ import Glibc
 import Linux
 import Primitives
 
-package final class DirectoryTarget: BackupTarget {
+package final class DirectoryTarget: PrunableTarget {
     private let root: String
     package let title: String
     /// The ending of files that are not complete yet.

@@ -8,7 +8,7 @@ import HTTP1
 import Linux
 import Primitives
 
-package final class S3Target: BackupTarget {
+package final class S3Target: PrunableTarget {
     package let title: String
     private let bucket: String
     private let prefix: String

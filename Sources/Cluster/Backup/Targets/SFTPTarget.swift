@@ -8,7 +8,7 @@ import Glibc
 import Linux
 import Primitives
 
-package final class SFTPTarget: BackupTarget {
+package final class SFTPTarget: PrunableTarget {
     package let title: String
     fileprivate let root: String
     private let host: String

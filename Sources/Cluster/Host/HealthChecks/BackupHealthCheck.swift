@@ -69,7 +69,11 @@ enum BackupHealthCheck: HostHealthCheck {
             let hasKeys = areCAKeysCurrent && report.targets.allSatisfy(\.hasCAKeys)
             text += hasKeys ? "; with the CA keys" : "; WITHOUT the current CA keys (covey backup now adds them)"
         }
-        return text + (report.isEncrypted ? "" : "; NOT ENCRYPTED")
+        if !report.isEncrypted { text += "; NOT ENCRYPTED" }
+        for target in report.targets where target.unauthenticatedFiles > 0 {
+            text += "; \(target.name): " + BackupReport.notice(unauthenticatedFiles: target.unauthenticatedFiles)
+        }
+        return text
     }
 }
 

@@ -181,7 +181,11 @@ private struct BackupCommand {
         let name = try catalog.find(word, in: try source.timeline(catalog))
         var changed: [JSONValue] = []
         for target in catalog.sources where target.listing.allManifests.contains(where: { $0.name == name }) {
-            try isPinned ? target.archive.target.writeAll(name.pin, []) : target.archive.target.remove(name.pin)
+            if isPinned {
+                try target.archive.target.writeAll(name.pin, [])
+            } else {
+                try BackupRemover(target.archive, target.listing, uid: source.uid ?? "").unpin(name)
+            }
             TerminalOutput.data("\(target.name): \(name.short) is \(isPinned ? "pinned" : "not pinned")\n")
             changed.append(.string(target.name))
         }
@@ -203,12 +207,19 @@ private struct BackupCommand {
                 .object([
                     .init("target", .string(target.name)), .init("backups", .array(result.backups.map { .string($0.short) })),
                     .init("filesWithChanges", .number(result.changeFiles.count)),
+                    .init("unauthenticated", .array(result.unauthenticated.map { .string($0) })),
                     .init("refusal", result.refusal.map { .string($0) } ?? .null),
                 ]))
             let removed = dryRun ? "would be removed" : "removed"
             for name in result.backups { TerminalOutput.data("\(target.name): \(name.short) \(removed)\n") }
             let summary = "\(result.backups.count) backups and \(result.changeFiles.count) change files \(removed)"
             TerminalOutput.data("\(target.name): \(result.refusal.map { "nothing removed: \($0)" } ?? summary)\n")
+            let kept = Dictionary(grouping: result.unauthenticated) { FileSystem.parent(of: $0) }
+            for (directory, files) in kept.sorted(by: { $0.key < $1.key }) {
+                TerminalOutput.error(
+                    "! \(target.name): \(files.count) unauthenticated files in \(directory) are kept, because they may be another "
+                        + "cluster's; -o json lists them\n")
+            }
         }
         if command.values.asJSON { TerminalOutput.json(["isDryRun": .bool(dryRun), "targets": .array(facts)]) }
         return report(catalog.failures)

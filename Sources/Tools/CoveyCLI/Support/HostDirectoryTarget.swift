@@ -8,7 +8,7 @@ import Operations
 import Planner
 import Primitives
 
-final class HostDirectoryTarget: BackupTarget {
+final class HostDirectoryTarget: PrunableTarget {
     let title: String
     private let agents: AgentPool
     private let host: String
