@@ -481,3 +481,29 @@ def test_a_copy_of_the_inventory_does_not_prune_the_original(env, directory):
     assert [file for file in files if not file.exists()] == []
     assert "unauthenticated files" in pruned and "is not authenticated" in unpinned
     until(lambda: "unauthenticated files" in staging.operator.covey("status", code=(0, 11, 12)), "the kept files are not reported")
+
+
+def test_backups_from_before_a_rotation_are_pruned_unless_the_ca_was_compromised(env, directory):
+    cluster = BackedUpCluster(env, directory, retention=KEEP_ONLY_THE_NEWEST, voters=1)
+    operator = cluster.operator
+
+    def rotate(*options):
+        """Returns the manifests of the old CA, once the worker's credentials follow the rotation."""
+        manifests = set(cluster.target.glob("main/*/full/*.json"))
+        operator.covey("certs", "rotate-ca", "agent", "--yes", *options)
+        earlier = operator.state / "main/pki/agent-ca.backups.crt"
+        expected = (cluster.n1.identity / "ca.crt").read_text() + ("" if options else earlier.read_text())
+        signer = cluster.n1.configuration / "backup-signer.json"
+        until(lambda: json.loads(signer.read_text())["cas"] == expected, "the worker trusts other CAs")
+        until(lambda: is_signed_by(json.loads(signer.read_text())["signer"]["endorsement"]), "the worker does not restart")
+        return manifests
+
+    def is_signed_by(endorsement):
+        operator.ctl("put", "tick", "")
+        with contextlib.suppress(FileNotFoundError):
+            return any(endorsement.encode() in file.read_bytes() for file in cluster.change_files())
+
+    back_up_until_pruned(cluster, rotate())
+    newest = max(rotate("--compromised"))
+    until(lambda: "unauthenticated files" in operator.covey("status", code=(0, 11, 12)), "the kept files are not reported")
+    assert newest.exists()

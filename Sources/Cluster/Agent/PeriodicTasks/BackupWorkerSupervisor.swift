@@ -3,6 +3,7 @@
 
 import AgentProtocol
 import Backup
+import ClusterIO
 import Crypto
 import Host
 import Linux
@@ -33,7 +34,8 @@ struct BackupWorkerSupervisor {
     /// The worker cannot read the agent's key, and gets one of its own. It restarts when the file changes.
     private func updateCredentials(_ record: ClusterRecord) throws {
         let (paths, agent) = (machine.paths, try Certificate.load(machine.paths.certificate)[0])
-        let trust = BackupTrust(cas: try Certificate.load(paths.ca), distrustedHosts: record.evicted)
+        let cas = try Certificate.load(paths.ca)
+        let trust = BackupTrust(cas: try cas + record.backupCAs(before: cas), distrustedHosts: record.evicted)
         // A file that cannot be used is replaced.
         let stored = bestEffort {
             try BackupCredentials(try FileSystem.read(paths.backupSigner, bytesMax: 1 << 20), source: paths.backupSigner)

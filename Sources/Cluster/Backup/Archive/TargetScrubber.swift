@@ -14,7 +14,7 @@ package struct TargetScrubber: Sendable {
         var damage = listing.damage
         var checks: [(name: String, verify: () throws(ArchiveError) -> Void)] = []
         for timeline in Set(listing.manifests.map(\.name.timeline)).sorted() {
-            // Older files may be from before a CA rotation, and cannot be verified on a host.
+            // Older files may be signed under a CA that is no longer trusted.
             guard let oldest = listing.bases(of: timeline).first else { continue }
             for manifest in listing.bases(of: timeline) {
                 checks.append((manifest.snapshotName, { () throws(ArchiveError) in try archive.verifyFiles(of: manifest) }))

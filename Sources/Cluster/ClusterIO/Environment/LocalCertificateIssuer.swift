@@ -116,6 +116,21 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 }
 
 extension ClusterRecord {
+    private static let backupCAPrefix = "backups before "
+
+    /// Records the earlier agent CAs whose backups stay valid for as long as `current` is trusted. They thus lapse with a stolen CA.
+    package mutating func setBackupCAs(_ earlier: [Certificate], before current: Certificate) {
+        let name = Self.backupCAPrefix + Hexadecimal.encode(current.fingerprint)
+        caHistory.removeAll { $0.name.hasPrefix(Self.backupCAPrefix) }
+        caHistory += earlier.map { AgentPB.CertificateFile(name: name, pem: $0.pem) }
+    }
+
+    /// The predecessors of these agent CAs. They verify backups, and nothing else.
+    package func backupCAs(before trusted: [Certificate]) throws -> [Certificate] {
+        let names = trusted.map { Self.backupCAPrefix + Hexadecimal.encode($0.fingerprint) }
+        return try caHistory.filter { names.contains($0.name) }.flatMap { try Certificate.chain(pem: $0.pem, source: "the cluster record") }
+    }
+
     /// The CAs of this role that no longer issue certificates.
     package func replacedCAs(_ role: CAKind) throws -> [Certificate] {
         try caHistory.filter { $0.name == role.rawValue }.dropLast().flatMap {

@@ -33,6 +33,7 @@ package struct ClusterRecord: Sendable, Equatable {
     package var issued: [AgentPB.IssuedCertificate] = []
     package var revoked: [AgentPB.IssuedCertificate] = []
     /// The members' CAs that took part in a rotation, oldest first. Of each role, only the last one may issue certificates.
+    /// It also has the earlier agent CAs that still verify backups, under a name that is not a role.
     package var caHistory: [AgentPB.CertificateFile] = []
     /// The fingerprints of the CAs, of any role, that a rotation has removed from the hosts' bundles.
     package var distrustedCAs: [String] = []

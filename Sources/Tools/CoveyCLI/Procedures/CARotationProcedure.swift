@@ -183,6 +183,7 @@ private struct CARotationSteps: Sendable {
         while true {
             var store = try store()
             if let role = CARole(rawValue: role.rawValue) { try await CertificateProvisioner(operation).recordRotation(role) }
+            if role == .agent, store.previous != nil { try await recordBackupCAs(store) }
             let hosts = try await trustedCAs()
             let mayBegin = store.names.current == rotation.from || issuer.cas.localCA(role) == nil
             guard CARotation.stage(store.names, hosts) ?? .trust <= last else { return }
@@ -236,6 +237,13 @@ private struct CARotationSteps: Sendable {
         // host distrusts the old agent CA while its record still depends on it.
         try await operation.pass("activate-ca \(store.names.current)")
         operation.console.log("every host trusts both CAs; \(store.names.current) now issues the certificates")
+    }
+
+    /// Hosts prune only the backups that they can verify.
+    private func recordBackupCAs(_ store: CAStore) async throws {
+        let earlier = try store.backupCAs()
+        guard try operation.record.backupCAs(before: [store.current]).map(\.pem) != earlier.map(\.pem) else { return }
+        try await operation.commit { $0.setBackupCAs(earlier, before: store.current) }
     }
 
     /// Loading the CAs also updates the operator's own certificates and CA bundles, which the next connections must use.

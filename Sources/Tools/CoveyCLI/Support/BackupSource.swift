@@ -70,6 +70,7 @@ struct BackupSource: Sendable {
                 let trust = try BackupCredentials(try FileSystem.read(onHost), source: onHost).trust
                 (cas, distrusted) = (trust.cas, distrusted + trust.distrustedHosts)
             }
+            cas += try record?.content.backupCAs(before: cas) ?? []
             if FileSystem.mayExist(own.certificate) { agents = AgentPool(uid: uid, file.inventory, GRPCAgentTransport(own)) }
             agents?.exclude(distrusted)
         }
