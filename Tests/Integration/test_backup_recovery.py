@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 import datetime
+import fcntl
 import json
 import os
 import pathlib
@@ -10,10 +11,11 @@ import random
 import re
 import shlex
 import shutil
+import subprocess
 
 import pytest
 
-from harness import ROOT
+from harness import ROOT, cleanup
 from harness.addresses import free_ports
 from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Deployment, Machine, Process, until
 
@@ -455,12 +457,12 @@ def test_a_running_worker_uses_a_new_login(env, directory):
     BackedUpCluster.back_up(cluster)
 
 
-def back_up_until_pruned(cluster, manifests):
+def back_up_until_pruned(cluster, files):
     def is_pruned():
         cluster.operator.ctl("put", "tick", "")
         cluster.back_up()
-        return not any(manifest.exists() for manifest in manifests)
-    assert manifests
+        return not any(file.exists() for file in files)
+    assert files
     until(is_pruned, "the hosts do not prune their own backups")
 
 
@@ -507,3 +509,39 @@ def test_backups_from_before_a_rotation_are_pruned_unless_the_ca_was_compromised
     newest = max(rotate("--compromised"))
     until(lambda: "unauthenticated files" in operator.covey("status", code=(0, 11, 12)), "the kept files are not reported")
     assert newest.exists()
+
+
+@pytest.mark.parametrize("retention", ["{}", KEEP_ONLY_THE_NEWEST], ids=["merged", "pruned"])
+def test_readers_outlast_the_files_that_they_listed(env, directory, retention):
+    cluster = BackedUpCluster(env, directory, retention=retention, voters=1)
+    operator = cluster.operator
+    for _ in range(3):
+        cluster.wait_until_uploaded()
+    listed = cluster.change_files()[-1]
+
+    # A command warns about an unauthenticated backup right after its listing, and a full pipe holds it there.
+    manifest = max(cluster.target.glob("main/*/full/*.json"))
+    fields = json.loads(manifest.read_text())
+    foreign = cluster.target / "main" / ("1" * 16) / "full" / manifest.name
+    foreign.parent.mkdir(parents=True)
+    foreign.write_text(json.dumps({**fields, "clusterID": "1" * 16, "timelineStartedAt": "2001-01-01T00:00:00Z"}))
+
+    def start_held(*words):
+        reader, writer = os.pipe()
+        os.write(writer, b" " * fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ))
+        process = subprocess.Popen(
+            ["covey", *words], cwd=operator.directory, env=operator.variables, stdin=subprocess.DEVNULL, stdout=writer, stderr=writer)
+        cleanup.defer(process.kill)
+        os.close(writer)
+        until(lambda: "pipe_write" in pathlib.Path("/proc/%d/wchan" % process.pid).read_text(), "the command does not print")
+        return process, reader
+
+    commands = ["restore --dry-run -i key.txt", "restore --key data/00 -i key.txt", "backup verify -i key.txt", "backup ls"]
+    held = [start_held(*command.split()) for command in commands]
+    back_up_until_pruned(cluster, [listed])
+
+    for process, reader in held:
+        with open(reader) as pipe:
+            output = pipe.read().strip()
+        warnings = [line for line in output.splitlines() if line.startswith("! near") and "not authenticated" not in line]
+        assert process.wait() == 0 and not warnings, output

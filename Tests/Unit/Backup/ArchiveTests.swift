@@ -174,9 +174,9 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
     }
 
     /// Compares the result with the history.
-    @discardableResult private func restore(_ point: RestoreChain.RestorePoint) throws -> Int64 {
+    @discardableResult private func restore(_ point: RestoreChain.RestorePoint, from planned: BackupListing? = nil) throws -> Int64 {
         let (catalog, path) = (BackupCatalog(), directory("restored.db"))
-        catalog.sources = [.init(name: "near", archive, try listing)]
+        catalog.sources = [.init(name: "near", archive, try planned ?? listing)]
         let restored = try catalog.firstIntact(of: try catalog.candidates(point), log: { _ in }) { candidate throws(ArchiveError) in
             try archive.restore(candidate.chain, with: [owner], to: path)
         }.value
@@ -196,9 +196,9 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         return nil
     }
 
-    private func damage() throws -> [String] {
+    private func damage(in planned: BackupListing? = nil) throws -> [String] {
         var scrubber = TargetScrubber()
-        return try scrubber.run(archive, try listing)
+        return try scrubber.run(archive, try planned ?? listing)
     }
 
     @Test func `a listing ignores symbolic links`() throws {
@@ -488,5 +488,103 @@ extension ArchiveTests {
 
     @Test func `nothing is pruned while signatures are not checked`() throws {
         #expect(throws: ArchiveError.self) { try prune(as: BackupArchive(target, BackupTrust(cas: [], acceptsUnsigned: true))) }
+    }
+}
+
+// MARK: Reading during maintenance
+
+extension ArchiveTests {
+    /// Runs `maintain` during one request. If that is a listing, it has only the files that existed both before and after.
+    private final class InterruptedTarget: BackupTarget {
+        let title = "interrupted"
+        private let target: DirectoryTarget
+        private let maintain: () throws -> Void
+        private(set) var requestsLeft: Int
+
+        init(_ target: DirectoryTarget, atRequest number: Int, _ maintain: @escaping () throws -> Void) {
+            (self.target, requestsLeft, self.maintain) = (target, number, maintain)
+        }
+
+        private func count() {
+            requestsLeft -= 1
+            if requestsLeft == 0 { #expect(throws: Never.self, performing: maintain) }
+        }
+
+        func list(_ prefix: String) throws(TargetError) -> [StoredObject] {
+            let before = try target.list(prefix)
+            count()
+            return try target.list(prefix).filter(before.contains)
+        }
+
+        func read(_ name: String, at offset: Int64, count bytes: Int) throws(TargetError) -> [UInt8] {
+            count()
+            return try target.read(name, at: offset, count: bytes)
+        }
+
+        func write(_ name: String) throws(TargetError) -> any TargetUpload { try target.write(name) }
+    }
+
+    enum Maintenance: CaseIterable { case merge, prune, both }
+
+    @Test(arguments: Maintenance.allCases) func `maintenance during any request of a reader is not a loss`(_ kind: Maintenance) throws {
+        for number in 1... {
+            let test = try ArchiveTests()
+            let target = InterruptedTarget(test.target, atRequest: number) {
+                if kind != .merge {
+                    try test.backUp(100, test.host)
+                    try test.prune()
+                }
+                if kind != .prune { try test.merge() }
+            }
+            let reader = BackupArchive(target, test.archive.trust)
+            let (catalog, path) = (BackupCatalog(), test.directory("restored.db"))
+            catalog.sources = [.init(name: "near", reader, try reader.listing(of: "main", uid: "uid"))]
+            let candidates = try catalog.candidates(.newest)
+
+            _ = try catalog.firstIntact(of: candidates, log: { Issue.record("\($0)") }) { candidate throws(ArchiveError) in
+                try reader.restore(candidate.chain, with: [test.owner], to: path)
+            }
+            let isComplete = try bucket("key", path) == story.stored(120)
+            try #require(isComplete, "request \(number)")
+            let end = try reader.reach(of: candidates[0].chain)
+            #expect(end.point.revision == 120 && end.damage.isEmpty, "request \(number)")
+            var scrubber = TargetScrubber()
+            #expect(try scrubber.run(reader, catalog.sources[0].listing) == [], "request \(number)")
+            if target.requestsLeft > 0 { return }
+        }
+    }
+
+    @Test func `a plan whose backups were pruned restores its revision from an older one`() throws {
+        try backUp(60, host)
+        try backUp(80, host)
+        let planned = try listing
+        try backUp(119, host)
+        try #require(try prune(window: 3600).backups.map(\.revision) == [60, 80])
+        try merge()
+        #expect(try restore(.revision(90), from: planned) == 90)
+
+        let error = #expect(throws: ArchiveError.self) { try restore(.backup(planned.manifests[1].name), from: planned) }
+        #expect(error?.description.contains("was pruned") == true)
+    }
+
+    @Test(arguments: [true, false]) func `a loss after the listing is reported despite maintenance`(isDeleted: Bool) throws {
+        let planned = try listing
+        try backUp(100, host)
+        try prune()
+        try merge()
+        let path = try file(endingAt: 120)
+        try isDeleted ? FileSystem.remove(path) : FileSystem.write([0], to: path, mode: 0o600)
+        let error = #expect(throws: ArchiveError.self) { try restore(.newest, from: planned) }
+        #expect(error?.reach?.revision == 100)
+        #expect(try !damage(in: planned).isEmpty)
+    }
+
+    @Test func `a timeline whose changes have expired promises only its backup`() throws {
+        let heartbeat = ChangeSegmentHeader(timeline, run: "0b", sequence: 6, first: 121, last: 120, since: time(120), complete: time(130))
+        try ChangeSegment(heartbeat, content: nil, host).upload(to: target)
+        try target.writeAll(try listing.manifests[0].name.pin, [])
+        try otherTimeline.backUp(119, host)
+        try prune()
+        #expect(try listing.chains(to: .newest, in: timeline).map(\.promised.revision) == [40])
     }
 }

@@ -18,6 +18,8 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
     case unauthenticated(name: String, reason: String)
     /// The restore point is beyond what can be restored.
     case endsEarly(BackupTimeline, RecoveryPoint, reason: String)
+    /// The retention policy removed the backup while it was read, and no other one has the restore point.
+    case pruned(BackupName)
     /// The file is encrypted, and no key was given.
     case needsKey(name: String, recipients: [String])
     case failed(String)
@@ -28,10 +30,11 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
     package var isDamage: Bool {
         switch self {
         case .damaged, .unauthenticated: true
-        case .target(let error): error.kind == .missing
-        default: false
+        default: isMissing
         }
     }
+
+    var isMissing: Bool { if case .target(let error) = self { error.kind == .missing } else { false } }
 
     package var reach: RecoveryPoint? { if case .endsEarly(_, let point, _) = self { point } else { nil } }
 
@@ -53,6 +56,7 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
             "\(cause).\nTo use that much, choose: --timeline \(ClusterIDText.text(timeline.id)) --revision \(point.revision)"
         case .needsKey(let name, let recipients):
             "\(name) is encrypted to \(recipients.joined(separator: ", ")); pass one of their private keys: --identity FILE"
+        case .pruned(let name): "backup \(name.short) expired and was pruned while it was read; for newer ones, see: covey backup ls"
         case .failed(let what): what
         case .cancelled: "cancelled"
         }

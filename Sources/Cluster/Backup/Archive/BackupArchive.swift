@@ -18,6 +18,9 @@ package final class BackupArchive {
         package var isEarlier = false
     }
 
+    /// How often a reader starts again because the target has changed under it.
+    static let attemptsMax = 8
+
     package let target: any BackupTarget
     package let trust: BackupTrust
     var stream: ChangeStream { ChangeStream(target: target, trust: trust) }
@@ -27,11 +30,44 @@ package final class BackupArchive {
     // MARK: Listing
 
     /// Nil stands for any name, and for any UID.
+    ///
+    /// Targets do not list atomically, so one pass can miss both a deleted file and its replacement. A pass counts only if the next one
+    /// still has all its files, and no new backup.
     package func listing(of cluster: String?, uid: String?) throws(ArchiveError) -> BackupListing {
+        let prefix = cluster.map { $0 + "/" } ?? ""
+        var objects = try backupObjects(prefix)
+        // Maintenance deletes each file only once, but a hostile target could change without end.
+        for _ in 0..<objects.count + Self.attemptsMax {
+            var listing = try listing(from: objects)
+            objects = try backupObjects(prefix)
+            let added = objects.filter { listing.sizes[$0.name] == nil }
+            var isStable = Set(objects.map(\.name)).isSuperset(of: listing.sizes.keys)
+            for object in added {
+                switch BackupObjectName(object.name) {
+                case .manifest: isStable = false
+                case .changes(let name):
+                    // A merged file that the first pass missed, or a new segment, which the heartbeat may follow.
+                    listing.sizes[object.name] = object.bytes
+                    listing.changeFiles.append(name)
+                default: break
+                }
+            }
+            guard isStable else { continue }
+            // This comes after the search for orphans, because a forged manifest could assign their timeline to another cluster.
+            if let uid { listing.keep(uid: uid) }
+            return listing
+        }
+        throw .failed("the files in \(target.title) keep changing while they are listed; try again")
+    }
+
+    private func backupObjects(_ prefix: String) throws(ArchiveError) -> [StoredObject] {
+        try onTarget { () throws(TargetError) in try target.list(prefix) }.filter { BackupObjectName($0.name) != nil }
+    }
+
+    private func listing(from objects: [StoredObject]) throws(ArchiveError) -> BackupListing {
         var listing = BackupListing()
         var snapshots: Set<BackupName> = []
-        let prefix = cluster.map { $0 + "/" } ?? ""
-        for object in try onTarget({ () throws(TargetError) in try target.list(prefix) }) {
+        for object in objects {
             listing.sizes[object.name] = object.bytes
             switch BackupObjectName(object.name) {
             case .manifest(let name): try addManifest(name, to: &listing)
@@ -43,24 +79,13 @@ package final class BackupArchive {
             }
         }
         listing.incomplete = snapshots.filter { listing.sizes[$0.manifest] == nil }.sorted()
-        // A heartbeat may follow a segment that was written after the listing.
-        for heartbeat in listing.heartbeats.values
-        where !listing.changeFiles.contains(where: { $0.run == heartbeat.run && $0.sequence.contains(heartbeat.sequence - 1) }) {
-            for object in try onTarget({ () throws(TargetError) in try target.list(heartbeat.timeline.directory + "changes/") }) {
-                guard case .changes(let name) = BackupObjectName(object.name), listing.sizes[object.name] == nil else { continue }
-                listing.sizes[object.name] = object.bytes
-                listing.changeFiles.append(name)
-            }
-        }
-        // This comes first, because a forged manifest could assign the timeline to another cluster.
         listing.orphans = try orphans(in: listing)
-        if let uid { listing.keep(uid: uid) }
         return listing
     }
 
     private func orphans(in listing: BackupListing) throws(ArchiveError) -> [BackupTimeline: RecoveryPoint] {
         let known = Set(listing.manifests.map(\.name.timeline))
-        // A heartbeat outlives the pruning of its timeline, so only one that is newer than all backups counts.
+        // A heartbeat may outlive the pruning of its timeline, so only one that is newer than all backups counts.
         let newest = listing.manifests.map(\.taken).max() ?? BackupTimestamp(seconds: 0)
         var found = listing.heartbeats.filter { !known.contains($0.key) && $0.value.complete > newest }.mapValues {
             RecoveryPoint(revision: $0.last, moment: $0.complete)
@@ -107,10 +132,41 @@ package final class BackupArchive {
         }
     }
 
+    // MARK: Reading during pruning
+
+    /// Runs `read`. If that fails because pruning has deleted files of the chain, runs it with the chain that a new listing gives.
+    package func replanning<Value>(_ planned: RestoreChain, _ read: (RestoreChain) throws(ArchiveError) -> Value) throws(ArchiveError)
+        -> Value
+    {
+        var chain = planned
+        for _ in 0..<Self.attemptsMax {
+            do throws(ArchiveError) { return try read(chain) } catch {
+                guard let current = try listingIfPruned(chain, after: error) else { throw error }
+                guard let next = current.chains(to: chain.restorePoint, in: chain.base.name.timeline).first else { break }
+                chain = next
+            }
+        }
+        throw .pruned(chain.base.name)
+    }
+
+    /// A new listing, if it shows that pruning may have caused the error.
+    package func listingIfPruned(_ chain: RestoreChain, after error: ArchiveError) throws(ArchiveError) -> BackupListing? {
+        guard error.isDamage || error.reach != nil else { return nil }
+        let current = try listing(of: chain.base.name.timeline.cluster, uid: nil)
+        let isPruned = current.hasPruned(chain.base) || chain.runs.compactMap(\.files.last).contains(where: current.hasPruned)
+        return isPruned ? current : nil
+    }
+
     // MARK: Verifying
 
     /// How far the changes really lead. It reads them all, and needs no decryption key.
-    package func reach(of chain: RestoreChain) throws(ArchiveError) -> ChangeStream.End { try stream.read(chain) { _ in true } }
+    package func reach(of chain: RestoreChain) throws(ArchiveError) -> ChangeStream.End {
+        try replanning(chain) { chain throws(ArchiveError) in
+            let end = try stream.read(chain) { _ in true }
+            if let missing = end.damage.first(where: \.isMissing), try listingIfPruned(chain, after: missing) != nil { throw missing }
+            return end
+        }
+    }
 
     /// Compares the files of a full backup with its manifest. It needs no decryption key.
     package func verifyFiles(of manifest: BackupManifest) throws(ArchiveError) {

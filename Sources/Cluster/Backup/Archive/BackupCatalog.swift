@@ -121,9 +121,15 @@ package final class BackupCatalog {
         var errors: [ArchiveError] = []
         for candidate in candidates {
             do throws(ArchiveError) {
-                let value = try body(candidate)
+                let result = try candidate.source.archive.replanning(candidate.chain) { chain throws(ArchiveError) in
+                    // A new chain must deliver what the planned one would have.
+                    var current = Candidate(source: candidate.source, chain: chain)
+                    current.chain.promised.advance(to: candidate.chain.promised.revision, candidate.chain.promised.moment)
+                    current.chain.requiredIndex = candidate.chain.requiredIndex
+                    return (candidate: current, value: try body(current))
+                }
                 for (failed, error) in zip(candidates, errors) { log("\(failed.source.name) was not used: \(error.cause)") }
-                return (candidate, value)
+                return result
             } catch {
                 switch error {
                 case .disk, .cancelled: throw error

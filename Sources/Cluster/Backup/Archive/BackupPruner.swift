@@ -22,6 +22,8 @@ package enum BackupPruner {
             verdict = try planner.removable(retention, in: remover.timelines, now: now)
         }
 
+        // A heartbeat without its changes would look like a loss, and so would a run without its first files.
+        for timeline in verdict.heartbeats where reallyRemoves { try remover.removeHeartbeat(of: timeline) }
         // Changes come first and the manifest second, so that an interrupted run leaves nothing that the next one would overlook.
         var kept = Set(listing.changeFiles.filter { !remover.timelines.contains($0.timeline) })
         for file in verdict.changeFiles.reversed() {

@@ -45,6 +45,11 @@ package struct BackupRemover {
         for file in listing.files(of: backup) { try delete(file) }
     }
 
+    func removeHeartbeat(of timeline: BackupTimeline) throws(ArchiveError) {
+        // A listing has only authenticated heartbeats.
+        if timelines.contains(timeline), listing.heartbeats[timeline] != nil { try delete(timeline.heartbeatPath) }
+    }
+
     package func unpin(_ backup: BackupName) throws(ArchiveError) {
         try authenticate(backup)
         try delete(backup.pin)

@@ -240,8 +240,12 @@ package final class ChangeRecorder: Sendable {
     private func confirm(_ segment: ChangeSegment) async throws(ArchiveError) {
         do throws(ArchiveError) { try await target.run { target throws(ArchiveError) in try segment.compare(with: target) } } catch {
             guard error.isDamage else { throw error }
-            // Files of an earlier run may have been merged since.
+            // Files of an earlier run may have been pruned since, and those of any run merged.
             guard buffer.withLock({ $0.run }) == segment.header.run else { return }
+            let merged = try await target.run { [trust = settings.credentials.trust] target throws(ArchiveError) in
+                try ChangeStream(target: target, trust: trust).replacement(of: segment.header.fileName(through: segment.header))
+            }
+            guard merged == nil else { return }
             status.withLock { $0.damage = "\(error); it was written again" }
             try await target.run { target throws(ArchiveError) in try segment.upload(to: target) }
         }

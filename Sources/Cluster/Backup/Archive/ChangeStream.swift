@@ -95,6 +95,8 @@ final class TargetFileReader {
 package struct ChangeStream {
     /// How far the segments have led, and what was in the way.
     package struct End: Sendable {
+        /// The chain that was read.
+        package let chain: RestoreChain
         package var point: RecoveryPoint
         package var index: UInt64
         package var term: UInt64
@@ -112,17 +114,27 @@ package struct ChangeStream {
     /// Passes each verified segment that continues the chain to `body`, until that returns false. The heartbeat follows its run.
     func read(_ chain: RestoreChain, _ body: (ChangeSegment) throws(ArchiveError) -> Bool) throws(ArchiveError) -> End {
         var end = End(
+            chain: chain,
             point: RecoveryPoint(revision: chain.base.facts.revision, moment: chain.base.taken), index: chain.base.facts.index,
             term: chain.base.facts.term)
         for run in chain.runs {
             var next: Int64 = 0
-            for file in run.files where file.sequence.contains(next) && file.first <= end.point.revision + 1 {
+            var pending = Array(run.files.reversed())
+            // A hostile target could name replacements without end.
+            var replacementsLeft = pending.count + BackupArchive.attemptsMax
+            while let file = pending.popLast() {
+                guard file.sequence.contains(next), file.first <= end.point.revision + 1 else { continue }
                 let reader = ChangeFileReader(self, file)
                 while true {
                     let found: ChangeSegment?
                     do throws(ArchiveError) { found = try reader.next() } catch {
                         guard error.isDamage else { throw error }
-                        end.damage.append(error)
+                        if error.isMissing, replacementsLeft > 0, let merged = try replacement(of: file) {
+                            replacementsLeft -= 1
+                            pending.append(merged)
+                        } else {
+                            end.damage.append(error)
+                        }
                         break
                     }
                     guard let segment = found else { break }
@@ -138,6 +150,14 @@ package struct ChangeStream {
             guard try body(ChangeSegment(heartbeat: heartbeat)) else { return end }
         }
         return end
+    }
+
+    /// The file into which a missing one was merged. It was complete before its parts were deleted, so a new listing has it.
+    func replacement(of file: ChangeFileName) throws(ArchiveError) -> ChangeFileName? {
+        for object in try onTarget({ () throws(TargetError) in try target.list(file.timeline.directory + "changes/") }) {
+            if case .changes(let other) = BackupObjectName(object.name), other.isMerged(from: file) { return other }
+        }
+        return nil
     }
 
     /// Reads a whole file, and throws unless it is what its name says.

@@ -114,7 +114,13 @@ actor TargetMaintainer {
             _ = try await thread.run { [settings, ownKey] target throws(ArchiveError) in
                 try BackupArchive(target, settings.credentials.trust).restore(chain, with: [ownKey], to: path)
             }
-        } catch { return "\(what) cannot be replayed: \(error.cause)" }
+        } catch {
+            // An operator may have pruned meanwhile.
+            let pruned = try await thread.run { [settings] target throws(ArchiveError) in
+                try BackupArchive(target, settings.credentials.trust).listingIfPruned(chain, after: error)
+            }
+            return pruned == nil ? "\(what) cannot be replayed: \(error.cause)" : nil
+        }
         let testRestore = TestRestore(binary: settings.binary, directory: settings.directory + BackupRunner.replayDirectory)
         if let difference = await testRestore.difference(of: path, from: backup.facts) { return "\(what) were replayed, but \(difference)" }
         log("\(what) were replayed, and give the cluster's hash")

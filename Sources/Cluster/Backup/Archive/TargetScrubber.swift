@@ -12,19 +12,20 @@ package struct TargetScrubber: Sendable {
     /// Reads at most about `bytesMax`, beginning with the files that were not read for the longest time. Returns what is wrong.
     package mutating func run(_ archive: BackupArchive, _ listing: BackupListing, bytesMax: Int64 = .max) throws(ArchiveError) -> [String] {
         var damage = listing.damage
+        let verifier = FileVerifier(archive, listing)
         var checks: [(name: String, verify: () throws(ArchiveError) -> Void)] = []
         for timeline in Set(listing.manifests.map(\.name.timeline)).sorted() {
             // Older files may be signed under a CA that is no longer trusted.
             guard let oldest = listing.bases(of: timeline).first else { continue }
             for manifest in listing.bases(of: timeline) {
-                checks.append((manifest.snapshotName, { () throws(ArchiveError) in try archive.verifyFiles(of: manifest) }))
+                checks.append((manifest.snapshotName, { () throws(ArchiveError) in try verifier.verify(manifest) }))
             }
             for backup in listing.rejected where backup.manifest.name.timeline == timeline && backup.manifest.name > oldest.name {
                 damage.append("\(ArchiveError.unauthenticated(name: backup.manifest.name.manifest, reason: backup.reason))")
             }
             for run in listing.runs(of: timeline) where !run.precedes(oldest) {
                 if run.isBroken { damage.append("\(run.missingSegment)") }
-                for file in run.files { checks.append((file.description, { () throws(ArchiveError) in try archive.stream.verify(file) })) }
+                for file in run.files { checks.append((file.description, { () throws(ArchiveError) in try verifier.verify(file) })) }
             }
         }
         pass += 1
@@ -39,5 +40,38 @@ package struct TargetScrubber: Sendable {
             }
         }
         return damage
+    }
+}
+
+/// Verifies the files of a listing, which may have been merged or pruned since.
+private final class FileVerifier {
+    private let archive: BackupArchive
+    /// Replaced when it names a missing file, so that one new listing explains all parts of a merged file.
+    private var listing: BackupListing
+    private var visited: Set<ChangeFileName> = []
+
+    init(_ archive: BackupArchive, _ listing: BackupListing) { (self.archive, self.listing) = (archive, listing) }
+
+    func verify(_ backup: BackupManifest) throws(ArchiveError) {
+        do throws(ArchiveError) { try archive.verifyFiles(of: backup) } catch {
+            guard error.isMissing else { throw error }
+            try refresh(ifListed: backup.name.manifest, in: backup.name.timeline)
+            guard listing.hasPruned(backup) else { throw error }
+        }
+    }
+
+    func verify(_ file: ChangeFileName, attemptsLeft: Int = BackupArchive.attemptsMax) throws(ArchiveError) {
+        guard visited.insert(file).inserted else { return }
+        do throws(ArchiveError) { try archive.stream.verify(file) } catch {
+            guard error.isMissing, attemptsLeft > 0 else { throw error }
+            try refresh(ifListed: file.description, in: file.timeline)
+            if listing.hasPruned(file) { return }
+            guard let merged = listing.changeFiles.first(where: { $0.isMerged(from: file) }) else { throw error }
+            try verify(merged, attemptsLeft: attemptsLeft - 1)
+        }
+    }
+
+    private func refresh(ifListed name: String, in timeline: BackupTimeline) throws(ArchiveError) {
+        if listing.sizes[name] != nil { listing = try archive.listing(of: timeline.cluster, uid: nil) }
     }
 }

@@ -53,6 +53,19 @@ package struct BackupListing: Sendable {
         return ([backup.manifest] + contents).filter { sizes[$0] != nil }
     }
 
+    /// Whether a backup of an earlier listing is gone as pruning removes it: with its manifest, and after a later one was verified.
+    package func hasPruned(_ backup: BackupManifest) -> Bool {
+        sizes[backup.name.manifest] == nil && manifests.contains { $0.state.isVerified && $0.taken > backup.taken }
+    }
+
+    /// Whether a file of an earlier listing is gone as pruning removes it: with the rest of its run, and after a later backup was verified.
+    package func hasPruned(_ file: ChangeFileName) -> Bool {
+        if changeFiles.contains(where: { $0.run == file.run && $0.sequence.upperBound >= file.sequence.upperBound }) { return false }
+        return manifests.filter(\.state.isVerified).contains { backup in
+            backup.name.timeline == file.timeline ? backup.facts.revision >= file.last : backup.taken > file.complete
+        }
+    }
+
     package func runs(of timeline: BackupTimeline) -> [ChangeRun] { ChangeRun.all(changeFiles.filter { $0.timeline == timeline }) }
 
     /// The backups of a timeline that a restore may start from, the oldest first.

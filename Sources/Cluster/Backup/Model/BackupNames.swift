@@ -93,6 +93,11 @@ package struct ChangeFileName: Hashable, Sendable, CustomStringConvertible {
     package var run: String { if case .signed(let run, _) = format { run } else { description } }
     package var sequence: ClosedRange<Int64> { if case .signed(_, let numbers) = format { numbers } else { 0...0 } }
 
+    /// Whether this file has all segments of `part`, and more.
+    package func isMerged(from part: ChangeFileName) -> Bool {
+        timeline == part.timeline && run == part.run && sequence != part.sequence && sequence.contains(part.sequence)
+    }
+
     package var description: String {
         let stem = "\(timeline.directory)changes/\(RevisionText.padded(first))-\(RevisionText.padded(last))-\(complete.compact)"
         return switch format {

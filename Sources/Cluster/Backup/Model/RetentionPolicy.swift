@@ -23,6 +23,8 @@ package struct RetentionPolicy: Equatable, Sendable {
     package struct Verdict: Equatable, Sendable {
         package var backups: [BackupName] = []
         package var changeFiles: [ChangeFileName] = []
+        /// The timelines that have left the point-in-time recovery window, and still have a heartbeat.
+        package var heartbeats: [BackupTimeline] = []
         /// The files that are kept whatever their age, because nothing proves that they are this cluster's.
         package var unauthenticated: [String] = []
         /// Why pruning is suspended; nil if it is not.
@@ -50,20 +52,22 @@ package struct RetentionPolicy: Equatable, Sendable {
         let good = ascending.filter { !$0.state.isSuspect }
         for (count, form) in [(hourly, 13), (daily, 10), (monthly, 7)] { keep(count, of: good, by: form, in: &kept) }
         let windowStart = BackupTimestamp(nanoseconds: now.nanoseconds - pointInTimeSeconds * 1_000_000_000)
-        var files: [ChangeFileName] = []
+        var verdict = Verdict()
         for timeline in history {
             let (runs, verified) = (listing.runs(of: timeline), good.filter { $0.name.timeline == timeline && $0.state.isVerified })
             let times = runs.map(\.end.moment) + verified.map(\.taken) + [listing.heartbeats[timeline]?.complete].compactMap { $0 }
             guard timeline == history.last || times.contains(where: { $0 >= windowStart }) else {
-                files += runs.flatMap(\.files)
+                if listing.heartbeats[timeline] != nil { verdict.heartbeats.append(timeline) }
+                verdict.changeFiles += runs.flatMap(\.files)
                 continue
             }
             let window = verified[(verified.lastIndex { $0.taken <= windowStart } ?? 0)...]
             guard let base = window.first else { continue }
             kept.formUnion(bases(among: window, runs))
-            files += runs.filter { $0.precedes(base) && $0.id != listing.heartbeats[timeline]?.run }.flatMap(\.files)
+            verdict.changeFiles += runs.filter { $0.precedes(base) && $0.id != listing.heartbeats[timeline]?.run }.flatMap(\.files)
         }
-        return Verdict(backups: ascending.map(\.name).filter { !kept.contains($0) }, changeFiles: files)
+        verdict.backups = ascending.map(\.name).filter { !kept.contains($0) }
+        return verdict
     }
 
     /// The first backup, and each later one that has something that the changes do not: what a gap hides, users, roles or CA keys.

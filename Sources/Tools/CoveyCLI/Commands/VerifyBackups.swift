@@ -44,10 +44,15 @@ private struct BackupTrial {
             var damage = try scrubber.run(target.archive, target.listing)
             for timeline in catalog.history.entries.map(\.timeline) {
                 guard let chain = target.listing.chains(to: .newest, in: timeline).first else { continue }
-                let end = try target.archive.reach(of: chain).point
+                let reached: ChangeStream.End
+                do { reached = try target.archive.reach(of: chain) } catch {
+                    if case .pruned = error { continue }
+                    throw error
+                }
+                let (end, promised) = (reached.point, reached.chain.promised)
                 TerminalOutput.data("\(target.name): timeline \(timeline.short) reaches \(end.withAge)\n")
-                if end.revision < chain.promised.revision || end.moment < chain.promised.moment {
-                    damage.append("timeline \(timeline.short) should reach \(chain.promised)")
+                if end.revision < promised.revision || end.moment < promised.moment {
+                    damage.append("timeline \(timeline.short) should reach \(promised)")
                 }
             }
             problems += damage.map { "\(target.name): \($0)" }
@@ -74,17 +79,18 @@ private struct BackupTrial {
             if chain.reach.revision >= backup.facts.revision { trials.append(("\(previous.name.short) plus its changes", chain)) }
         }
         return try trials.compactMap { title, chain in
-            let problem = try source.withScratchFile { path -> String? in
-                do throws(ArchiveError) { _ = try target.archive.restore(chain, with: identities, to: path) } catch { return error.cause }
-                return try difference(of: path, from: backup)
+            try source.withScratchFile { path -> String? in
+                let subject = "\(target.name): \(title)"
+                do throws(ArchiveError) { _ = try target.archive.restore(chain, with: identities, to: path) } catch {
+                    guard try target.archive.listingIfPruned(chain, after: error) != nil else { return "\(subject): \(error.cause)" }
+                    TerminalOutput.data("\(subject) was NOT test-restored; it has been pruned meanwhile\n")
+                    return nil
+                }
+                if let problem = try difference(of: path, from: backup) { return "\(subject): \(problem)" }
+                let revision = backup.facts.hashRevision ?? backup.facts.revision
+                TerminalOutput.data("\(subject): a member has the cluster's \(backup.facts.keys) keys and hash at revision \(revision)\n")
+                return nil
             }
-            if problem == nil {
-                TerminalOutput.data(
-                    "\(target.name): \(title): a member has the cluster's \(backup.facts.keys) keys and hash at "
-                        + "revision \(backup.facts.hashRevision ?? backup.facts.revision)\n"
-                )
-            }
-            return problem.map { "\(target.name): \(title): \($0)" }
         }
     }
 

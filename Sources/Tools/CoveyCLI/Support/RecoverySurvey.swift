@@ -52,12 +52,14 @@ struct RecoverySurvey: Sendable {
             problems += target.listing.damage.map { "\(target.name): \($0)" }
             problems += Set(target.listing.rejected.map { "some backups in \(target.name) are not authenticated: \($0.reason)" }).sorted()
             for timeline in catalog.history.entries.map(\.timeline) {
-                let usable = target.listing.chains(to: .newest, in: timeline).first { chain in
-                    do throws(ArchiveError) { try target.archive.checkPresence(of: chain.base) } catch {
-                        problems.append("\(target.name): \(error)")
-                        return false
-                    }
-                    return true
+                var usable: RestoreChain?
+                for planned in target.listing.chains(to: .newest, in: timeline) where usable == nil {
+                    do throws(ArchiveError) {
+                        usable = try target.archive.replanning(planned) { chain throws(ArchiveError) in
+                            try target.archive.checkPresence(of: chain.base)
+                            return chain
+                        }
+                    } catch { problems.append("\(target.name): \(error)") }
                 }
                 guard let chain = usable else { continue }
                 do throws(ArchiveError) {
