@@ -50,7 +50,8 @@ extension ClusterCommand {
         // The planner explains an unreachable or used host better.
         guard view.record == nil, inventory.voters.allSatisfy({ view.agents[$0.name]?.isProvenEmpty == true }) else { return }
         session.console.log("checking disks, ports and clocks")
-        let found = await preflight(session, view).filter { host, _ in !inventory.hosts.contains { $0.name == host && $0.role != .voter } }
+        let checks = await ClusterPreflight(file: file).run(session, view)
+        let found = checks.filter { host, _ in !inventory.hosts.contains { $0.name == host && $0.role != .voter } }
         session.console.show(found.summary)
         guard found.contains(where: { $0.check.verdict == .fail }) else { return }
         throw OperationError(

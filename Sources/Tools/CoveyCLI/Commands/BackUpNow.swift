@@ -34,7 +34,9 @@ extension Subcommand {
         let (taker, before) = try await session.backupHost()
         let requested = view.agents[taker]?.wallClock ?? 0
         try await session.coordinator.run(
-            BackupRequest(host: taker, archive: try command.encryptedCAs(), pins: command.flag("pin"), number: requested), view: view)
+            BackupRequest(
+                host: taker, archive: try .init(encrypting: command.directory, for: command.inventory), pins: command.flag("pin"),
+                number: requested), view: view)
         session.console.log(taker, "taking a backup")
         let tracker = BackupProgressTracker(before, requested: requested)
         let given = command.values.duration("timeout") / GoDuration.second
@@ -81,13 +83,13 @@ extension BackupRequest {
     init(recorded arguments: [String]) { self.init(host: arguments.first ?? "") }
 }
 
-extension ClusterCommand {
+extension StoreCAArchiveCommand {
     /// The recovery kit, encrypted to the backup recipients, for inclusion in every later backup. Nil without CA keys or recipients.
-    fileprivate func encryptedCAs() throws(OperationError) -> StoreCAArchiveCommand? {
+    fileprivate init?(encrypting directory: StateDirectory, for inventory: Inventory) throws(OperationError) {
         let recipients = (inventory.backup?.caRecipients ?? []).compactMap { AgeRecipient($0) }
         guard !recipients.isEmpty, ClusterCAs.areOnThisMachine(directory) else { return nil }
         do {
-            return StoreCAArchiveCommand(encrypted: RecoveryKit.encrypted(try RecoveryKit.files(of: directory), to: recipients))
+            self = StoreCAArchiveCommand(encrypted: RecoveryKit.encrypted(try RecoveryKit.files(of: directory), to: recipients))
         } catch { throw OperationError(text: "\(error)") }
     }
 }

@@ -9,8 +9,11 @@ import Operations
 import Planner
 import Protobuf
 
-extension ClusterCommand {
-    func certificateChecks(
+struct CertificateChecks {
+    let file: InventoryFile
+    private var inventory: Inventory { file.inventory }
+
+    func memberChecks(
         _ session: OperatorSession, _ host: String, _ agent: AgentPB.ObserveResponse, _ now: Int64
     ) -> [AgentPB.Check] {
         let rules = RenewalRules(inventory, host)
@@ -32,7 +35,7 @@ extension ClusterCommand {
                 evidence: evidence + (failed ? "; renewal \(agent.renewal)" : ""),
                 remedy: verdict == .pass
                     ? ""
-                    : externalDirectory(leaf).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
+                    : leaf.externalDirectory(inventory).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
                         ?? "covey certs \(isRepair ? "repair" : "renew") \(host)")
         }
         if agent.certificates.contains(where: \.hasOutdatedConstraints) {
@@ -68,7 +71,7 @@ extension ClusterCommand {
 
     /// Checks the operator's own certificates and the CAs on this machine.
     func operatorChecks(_ session: OperatorSession, _ now: Int64) -> [AgentPB.Check] {
-        let own = operatorCertificates(session).map { own in
+        let own = session.identity.certificates.map { own in
             let left = own.leaf.notAfter - now
             return AgentPB.Check(
                 name: "certs.operator.\(own.name)", verdict: left > 0 ? .pass : .fail,

@@ -35,14 +35,13 @@ extension Subcommand {
             options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
         let name = try command.applicationName()
-        return try await command.revoke(
-            name, owner: ClusterCommand.applicationPrefix + name, unknown: "no certificate was issued to \(name)", session)
+        return try await CertificateOwners(session: session).revoke(
+            name, owner: CertificateOwners.applicationPrefix + name, unknown: "no certificate was issued to \(name)",
+            commandName: command.name)
     }
 }
 
 extension ClusterCommand {
-    static let applicationPrefix = "client "
-
     fileprivate func applicationName() throws(OperationError) -> String {
         guard let name = words.first, isPlainName(name) else {
             throw OperationError(code: 2, text: "specify the application's name: letters, digits and dashes")
@@ -68,7 +67,7 @@ extension ClusterCommand {
             throw OperationError(code: 2, text: "--lifetime ends after the CA, which expires \(UTCTime.text(issuer.certificate.notAfter))")
         }
         let leaf = try issuer.issue(template, for: key)
-        try caSet.recordIssued(leaf, .client, Self.applicationPrefix + name)
+        try caSet.recordIssued(leaf, .client, CertificateOwners.applicationPrefix + name)
         // No certificate leaves this machine before any other operator's machine could revoke it.
         try await session.coordinator.run(RecordUpdate(["certs", "issue", name]) { _ in }, view: view)
         let credentials = TLSCredentials(trustedCA: output + "/ca.crt", certificate: output + "/client.crt", key: output + "/client.key")

@@ -14,21 +14,15 @@ extension Subcommand {
         Command("doctor", CommonOptions.inventory, "diagnose problems and show how to repair them", options: CommonOptions.standard)
     ) { command in
         let observer = ClusterObserver(command.file, command.directory)
+        let doctor = Doctor(file: command.file)
         guard observer.isOnHost else {
             return command.run { command, session in
-                command.printOutcome(await Doctor.checks(command, session, session.reader.observe(.full)))
+                await doctor.checks(session, session.reader.observe(.full)).printOutcome(asJSON: command.values.asJSON)
             }
         }
-        return command.reportingFailureSync { () throws(OperationError) in try command.diagnoseFromHost(observer) }
-    }
-}
-
-enum Doctor {
-    /// The network comes first, because it explains why other checks fail.
-    static func checks(_ command: ClusterCommand, _ session: OperatorSession, _ view: ClusterView) async -> [(
-        host: String, check: AgentPB.Check
-    )] {
-        await NetworkChecks.run(session, view) + command.diagnose(session, view)
+        return command.reportingFailureSync { () throws(OperationError) in
+            try doctor.diagnoseFromHost(observer).printOutcome(asJSON: command.values.asJSON)
+        }
     }
 }
 
@@ -39,11 +33,19 @@ extension AgentPB.Check {
     }
 }
 
-extension ClusterCommand {
+struct Doctor {
+    let file: InventoryFile
+    private var inventory: Inventory { file.inventory }
+
+    /// The network comes first, because it explains why other checks fail.
+    func checks(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
+        await NetworkChecks.run(session, view) + diagnose(session, view)
+    }
+
     private func text(_ remedies: Remedy...) -> String { remedies.text(file: file.path) }
 
     /// A host has no operator certificate, so it sees the members, its own agent's findings, and the other agents' public metrics.
-    fileprivate func diagnoseFromHost(_ observer: ClusterObserver) throws(OperationError) -> Int32 {
+    fileprivate func diagnoseFromHost(_ observer: ClusterObserver) throws(OperationError) -> [(host: String, check: AgentPB.Check)] {
         let results = BlockingQueue<Result<ClusterReport, OperationError>>()
         do {
             try observer.prepare()
@@ -69,7 +71,7 @@ extension ClusterCommand {
         }
         let remedy = "covey doctor, on an operator's machine"
         let drift = report.drift.map { ("*", AgentPB.Check("host.differs", passes: false, $0, remedy: remedy, otherwise: .warn)) }
-        return printOutcome([("*", healthCheck(report, remedy: remedy))] + members + drift)
+        return [("*", healthCheck(report, remedy: remedy))] + members + drift
     }
 
     private func healthCheck(_ report: ClusterReport, remedy: String) -> AgentPB.Check {
@@ -78,9 +80,10 @@ extension ClusterCommand {
             remedy: remedy, otherwise: report.level == .degraded ? .warn : .fail)
     }
 
-    fileprivate func diagnose(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
+    private func diagnose(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
         let now = session.runtime.now
-        var found = await checks(session, view)
+        let certificates = CertificateChecks(file: file)
+        var found = await ClusterPreflight(file: file).hostChecks(session, view)
         if view.ledger != nil {
             let report = ClusterReport(inventory, view, file: file.path, now: session.runtime.wall)
             found.append(("*", healthCheck(report, remedy: Array(report.remedies.prefix(2)).text(file: file.path))))
@@ -95,12 +98,12 @@ extension ClusterCommand {
         for member in view.ledger?.members ?? [] {
             found += memberChecks(member, view).map { (member.name, $0) }
             if let agent = view.agents[member.name] {
-                found += certificateChecks(session, member.name, agent, now).map { (member.name, $0) }
+                found += certificates.memberChecks(session, member.name, agent, now).map { (member.name, $0) }
             }
         }
-        found += operatorChecks(session, now).map { ("operator", $0) }
+        found += certificates.operatorChecks(session, now).map { ("operator", $0) }
         for (host, agent) in view.agents.sorted(by: { $0.key < $1.key }) {
-            if let check = identityCheck(host, agent, now) { found.append((host, check)) }
+            if let check = certificates.identityCheck(host, agent, now) { found.append((host, check)) }
             found += hostChecks(host, agent).map { (host, $0) }
         }
         return found
@@ -126,7 +129,8 @@ extension ClusterCommand {
         if agent.differences.isEmpty { found.append(AgentPB.Check(name: "host.differs", evidence: "matches the inventory")) }
         // The preflight checks have already reported whose data it is.
         found += agent.problems.filter { $0.name != HealthProblem.foreignData.rawValue }.map { problem in
-            let remedy = problem.name == HealthProblem.restarts.rawValue ? journal : self.remedy(for: problem.name, on: name)
+            let remedy =
+                problem.name == HealthProblem.restarts.rawValue ? journal : CheckRemedies(file: file).remedy(for: problem.name, on: name)
             return .init(problem.name, passes: problem.verdict == .pass, problem.evidence, remedy: remedy, otherwise: problem.verdict)
         }
         if member.wasStarted, agent.isProvenEmpty, agent.problems.isEmpty, view.record?.openOperation == nil {

@@ -18,7 +18,7 @@ extension Subcommand {
             "ls", CommonOptions.inventory, "list the cluster's CAs and the hosts that hold intermediate CAs",
             options: CommonOptions.standard)
     ) { command, session in
-        let caSet = command.caRows(session, await session.reader.observe(.hosts))
+        let caSet = CAListing(inventory: command.inventory).table(session, await session.reader.observe(.hosts))
         if command.values.asJSON { TerminalOutput.json(["cas": caSet.json]) } else { TerminalOutput.data(caSet.text) }
         return 0
     }
@@ -44,8 +44,10 @@ extension Subcommand {
     }
 }
 
-extension ClusterCommand {
-    func caRows(_ session: OperatorSession, _ view: ClusterView) -> TableOutput {
+struct CAListing {
+    let inventory: Inventory
+
+    func table(_ session: OperatorSession, _ view: ClusterView) -> TableOutput {
         var list = TableOutput(["CERTIFICATE AUTHORITY", "EXPIRES", "RESIDUAL TIME", "KEY"])
         func add(_ certificate: Certificate, _ place: String) {
             let end = certificate.notAfter

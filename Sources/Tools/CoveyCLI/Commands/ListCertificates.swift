@@ -1,6 +1,7 @@
 // `covey certs ls`: lists certificates with their remaining validity and who renews them, in the columns of `kubeadm certs
 // check-expiration`.
 
+import AgentAPI
 import AgentProtocol
 import CLI
 import Certificates
@@ -17,7 +18,7 @@ import Protobuf
 extension Subcommand {
     static let listCertificates = Subcommand.onCluster(
         Command("ls", CommonOptions.inventory, "list certificates and their expiry dates", options: CommonOptions.standard)
-    ) { command, session in await command.certificates(session) }
+    ) { command, session in await CertificateListing(file: command.file).show(session, asJSON: command.values.asJSON) }
 }
 
 enum CertificateTimeFormat {
@@ -34,10 +35,13 @@ enum CertificateTimeFormat {
     }
 }
 
-extension ClusterCommand {
+private struct CertificateListing {
+    let file: InventoryFile
+    private var inventory: Inventory { file.inventory }
+
     private static let agentRenewal = "with its CA"
 
-    fileprivate func certificates(_ session: OperatorSession) async -> Int32 {
+    func show(_ session: OperatorSession, asJSON: Bool) async -> Int32 {
         let view = await session.reader.observe(.hosts)
         let (seen, members) = (view.agents, view.ledger?.members.map(\.name) ?? [])
         var rows = [["HOST", "CERTIFICATE", "EXPIRES", "RESIDUAL TIME", "CERTIFICATE AUTHORITY", "SERIAL", "RENEWAL"]]
@@ -51,12 +55,12 @@ extension ClusterCommand {
                 rows.append([
                     host, leaf.name, UTCTime.text(leaf.notAfter), CertificateTimeFormat.left(leaf.notAfter),
                     CertificateTimeFormat.commonName(leaf.issuer), String(leaf.serial.prefix(16)),
-                    externalDirectory(leaf).map { "external, in \($0)" } ?? (agent.renewal.isEmpty ? "-" : agent.renewal),
+                    leaf.externalDirectory(inventory).map { "external, in \($0)" } ?? (agent.renewal.isEmpty ? "-" : agent.renewal),
                 ])
                 // A host that is no longer a member should have no valid certificates.
                 guard !leaf.problem.isEmpty, members.contains(host) else { continue }
                 let remedy =
-                    externalDirectory(leaf).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
+                    leaf.externalDirectory(inventory).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
                     ?? "repair: covey certs repair"
                 problems.append("\(host): \(leaf.name) \(leaf.problem); \(remedy)")
             }
@@ -74,7 +78,7 @@ extension ClusterCommand {
                 }
             }
         }
-        for own in operatorCertificates(session) {
+        for own in session.identity.certificates {
             rows.append([
                 "operator", own.name, UTCTime.text(own.leaf.notAfter), CertificateTimeFormat.left(own.leaf.notAfter),
                 CertificateTimeFormat.commonName(own.leaf.issuer),
@@ -82,16 +86,16 @@ extension ClusterCommand {
                 session.identity.caSet == nil ? OperatorCertificateGrant.renewalAdvice : "automatically, after two thirds of its lifetime",
             ])
         }
-        let applications = (view.record?.issued ?? []).filter { $0.owner.hasPrefix(Self.applicationPrefix) }
+        let applications = (view.record?.issued ?? []).filter { $0.owner.hasPrefix(CertificateOwners.applicationPrefix) }
         rows += applications.map {
             [
-                "application", String($0.owner.dropFirst(Self.applicationPrefix.count)), UTCTime.text($0.notAfter),
+                "application", String($0.owner.dropFirst(CertificateOwners.applicationPrefix.count)), UTCTime.text($0.notAfter),
                 CertificateTimeFormat.left($0.notAfter), "-", String($0.serial.prefix(16)), "manual",
             ]
         }
         let revoked = view.record?.revoked ?? []
-        let caSet = caRows(session, view)
-        if values.asJSON {
+        let caSet = CAListing(inventory: inventory).table(session, view)
+        if asJSON {
             TerminalOutput.json([
                 "certificates": .array(certificateFacts(seen)), "cas": caSet.json,
                 "applications": revokedFacts(applications), "revoked": revokedFacts(revoked),
@@ -121,14 +125,39 @@ extension ClusterCommand {
         }
     }
 
-    /// The directory of an externally issued certificate; nil if Covey issues it.
-    func externalDirectory(_ leaf: AgentPB.CertificateState) -> String? {
-        leaf.isExternal ? CertificateKind(rawValue: leaf.name).flatMap { ExternalCertificate.directory($0, inventory) } : nil
+    /// The revoked certificates, shown below the list; empty when there are none.
+    private func revokedRows(_ all: [AgentPB.IssuedCertificate]) -> String {
+        guard !all.isEmpty else { return "" }
+        var rows = [["REVOKED CERTIFICATE OF", "FOR", "SERIAL", "REVOKED", "EXPIRES"]]
+        for one in all.sorted(by: { ($0.revoked, $0.owner, $0.serial) < ($1.revoked, $1.owner, $1.serial) }) {
+            rows.append([
+                one.owner, one.ca + "s", String(one.serial.prefix(16)), UTCTime.text(one.revoked), UTCTime.text(one.notAfter),
+            ])
+        }
+        return "\n" + TextTable.text(rows)
     }
 
-    func operatorCertificates(_ session: OperatorSession) -> [(name: String, leaf: Certificate)] {
-        let (agents, members) = (session.identity.toAgents, session.identity.toMembers)
-        return [("agent", agents.certificate), ("client", members.certificate)].compactMap { name, path in
+    private func revokedFacts(_ all: [AgentPB.IssuedCertificate]) -> JSONValue {
+        .array(
+            all.sorted { ($0.revoked, $0.serial) < ($1.revoked, $1.serial) }.map { one in
+                .object([
+                    .init("owner", .string(one.owner)), .init("ca", .string(one.ca)), .init("serial", .string(one.serial)),
+                    .init("revoked", .number(one.revoked)), .init("notAfter", .number(one.notAfter)),
+                ])
+            })
+    }
+}
+
+extension AgentPB.CertificateState {
+    /// The directory of an externally issued certificate; nil if Covey issues it.
+    func externalDirectory(_ inventory: Inventory) -> String? {
+        isExternal ? CertificateKind(rawValue: name).flatMap { ExternalCertificate.directory($0, inventory) } : nil
+    }
+}
+
+extension CallerIdentity {
+    var certificates: [(name: String, leaf: Certificate)] {
+        [("agent", toAgents.certificate), ("client", toMembers.certificate)].compactMap { name, path in
             // The session has checked the files. There is no client certificate without TLS, or if the client CA has no key.
             (try? Certificate.load(path).first).map { (name, $0) }
         }

@@ -54,14 +54,18 @@ extension Subcommand {
             // A host that fails is shown as unreachable.
             return (host, try? await session.agents.call(host, RPC.Agent.readJournal, request, seconds: 4))
         }
-        command.show(operation, responses)
+        OperationJournal(operation: operation, responses: responses).show(asJSON: command.values.asJSON)
         return 0
     }
 }
 
-extension ClusterCommand {
-    fileprivate func show(_ operation: AgentPB.Operation, _ responses: [(String, AgentPB.ReadJournalResponse?)]) {
-        if !values.asJSON {
+private struct OperationJournal {
+    let operation: AgentPB.Operation
+    /// By host; nil if it is unreachable.
+    let responses: [(String, AgentPB.ReadJournalResponse?)]
+
+    func show(asJSON: Bool) {
+        if !asJSON {
             TerminalOutput.data(
                 "\(operation.id)  \(operation.kind) \(operation.arguments.joined(separator: " "))  \(operation.state)  "
                     + "epoch \(operation.epoch)  \(operation.owner)\n")
@@ -84,7 +88,7 @@ extension ClusterCommand {
                 guard let json = try? JSONValue(parsing: record), json["op"]?.string == operation.id else { continue }
                 let texts = ["step", "phase", "evidence"].map { json[$0]?.string?.reported ?? "" }
                 let time = json["time"]?.int64 ?? 0
-                if values.asJSON {
+                if asJSON {
                     steps.append(
                         .object([
                             .init("host", .string(host)), .init("time", .number(time)), .init("step", .string(texts[0])),
@@ -96,7 +100,7 @@ extension ClusterCommand {
                 }
             }
         }
-        if values.asJSON {
+        if asJSON {
             TerminalOutput.json([
                 "id": .string(operation.id), "kind": .string(operation.kind), "state": .string(operation.state),
                 "epoch": .number(operation.epoch), "owner": .string(operation.owner),

@@ -65,12 +65,12 @@ extension ClusterCommand {
         TerminalOutput.error(
             "Send this to the person who has the CAs of \(inventory.name). They run: covey operator add FILE > \(name).grant\n")
         TerminalOutput.error(
-            "Give them the fingerprint \(Self.fingerprint(request)) over a separate channel, then run here: covey operator accept "
+            "Give them the fingerprint \(request.fingerprint) over a separate channel, then run here: covey operator accept "
                 + "\(name).grant\n")
     }
 
     fileprivate func add(_ path: String, _ seconds: Int64) throws {
-        guard let request = OperatorCSR(try read(path)), request.cluster == inventory.name else {
+        guard let request = OperatorCSR(try JSONValue(reading: path)), request.cluster == inventory.name else {
             throw OperatorUsageError(description: "\(path) is not an operator request for cluster \(inventory.name)")
         }
         guard request.name != OperatorCertificateGrant.root, seconds > 0 else {
@@ -83,7 +83,7 @@ extension ClusterCommand {
         TerminalOutput.document(grant.json)
         TerminalOutput.error(
             """
-            \(request.name) (\(Self.fingerprint(request))) has full access to \(inventory.name) until \
+            \(request.name) (\(request.fingerprint)) has full access to \(inventory.name) until \
             \(UTCTime.text(caSet.now + seconds)), except for enrolling hosts and adding operators.
             Send this output back to them. To revoke access: covey operator revoke \(request.name)
 
@@ -109,7 +109,7 @@ extension ClusterCommand {
     }
 
     fileprivate func accept(_ path: String) throws {
-        guard let grant = OperatorCertificateGrant(try read(path)), grant.cluster == inventory.name else {
+        guard let grant = OperatorCertificateGrant(try JSONValue(reading: path)), grant.cluster == inventory.name else {
             throw OperatorUsageError(description: "\(path) is not an operator grant for cluster \(inventory.name)")
         }
         guard let uid = try Certificate.chain(pem: Array(grant.agent.utf8), source: path)[0].clusterUID else {
@@ -122,13 +122,14 @@ extension ClusterCommand {
         TerminalOutput.error(
             "You are now \(OperatorCertificateGrant.commonName(grant.name)) of \(inventory.name). To begin: covey status\n")
     }
+}
 
+extension OperatorCSR {
     /// A short fingerprint that two people can compare.
-    private static func fingerprint(_ request: OperatorCSR) -> String {
-        String(Hexadecimal.encode(SHA256Digest.hash(Array((request.agent + request.client).utf8))).prefix(16))
-    }
+    fileprivate var fingerprint: String { String(Hexadecimal.encode(SHA256Digest.hash(Array((agent + client).utf8))).prefix(16)) }
+}
 
-    private func read(_ path: String) throws -> JSONValue {
-        try JSONValue(parsing: path == "-" ? TerminalInput.read() : FileSystem.read(path))
-    }
+extension JSONValue {
+    /// The path `-` is the standard input.
+    fileprivate init(reading path: String) throws { try self.init(parsing: path == "-" ? TerminalInput.read() : FileSystem.read(path)) }
 }

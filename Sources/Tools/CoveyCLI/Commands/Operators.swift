@@ -16,16 +16,32 @@ extension Subcommand {
     static let listOperators = Subcommand.onCluster(
         Command("ls", "", "list operators and the expiry dates of their certificates", options: CommonOptions.standard)
     ) {
-        command, session throws(OperationError) in try await command.listOperators(session)
+        command, session throws(OperationError) in
+        try await CertificateOwners(session: session).listOperators(asJSON: command.values.asJSON)
     }
 
     static let revokeOperator = Subcommand.onCluster(
         Command(
             "revoke", "NAME", "revoke an operator's access to agents and members", options: CommonOptions.standard + [CommonOptions.yes])
-    ) { command, session throws(OperationError) in try await command.revokeOperator(session) }
+    ) { command, session throws(OperationError) in
+        guard let name = command.words.first, command.words.count == 1 else {
+            throw OperationError(code: 2, text: "specify an operator; see: covey operator ls")
+        }
+        guard name != OperatorCertificateGrant.root else {
+            throw OperationError(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
+        }
+        let unknown = "there is no operator called \(name): covey operator ls"
+        return try await CertificateOwners(session: session).revoke(
+            name, owner: OperatorCertificateGrant.owner(name), unknown: unknown, commandName: command.name)
+    }
 }
 
-extension ClusterCommand {
+/// The operators and applications to which certificates were issued.
+struct CertificateOwners {
+    static let applicationPrefix = "client "
+
+    let session: OperatorSession
+
     /// The unexpired certificates that the cluster record or this machine knows of. A machine set up from a recovery kit knows few.
     private func issued(by caSet: ClusterCAs, _ record: VerifiedRecord?) throws(OperationError) -> [AgentPB.IssuedCertificate] {
         let local: [AgentPB.IssuedCertificate]
@@ -34,7 +50,7 @@ extension ClusterCommand {
         return local + recorded.filter { entry in entry.notAfter > caSet.now && !local.contains { $0.serial == entry.serial } }
     }
 
-    fileprivate func listOperators(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+    fileprivate func listOperators(asJSON: Bool) async throws(OperationError) -> Int32 {
         guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let view = await session.reader.observe(.hosts)
         if view.agents.isEmpty { session.console.log("! no agent is reachable, so this list may be incomplete or out of date") }
@@ -57,23 +73,12 @@ extension ClusterCommand {
                     "revoked": ended.map { .number($0) } ?? .null,
                 ])
         }
-        if values.asJSON { TerminalOutput.json(["operators": list.json]) } else { TerminalOutput.data(list.text) }
+        if asJSON { TerminalOutput.json(["operators": list.json]) } else { TerminalOutput.data(list.text) }
         return 0
     }
 
-    fileprivate func revokeOperator(_ session: OperatorSession) async throws(OperationError) -> Int32 {
-        guard let name = words.first, words.count == 1 else {
-            throw OperationError(code: 2, text: "specify an operator; see: covey operator ls")
-        }
-        guard name != OperatorCertificateGrant.root else {
-            throw OperationError(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
-        }
-        let unknown = "there is no operator called \(name): covey operator ls"
-        return try await revoke(name, owner: OperatorCertificateGrant.owner(name), unknown: unknown, session)
-    }
-
     /// Revokes all certificates of `owner`. `unknown` is the error if there are none.
-    func revoke(_ name: String, owner: String, unknown: String, _ session: OperatorSession) async throws(OperationError) -> Int32 {
+    func revoke(_ name: String, owner: String, unknown: String, commandName: String) async throws(OperationError) -> Int32 {
         guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let view = await session.reader.observe(.full)
         let theirs = try issued(by: caSet, view.record).filter { $0.owner == owner }
@@ -85,7 +90,7 @@ extension ClusterCommand {
         let now = caSet.now
         do { try caSet.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch { throw OperationError(error) }
         // The operator must not be able to prevent the revocation by keeping an operation open.
-        let update = RecordUpdate(self.name.split(separator: " ").map(String.init) + [name], isEmergency: true) {
+        let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: true) {
             $0.revoke(theirs, now: now)
         }
         try await session.coordinator.run(update, view: view)
@@ -102,27 +107,5 @@ extension ClusterCommand {
         }
         if missing.isEmpty { session.console.log("revoked \(name) on all hosts") }
         return missing.isEmpty ? 0 : 1
-    }
-
-    /// The revoked certificates, shown below the list; empty when there are none.
-    func revokedRows(_ all: [AgentPB.IssuedCertificate]) -> String {
-        guard !all.isEmpty else { return "" }
-        var rows = [["REVOKED CERTIFICATE OF", "FOR", "SERIAL", "REVOKED", "EXPIRES"]]
-        for one in all.sorted(by: { ($0.revoked, $0.owner, $0.serial) < ($1.revoked, $1.owner, $1.serial) }) {
-            rows.append([
-                one.owner, one.ca + "s", String(one.serial.prefix(16)), UTCTime.text(one.revoked), UTCTime.text(one.notAfter),
-            ])
-        }
-        return "\n" + TextTable.text(rows)
-    }
-
-    func revokedFacts(_ all: [AgentPB.IssuedCertificate]) -> JSONValue {
-        .array(
-            all.sorted { ($0.revoked, $0.serial) < ($1.revoked, $1.serial) }.map { one in
-                .object([
-                    .init("owner", .string(one.owner)), .init("ca", .string(one.ca)), .init("serial", .string(one.serial)),
-                    .init("revoked", .number(one.revoked)), .init("notAfter", .number(one.notAfter)),
-                ])
-            })
     }
 }

@@ -4,6 +4,7 @@ import AgentAPI
 import AgentProtocol
 import CLI
 import ClusterIO
+import Inventory
 import JSON
 import Operations
 import Planner
@@ -13,13 +14,19 @@ extension Subcommand {
     static let preflight = Subcommand.onCluster(
         Command(
             "preflight", CommonOptions.inventory, "check whether the hosts can run members", options: CommonOptions.standard)
-    ) { command, session in command.printOutcome(await command.preflight(session, await session.reader.observe(.hosts))) }
+    ) { command, session in
+        await ClusterPreflight(file: command.file).run(session, session.reader.observe(.hosts)).printOutcome(asJSON: command.values.asJSON)
+    }
 }
 
-extension ClusterCommand {
-    func preflight(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
+struct ClusterPreflight {
+    let file: InventoryFile
+    private var inventory: Inventory { file.inventory }
+
+    func run(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
         let reachable = inventory.hosts.filter { view.agents[$0.name] != nil }
-        return await checks(session, view) + Self.connectivityChecks(ConnectivityProber(session.agents, inventory).probePorts(reachable))
+        return await hostChecks(session, view)
+            + Self.connectivityChecks(ConnectivityProber(session.agents, inventory).probePorts(reachable))
     }
 
     private static func connectivityChecks(_ results: [ConnectivityProber.Result]) -> [(host: String, check: AgentPB.Check)] {
@@ -46,7 +53,7 @@ extension ClusterCommand {
     }
 
     /// Hosts that are unreachable in `view` are not waited for again.
-    func checks(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
+    func hostChecks(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
         let seen = view.agents
         let inventory = inventory
         let responses = await inventory.hosts.concurrentMap { host -> Result<AgentPB.DescribeResponse, OperationError> in
@@ -69,7 +76,8 @@ extension ClusterCommand {
                 found += response.checks.map { reported in
                     var check = AgentPB.Check(name: reported.name.reported, evidence: reported.evidence.reported)
                     if reported.verdict != .pass {
-                        (check.verdict, check.remedy) = (reported.verdict == .warn ? .warn : .fail, remedy(for: check.name, on: host.name))
+                        check.verdict = reported.verdict == .warn ? .warn : .fail
+                        check.remedy = CheckRemedies(file: file).remedy(for: check.name, on: host.name)
                     }
                     return (host.name, applyingFsyncLimits(check, response.sanitized.syncTime))
                 }
@@ -107,11 +115,15 @@ extension ClusterCommand {
             ? "" : "the limit is \(most / 1_000_000) ms (storage.maxFsyncP99): use a faster or dedicated disk"
         return check
     }
+}
 
-    func printOutcome(_ found: [(host: String, check: AgentPB.Check)]) -> Int32 {
-        func count(_ verdict: AgentPB.Check.Verdict) -> Int { found.filter { $0.check.verdict == verdict }.count }
-        if values.asJSON {
-            let checks = found.map { host, check in
+extension [(host: String, check: AgentPB.Check)] {
+    private func total(_ verdict: AgentPB.Check.Verdict) -> Int { filter { $0.check.verdict == verdict }.count }
+
+    /// Returns the exit code.
+    func printOutcome(asJSON: Bool) -> Int32 {
+        if asJSON {
+            let checks = map { host, check in
                 JSONValue.object([
                     .init("host", .string(host)), .init("name", .string(check.name)),
                     .init("verdict", .string(check.verdict == .pass ? "pass" : check.verdict == .warn ? "warn" : "fail")),
@@ -119,19 +131,16 @@ extension ClusterCommand {
                 ])
             }
             TerminalOutput.json([
-                "pass": .number(count(.pass)), "warn": .number(count(.warn)), "fail": .number(count(.fail)), "checks": .array(checks),
+                "pass": .number(total(.pass)), "warn": .number(total(.warn)), "fail": .number(total(.fail)), "checks": .array(checks),
             ])
-            return count(.fail) > 0 ? 1 : 0
+            return total(.fail) > 0 ? 1 : 0
         }
-        TerminalOutput.data(found.summary)
-        return count(.fail) > 0 ? 1 : 0
+        TerminalOutput.data(summary)
+        return total(.fail) > 0 ? 1 : 0
     }
-}
 
-extension [(host: String, check: AgentPB.Check)] {
     /// The totals, and a line for each check that did not pass.
     var summary: String {
-        func total(_ verdict: AgentPB.Check.Verdict) -> Int { filter { $0.check.verdict == verdict }.count }
         var text = "PASS \(total(.pass))  WARN \(total(.warn))  FAIL \(total(.fail))\n"
         for verdict in [AgentPB.Check.Verdict.fail, .warn] {
             for (host, check) in self where check.verdict == verdict {

@@ -48,7 +48,7 @@ extension Subcommand {
         try await planner.checkIsCurrent(plan, view)
         let file = "\(command.directory.root)/backup-\(backup.revision)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
         do throws(OperationError) {
-            try await command.fetch(backup, to: file, excluding: session.agents.excluded.sorted())
+            try await backup.fetch(command.values, command.file, to: file, excluding: session.agents.excluded.sorted())
             let (snapshot, seen) = (try SnapshotFileInfo(file), await planner.lastRevision(view) ?? 0)
             let bump = try RecoveryPlanner.bump(restored: snapshot.revision, seen: seen, view)
             var spec = try session.coordinator.newTimeline(on: plan.best.name, view, bump: bump)
@@ -66,14 +66,16 @@ extension Subcommand {
     }
 }
 
-extension ClusterCommand {
-    fileprivate func fetch(_ backup: RecoveryPlan.Backup, to path: String, excluding hosts: [String]) async throws(OperationError) {
+extension RecoveryPlan.Backup {
+    fileprivate func fetch(_ values: OptionValues, _ file: InventoryFile, to path: String, excluding hosts: [String])
+        async throws(OperationError)
+    {
         let result = await runBlocking {
             Result {
                 let source = try BackupSource(values, file, excluded: hosts)
-                let (catalog, timeline) = (try source.catalog(), BackupTimeline(cluster: inventory.name, id: backup.timeline.rawValue))
-                var candidates = try catalog.candidates(.revision(backup.revision), in: timeline)
-                for number in candidates.indices { candidates[number].chain.requiredIndex = backup.index }
+                let (catalog, timeline) = (try source.catalog(), BackupTimeline(cluster: file.inventory.name, id: self.timeline.rawValue))
+                var candidates = try catalog.candidates(.revision(revision), in: timeline)
+                for number in candidates.indices { candidates[number].chain.requiredIndex = index }
                 _ = try source.restore(candidates, catalog, to: path)
             }
         }

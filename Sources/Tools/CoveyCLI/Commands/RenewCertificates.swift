@@ -13,7 +13,7 @@ extension Subcommand {
         Command("renew", "[HOST...]", "renew keys and certificates, host by host, without a restart", options: CommonOptions.standard)
     ) { command, session throws(OperationError) in
         let view = await session.reader.observe(.hosts)
-        let members = try command.selectedMembers(session, view)
+        let members = try session.selectedMembers(command.words, view)
         try await session.renewCertificates(of: members, view, outcome: "renewed")
         return 0
     }
@@ -27,7 +27,7 @@ extension Subcommand {
                 """, options: CommonOptions.standard)
     ) { command, session throws(OperationError) in
         let view = await session.reader.observe(.hosts)
-        let members = try command.selectedMembers(session, view)
+        let members = try session.selectedMembers(command.words, view)
         let names = command.words.isEmpty ? members.filter { session.reportCertificateProblems(of: $0, view) } : members
         if names.isEmpty {
             TerminalOutput.data("Nothing to repair: all certificates that were checked are valid.\n")
@@ -38,18 +38,16 @@ extension Subcommand {
     }
 }
 
-extension ClusterCommand {
+extension OperatorSession {
     /// The members that the arguments name, or all.
-    fileprivate func selectedMembers(_ session: OperatorSession, _ view: ClusterView) throws(OperationError) -> [String] {
-        let members = try session.coordinator.checking { try view.activeMembership() }.members.map(\.name)
+    fileprivate func selectedMembers(_ words: [String], _ view: ClusterView) throws(OperationError) -> [String] {
+        let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
         if let name = words.first(where: { !members.contains($0) }) {
             throw OperationError(code: 2, text: "\(name) is not a member of \(inventory.name)")
         }
         return words.isEmpty ? members : words
     }
-}
 
-extension OperatorSession {
     fileprivate func renewCertificates(of names: [String], _ view: ClusterView, outcome: String) async throws(OperationError) {
         if let name = names.first(where: { view.agents[$0] == nil }) {
             throw OperationError(code: 3, text: "the agent on \(name) is unreachable; nothing was \(outcome)")

@@ -46,7 +46,9 @@ extension Subcommand {
             options: CommonOptions.standard + [
                 Option("ca", .text, "Only clients with certificates from this CA, named as in `covey ca ls`.")
             ])
-    ) { command, session throws(OperationError) in try await command.listClients(session) }
+    ) { command, session throws(OperationError) in
+        try await ClientListing(wantedCA: command.values.text("ca")).show(session, asJSON: command.values.asJSON)
+    }
 }
 
 extension ClusterCommand {
@@ -72,8 +74,13 @@ extension ClusterCommand {
         if role == .agent { TerminalOutput.error("These operators cannot verify new cluster records until they have new grants.\n") }
         return 4
     }
+}
 
-    fileprivate func listClients(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+private struct ClientListing {
+    /// Empty for the clients of all CAs.
+    let wantedCA: String
+
+    func show(_ session: OperatorSession, asJSON: Bool) async throws(OperationError) -> Int32 {
         let view = await session.reader.observe(.hosts)
         let members = try session.coordinator.checking { try view.activeMembership() }.members.map(\.name)
         let usages = await session.agents.clientCertificateUsage(of: members)
@@ -85,7 +92,7 @@ extension ClusterCommand {
             }
             for client in usage.clients {
                 let ca = DistinguishedName.common(client.ca)
-                guard values.text("ca").isEmpty || values.text("ca") == ca else { continue }
+                guard wantedCA.isEmpty || wantedCA == ca else { continue }
                 list.add(
                     [
                         member, DistinguishedName.common(client.subject), client.address, ca, UTCTime.text(client.notAfter),
@@ -99,7 +106,7 @@ extension ClusterCommand {
             }
         }
         let unreachable = usages.filter { $0.usage == nil }.map(\.member)
-        if values.asJSON {
+        if asJSON {
             TerminalOutput.json(["clients": list.json, "unreachable": .array(unreachable.map { .string($0) })])
         } else {
             TerminalOutput.data(list.text)

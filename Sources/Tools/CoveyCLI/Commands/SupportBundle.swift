@@ -23,7 +23,7 @@ extension Subcommand {
             options: CommonOptions.standard + [Option("output-file", .text, default: "covey-support.json", "The file to write.")])
     ) { command, session throws(OperationError) in
         let (view, path) = (await session.reader.observe(.full), command.values.text("output-file"))
-        let bundle = await SupportBundle(session: session, view: view).json(checks: await Doctor.checks(command, session, view))
+        let bundle = await SupportBundle(session: session, view: view).json(checks: await Doctor(file: command.file).checks(session, view))
         do { try FileSystem.write(Array(PrettyJSON.text(bundle).utf8), to: path, mode: 0o600) } catch { throw OperationError(error) }
         let missing = view.unreachable.keys.sorted()
         if command.values.asJSON { TerminalOutput.json(["file": .string(path), "unreachable": .array(missing.map { .string($0) })]) }

@@ -14,17 +14,17 @@ extension Subcommand {
         Command(
             "verify", CommonOptions.inventory, "test TLS handshakes from every host to every port of every other",
             description: "Exit codes: 0 all succeed, 1 some do not.", options: CommonOptions.standard)
-    ) { command, session throws(OperationError) in try await command.verify(session) }
+    ) { command, session throws(OperationError) in try await HandshakeMatrix(session: session).verify(asJSON: command.values.asJSON) }
 }
 
-extension ClusterCommand {
+private struct HandshakeMatrix {
+    let session: OperatorSession
+
     /// Connects from this machine to the client ports, and from every host to all ports.
-    private func handshakes(_ hosts: [Inventory.Host], _ prober: ConnectivityProber, _ session: OperatorSession) async
-        -> [ConnectivityProber.Result]
-    {
+    private func handshakes(_ hosts: [Inventory.Host], _ prober: ConnectivityProber) async -> [ConnectivityProber.Result] {
         let targets = hosts.flatMap { prober.ports(of: $0) }
         // After `covey enroll --reclaim`, this machine has no client certificate until the client CA has been rotated.
-        let hasCertificate = operatorCertificates(session).contains { $0.name == "client" }
+        let hasCertificate = session.identity.certificates.contains { $0.name == "client" }
         let direct = hasCertificate ? targets.filter { $0.role == CARole.client.rawValue } : []
         let credentials = session.identity.toMembers
         let probe = HandshakeProbe(trustedCA: credentials.trustedCA, certificate: credentials.certificate, key: credentials.key)
@@ -34,15 +34,15 @@ extension ClusterCommand {
         return own + (await hosts.concurrentMap { await prober.probe(from: $0.name, targets) }).joined()
     }
 
-    fileprivate func verify(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+    func verify(asJSON: Bool) async throws(OperationError) -> Int32 {
         let view = await session.reader.observe(.hosts)
         let membership = try session.coordinator.checking { try view.activeMembership() }
         let hosts = (view.record?.hosts ?? []).filter { membership.member(named: $0.name) != nil }
-        let inventory = view.record?.inventory.inventory ?? inventory
+        let inventory = view.record?.inventory.inventory ?? session.inventory
         guard !CARole.inUse(inventory).isEmpty else {
             throw OperationError(code: 3, text: "nothing to test: \(inventory.unencryptedTrafficWarning ?? "")")
         }
-        let checks = await handshakes(hosts, ConnectivityProber(session.agents, inventory), session)
+        let checks = await handshakes(hosts, ConnectivityProber(session.agents, inventory))
         var rows = [["FROM", "TO", "PORT", "SERIAL", "RESIDUAL TIME", "RESULT"]]
         for check in checks {
             let shown = check.handshake
@@ -54,7 +54,7 @@ extension ClusterCommand {
             ])
         }
         let failed = checks.count(where: { !$0.handshake.failure.isEmpty })
-        if values.asJSON {
+        if asJSON {
             let all = checks.map { check in
                 JSONValue.object([
                     .init("from", .string(check.from)), .init("to", .string(check.target.host)), .init("role", .string(check.target.role)),

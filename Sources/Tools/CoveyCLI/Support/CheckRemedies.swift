@@ -4,7 +4,10 @@ import ClusterIO
 import Inventory
 import Planner
 
-extension ClusterCommand {
+struct CheckRemedies {
+    let file: InventoryFile
+    private var inventory: Inventory { file.inventory }
+
     /// Empty for an unknown check.
     func remedy(for check: String, on host: String) -> String {
         if let remedy = HealthProblem(rawValue: check)?.remedy(on: host) { return remedy.command(file: file.path) }
