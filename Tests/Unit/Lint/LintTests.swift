@@ -14,6 +14,11 @@ private struct SourceFile: Sendable, CustomStringConvertible {
     var isGenerated: Bool { path.contains("/Generated/") }
 }
 
+extension SourceFile {
+    /// A sample on which a rule is tested.
+    init(lines: [String]) { self.init(path: "sample", text: lines.joined(separator: "\n"), lines: lines.map { $0[...] }) }
+}
+
 /// Read once for all tests.
 private let everything: [SourceFile] = ["Sources", "Tests"].flatMap { directory in
     let base = root.appendingPathComponent(directory).path
@@ -171,11 +176,28 @@ private func imports(_ line: Substring) -> String? {
 
     /// `try?` makes an unreadable file look like a missing one. Use `readIfExists` and its relatives, or `bestEffort`.
     @Test func `file errors are not discarded with an optional try`() {
-        let discarded = #/try[?!] (\w+\((\w+: )?)?(FileSystem\.|PKIFile\.|DiskFile\(|AtomicFileWriter\()/#
-        let found = offenders(outsideFileLayer) { line in
-            line.utf8.contains { $0 == UInt8(ascii: "?") || $0 == UInt8(ascii: "!") } && line.contains("File") && line.contains(discarded)
+        #expect(discardedFileErrors(in: outsideFileLayer) == [])
+    }
+
+    private static let fileLayer = ["FileSystem", "PKIFileSystem", "DiskFile", "AtomicFileWriter"]
+
+    private func discardedFileErrors(in files: [SourceFile]) -> [String] {
+        let optionalTry = #/try[?!] (?:[\w.]+\((?:\w+: )?)*(?:try )?(?<name>\w*File\w*)[.(]/#
+        return offenders(files) { line in
+            guard line.utf8.contains(where: { $0 == UInt8(ascii: "?") || $0 == UInt8(ascii: "!") }), line.contains("File") else {
+                return false
+            }
+            return line.matches(of: optionalTry).contains { Self.fileLayer.contains(String($0.name)) }
         }
-        #expect(found == [])
+    }
+
+    @Test(arguments: fileLayer) func `the rule on file errors names existing types, and finds a violation`(type: String) {
+        let isDeclared = files("Sources/Base").contains { $0.text.contains(type) && $0.lines.contains { declaredType($0) == type[...] } }
+        #expect(isDeclared)
+
+        let violations = ["try? \(type).read(path)", "try! \(type)(path)", "try? Certificate.chain(pem: \(type).read(path))"]
+        let sample = SourceFile(lines: violations + ["try \(type).read(path)?.count"])
+        #expect(discardedFileErrors(in: [sample]).count == violations.count)
     }
 
     private var outsideFileLayer: [SourceFile] {
@@ -195,26 +217,38 @@ private func imports(_ line: Substring) -> String? {
         #expect(found == [])
     }
 
-    /// Private methods that a file adds to another file's type do not count, because no other code can see them.
     @Test func `a type of the control plane or the replica has at most thirty methods`() {
-        var homes: [Substring: String] = [:]
-        var methods: [(type: Substring, file: String, isHidden: Bool)] = []
-        for file in (controlPlane + ["Sources/Server/Replica"]).flatMap(files) {
+        let counts = methodCounts(in: (controlPlane + ["Sources/Server/Replica"]).flatMap(files))
+        #expect(counts.values.reduce(0, +) > 500)
+        #expect(counts.filter { $0.value > 30 } == [:])
+    }
+
+    @Test func `methods count in every file and at every access level`() {
+        let sample = [
+            ["@MainActor final class Large: Base {", "    func a() {", "        func local() {}", "    }", "}"],
+            ["extension Large {", "    private func b() {}", "    fileprivate static func c() {}", "}"],
+            ["private extension Large {", "    func d() {}", "}", "struct Small<Value> {", "    func a() {}", "}"],
+        ]
+        #expect(methodCounts(in: sample.map(SourceFile.init(lines:))) == ["Large": 4, "Small": 1])
+    }
+
+    private func methodCounts(in files: [SourceFile]) -> [Substring: Int] {
+        var counts: [Substring: Int] = [:]
+        for file in files {
             var type: Substring = ""
             for line in file.lines {
-                let words = line.split { " :<{(".contains($0) }
-                if let first = line.first, first.isLetter, let kind = words.firstIndex(where: Self.kinds.contains), kind + 1 < words.count {
-                    type = words[kind + 1]
-                    if words[kind] != "extension" { homes[type] = file.path }
-                } else if line.hasPrefix("    "), !line.hasPrefix("     "), words.prefix(5).contains("func") {
-                    methods.append((type, file.path, words.contains { $0 == "private" || $0 == "fileprivate" }))
-                }
+                type = declaredType(line) ?? type
+                let isMember = line.hasPrefix("    ") && !line.hasPrefix("     ") && !line.hasPrefix("    //")
+                if isMember, line.contains(" func ") { counts[type, default: 0] += 1 }
             }
         }
-        let known = methods.filter { !$0.isHidden || homes[$0.type] == $0.file }
-        #expect(known.count > 500)
-        let found = Dictionary(grouping: known, by: \.type).mapValues(\.count).filter { $0.value > 30 }
-        #expect(found == [:])
+        return counts
+    }
+
+    /// The type that a top-level line declares or extends.
+    private func declaredType(_ line: Substring) -> Substring? {
+        guard let first = line.first, first.isLetter || first == "@" else { return nil }
+        return line.split { " :<{(".contains($0) }.drop { !Self.kinds.contains($0) }.dropFirst().first
     }
 
     /// SwiftPM forbids cycles between modules. Within one, a directory depends on those whose top-level types it names.
