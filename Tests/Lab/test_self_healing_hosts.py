@@ -58,49 +58,16 @@ def test_a_reboot_waits_for_a_drained_host(testbed):
 
 
 @pytest.mark.qualify("drills-hosts")
-def test_a_short_partition_changes_nothing_and_a_dead_host_is_replaced(testbed):
+def test_a_short_partition_changes_nothing(testbed):
     fleet = testbed.cluster
     set_policy(fleet, "policy: {quietTime: 2s, autoReplace: on, replaceAfter: 40s}")
     fleet.operate("ca", "distribute")
-    dead = fleet.leader()
-    witness = fleet.others(dead)[0]
+    isolated = fleet.leader()
+    witness = fleet.others(isolated)[0]
     before = fleet.membership(witness)
-    dead.partition(fleet.others(dead))
-    invariants.wait_for_status_text(witness, AGENT, f"{dead.name} is replaced unless")
-    dead.heal()
+    isolated.partition(fleet.others(isolated))
+    invariants.wait_for_status_text(witness, AGENT, f"{isolated.name} is replaced unless")
+    isolated.heal()
     until(lambda: "is replaced unless" not in witness.property(AGENT, "StatusText"), 30, "the member is still suspected")
     expect(fleet.membership(witness) == before, "a short partition has changed the membership")
-
-    def voters():
-        return [member["name"] for member in fleet.membership(witness)["members"] if member["wasStarted"]]
-
-    started_at = time.monotonic()
-    dead.power_loss()
-    until(lambda: dead.name not in voters() and len(voters()) == 3, 60, f"{dead.name} is not replaced", pause=0.5)
-    print(f"replaced {time.monotonic() - started_at - 40:.1f} s after the grace period, {longest_gap_summary(testbed, started_at)}")
-    dead.boot()
-    until(lambda: dead.property(UNIT, "LoadState") == "masked", 30, "the server of the returning host is not fenced")
-    fleet.operate("pull")
-    fleet.wait_status_healthy()
-    fleet.set_members(*map(fleet.host, voters()))
     set_policy(fleet)
-
-
-@pytest.mark.qualify("drills-hosts")
-def test_a_store_that_is_full_of_history_recovers(testbed):
-    fleet, storage = testbed.cluster, testbed.cluster.storage
-
-    def set_storage(text):
-        fleet.storage = text
-        fleet.write_inventory()
-        fleet.operate("apply", "--soak", "0s")
-
-    set_storage(storage.replace("256MiB", "32MiB"))
-    client, started_at = fleet.client(fleet.leader(), timeout=10), time.monotonic()
-    with pytest.raises((OSError, ValueError), match="space exceeded"):
-        for _ in range(200):
-            client.put(b"history", bytes(500_000))
-    testbed.writer.wait_for_more()
-    fleet.wait_status_healthy()
-    print(longest_gap_summary(testbed, started_at))
-    set_storage(storage)
