@@ -14,7 +14,7 @@ BUILD_PACKAGES := libnghttp2-dev liblmdb-dev libssl-dev libsystemd-dev libyaml-d
 TEST_PACKAGES := protobuf-compiler etcd-server etcd-client nghttp2-client curl python3-venv python3-markdown openssl iproute2 dpkg-dev
 # For `make test` and `make qualify` only: the lab of systemd hosts, and the tools that drills and third-party clients use.
 LAB_PACKAGES := systemd-container mmdebstrap squashfs-tools e2fsprogs mount util-linux nftables strace lintian openssh-client \
-	openssh-server age faketime gnutls-bin
+	gnutls-bin
 # Dynamic exclusivity checks (is a class's field read while it is being written?) are on only in debug builds and tests, because
 # without them a put costs a tenth less. The flag is here and not in Package.swift, so that it does not affect users of the client
 # library. The release binary is hardened: full RELRO, no RPATH, and stack and buffer protection in its C code (see Package.swift).
