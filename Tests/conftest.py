@@ -40,7 +40,7 @@ OPTIONS = {
     "--members": dict(type=int, choices=(3, 5), help="the cluster size in fault tests (default: both)"),
     "--tls": dict(choices=("yes", "no"), help="TLS in fault tests (default: both)"),
     "--quota": dict(type=int, metavar="MEGABYTES", help="the quota that fault and storage tests exceed; 0 for none in fault tests"),
-    "--operations": dict(type=int, default=20_000, help="operations in the differential tests"),
+    "--operations": dict(type=int, default=8000, help="operations in the differential tests"),
     "--kills": dict(type=int, help="kills in each crash recovery test"),
     "--rounds": dict(type=int, help="rounds in the randomized storage and WebSocket tests"),
     "--keys": dict(type=int, default=100_000, help="keys in the tests of large requests; a multiple of 125"),

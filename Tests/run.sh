@@ -206,7 +206,8 @@ required_part "release build and package" make --no-print-directory package tool
 part "documents and their links" make --no-print-directory docs
 start_when_idle build swift build --build-tests
 part "integration tests in Python" concurrently python_fault_tests python_background_tests
-part "the lifecycle and the drills, on systemd hosts" concurrently lifecycle drills
+part "the lifecycle of the reference deployment" lifecycle
+part "drills: the package on systemd hosts" drills
 required_part "debug build, warnings are errors" wait_for build
 part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/generate.sh --check
 part "fuzz targets compile" check_fuzz_targets

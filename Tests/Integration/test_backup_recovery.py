@@ -131,7 +131,7 @@ def change_randomly(operator, generator):
         operator.ctl("user", "grant-role", "user%d" % number, "role%d" % number)
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("backups")
 def test_every_moment_on_every_timeline_is_restored_exactly(env, directory):
     seed = int(os.environ.get("SEED") or random.randrange(10**9))
     print("SEED=%d" % seed)
@@ -189,7 +189,7 @@ def test_every_moment_on_every_timeline_is_restored_exactly(env, directory):
     assert "has no verified backup" in operator.covey("backup", "verify", code=1)
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("backups")
 def test_damage_in_a_target_is_noticed(env, directory):
     cluster = BackedUpCluster(env, directory)
     operator = cluster.operator
@@ -242,7 +242,7 @@ def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
     assert operator.ctl("get", "data/00").stdout == "data/00\nthird\n"
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("backups")
 def test_status_and_listing_claim_only_what_the_backups_have(env, directory):
     cluster = BackedUpCluster(env, directory)
     operator = cluster.operator
@@ -272,7 +272,8 @@ def test_status_and_listing_claim_only_what_the_backups_have(env, directory):
     assert "newest data: revision 999999" not in listing and "claim newer data" in listing
 
 
-@pytest.mark.parametrize("change", ["put data/late acknowledged", pytest.param("user add late --no-password", marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("change", [
+    "put data/late acknowledged", pytest.param("user add late --no-password", marks=pytest.mark.qualify("backups"))])
 def test_recovery_uses_a_backup_that_has_more_than_the_survivor(env, directory, change):
     cluster = BackedUpCluster(env, directory)
     operator, uploader = cluster.operator, cluster.backup_host()
@@ -294,7 +295,7 @@ def test_recovery_uses_a_backup_that_has_more_than_the_survivor(env, directory, 
     assert contents(lambda *words: operator.ctl(*words, host=survivor)) == expected
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("backups")
 def test_survivor_that_missed_a_restore_is_not_recovered(env, directory):
     cluster = BackedUpCluster(env, directory)
     operator = cluster.operator
@@ -339,7 +340,7 @@ class Guides:
         return [machine.follow(shlex.join([*words, *more])) for words in self.find(pattern)][-1]
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("backups")
 def test_every_command_of_the_guides_works(env, directory):
     guides = Guides("backup-and-point-in-time-recovery.md", "disaster-recovery.md")
     cluster = BackedUpCluster(env, directory)
@@ -410,6 +411,7 @@ def test_every_command_of_the_guides_works(env, directory):
     assert not guides.untested
 
 
+@pytest.mark.qualify("backups")
 def test_a_backup_succeeds_although_compactions_overtake_its_copy(env, directory):
     """A large store under Kubernetes in miniature: each copy's revision is compacted before the copy ends."""
     target = pathlib.Path(directory, "target")
@@ -441,7 +443,7 @@ def test_the_copies_of_a_killed_worker_are_deleted(env, directory):
     until(lambda: not any(path.exists() for path in leftovers), "the copies still take the next backup's space")
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("backups")
 def test_a_running_worker_uses_a_new_login(env, directory):
     target = pathlib.Path(directory, "target")
     target.mkdir()
@@ -485,6 +487,7 @@ def test_a_copy_of_the_inventory_does_not_prune_the_original(env, directory):
     until(lambda: "unauthenticated files" in staging.operator.covey("status", code=(0, 11, 12)), "the kept files are not reported")
 
 
+@pytest.mark.qualify("backups")
 def test_backups_from_before_a_rotation_are_pruned_unless_the_ca_was_compromised(env, directory):
     cluster = BackedUpCluster(env, directory, retention=KEEP_ONLY_THE_NEWEST, voters=1)
     operator = cluster.operator

@@ -20,7 +20,7 @@ from harness.checks import expect
 from harness.http2 import HTTP2
 from harness.server import UNLIMITED, Server
 
-pytestmark = [pytest.mark.background, pytest.mark.thorough]
+pytestmark = pytest.mark.background
 
 KV = "/etcdserverpb.KV/"
 KEY, VERSION, CREATE, MOD, VALUE = range(5)
@@ -135,7 +135,7 @@ def watched_deletions(client, keys):
     requests, received, messages = queue.Queue(), {}, {}
     stream = client.channel.stream_stream(
         "/etcdserverpb.Watch/Watch", request_serializer=request.SerializeToString, response_deserializer=response.FromString)(
-            iter(requests.get, None), timeout=60)
+            iter(requests.get, None), timeout=300)
     everything = dict(key=b"w/", range_end=b"w0")
     revision = client.call("Range", key=b"x").header.revision
     kinds = [{}, {}, {"fragment": True}, {"prev_kv": True}, {"fragment": True, "prev_kv": True}, {"key": b"w/%050d" % 7, "range_end": b""}]
@@ -155,6 +155,7 @@ def watched_deletions(client, keys):
     return received, messages
 
 
+@pytest.mark.qualify("compatibility")
 def test_large_responses_match_etcd(env, options, etcd35):
     methods = env.methods
     servers = [Server(env.server, []), Server(etcd35 + "/etcd", [])]

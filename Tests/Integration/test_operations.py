@@ -220,7 +220,7 @@ def test_a_join_shows_the_progress_of_its_snapshot(env, directory):
     join.kill()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_replacement_survives_an_agent_crash_and_a_dead_member_is_replaced(env, directory):
     cluster = Deployment(env, directory).bootstrap(n4="unmask+enable+start/acted")
     operator = cluster.operator
@@ -349,7 +349,7 @@ def test_canary_that_fails_requests_is_rolled_back(env, directory):
     operator.expect_keys()
 
 
-@pytest.mark.thorough
+@pytest.mark.qualify("operations")
 def test_canary_that_corrupts_data_is_rolled_back(env, directory):
     cluster = Deployment(env, directory)
     operator = cluster.operator

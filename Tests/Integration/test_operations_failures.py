@@ -51,6 +51,7 @@ def test_paused_replacement_removes_nothing_after_another_operator_has_aborted_i
     operator.expect_keys()
 
 
+@pytest.mark.qualify("operations-failures")
 def test_damaged_record_does_not_release_the_lock_of_a_stopped_operation(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, n3 = cluster.operator, cluster.n3
@@ -117,6 +118,7 @@ def test_status_is_true_and_its_advice_recovers_from_quorum_loss(env, directory)
     operator.expect_keys()
 
 
+@pytest.mark.qualify("operations-failures")
 def test_nothing_is_issued_with_a_clock_that_is_ahead(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, ahead = cluster.operator, {"LD_PRELOAD": str(clock_library(cluster.directory, 25 * 86400))}
@@ -135,6 +137,7 @@ def test_nothing_is_issued_with_a_clock_that_is_ahead(env, directory):
     operator.expect_keys()
 
 
+@pytest.mark.qualify("operations-failures")
 def test_cas_that_were_created_with_a_wrong_clock_work_once_it_is_corrected(env, directory):
     cluster = Deployment(env, directory)
     cluster.operator.variables["LD_PRELOAD"] = str(clock_library(cluster.directory, 7200))
@@ -148,6 +151,7 @@ def test_cas_that_were_created_with_a_wrong_clock_work_once_it_is_corrected(env,
     until(lambda: "the clock of n3" in cluster.operator.covey("status", code=(0, 11, 12)), "the clock is not named")
 
 
+@pytest.mark.qualify("operations-failures")
 def test_clock_that_is_an_hour_behind_is_not_mistaken_for_quorum_loss(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, behind = cluster.operator, {"LD_PRELOAD": str(clock_library(cluster.directory, -3630))}
@@ -159,6 +163,7 @@ def test_clock_that_is_an_hour_behind_is_not_mistaken_for_quorum_loss(env, direc
     operator.expect_keys()
 
 
+@pytest.mark.qualify("operations-failures")
 def test_removed_member_that_still_runs_is_not_healthy_and_is_stopped(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, n2 = cluster.operator, cluster.n2
@@ -177,6 +182,7 @@ def test_removed_member_that_still_runs_is_not_healthy_and_is_stopped(env, direc
     operator.expect_keys()
 
 
+@pytest.mark.qualify("operations-failures")
 def test_record_follows_raft_when_its_own_majority_is_lost(env, directory):
     cluster = Deployment(env, directory, voters=4)
     operator = cluster.operator
@@ -196,6 +202,7 @@ def test_record_follows_raft_when_its_own_majority_is_lost(env, directory):
     operator.expect_keys()
 
 
+@pytest.mark.qualify("operations-failures")
 def test_one_recovered_voter_is_not_healthy_until_the_others_have_rejoined(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, lost = cluster.operator, [cluster.n2, cluster.n3]
@@ -218,7 +225,7 @@ def test_one_recovered_voter_is_not_healthy_until_the_others_have_rejoined(env, 
     operator.expect_keys()
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-failures")
 def test_abandoned_hosts_are_the_last_resort_if_the_survivor_is_lost(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, abandoned = cluster.operator, [cluster.n2, cluster.n3]
@@ -238,7 +245,7 @@ def test_abandoned_hosts_are_the_last_resort_if_the_survivor_is_lost(env, direct
     operator.expect_keys()
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-failures")
 def test_cluster_is_recovered_after_all_hosts_have_moved(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator = cluster.operator
@@ -263,7 +270,7 @@ def test_cluster_is_recovered_after_all_hosts_have_moved(env, directory):
     operator.expect_keys()
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-failures")
 def test_full_store_is_recovered_and_gets_a_larger_quota(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator = cluster.operator
@@ -280,6 +287,7 @@ def test_full_store_is_recovered_and_gets_a_larger_quota(env, directory):
     operator.wait_until_healthy()
 
 
+@pytest.mark.qualify("operations-failures")
 def test_decommissioned_data_comes_back_from_quarantine(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, servers = cluster.operator, cluster.server_pids()
@@ -314,9 +322,10 @@ def test_decommissioned_data_comes_back_from_quarantine(env, directory):
 
 @pytest.mark.parametrize("kind, enabled_by", [
     ("covey", "client"),
-    pytest.param("covey", "inventory", marks=pytest.mark.qualify("operations")),
-    pytest.param("etcd35", "client", marks=pytest.mark.qualify("operations")),
+    ("covey", "inventory"),
+    ("etcd35", "client"),
     ("etcd35", "inventory")])
+@pytest.mark.qualify("operations-failures")
 def test_operations_work_with_authentication(env, directory, kind, enabled_by):
     cluster = Deployment(env, directory, server=server_setting(env, kind)).bootstrap()
     operator, backups = cluster.operator, cluster.directory / "backups"
@@ -363,7 +372,7 @@ def test_operations_work_with_authentication(env, directory, kind, enabled_by):
     check()
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-failures")
 def test_members_are_replaced_with_a_login_in_place_of_client_certificates(env, directory):
     cluster = Deployment(env, directory, tls="{clientCA: {mode: none}, peerCA: {mode: none}}").bootstrap()
     operator = cluster.operator
@@ -401,7 +410,7 @@ def half_migrated(env, directory):
     return cluster, [host for host in cluster.voters if not (host.data / "member/covey.json").exists()]
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-failures")
 @pytest.mark.parametrize("removal", ["replace", "evict"])
 def test_member_that_is_lost_during_a_migration_is_replaced(env, directory, removal):
     cluster, (lost, _) = half_migrated(env, directory)
@@ -421,7 +430,7 @@ def test_member_that_is_lost_during_a_migration_is_replaced(env, directory, remo
     operator.expect_keys()
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-failures")
 def test_quorum_is_lost_during_a_migration_with_tls_and_the_survivor_is_already_migrated(env, directory):
     cluster, lost = half_migrated(env, directory)
     for host in lost:

@@ -67,6 +67,7 @@ def test_staging_cannot_touch_production(env, directory):
     production.operator.expect_keys()
 
 
+@pytest.mark.qualify("operations-trust")
 def test_copy_of_an_inventory_does_not_stand_for_its_cluster(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     copy, record, servers = Machine(env.covey, cluster.operator.directory, "staging.yaml"), cluster.n1.record(), cluster.server_pids()
@@ -170,7 +171,7 @@ def test_host_that_forges_its_files_runs_no_code_and_loses_no_data(env, director
     expect_no_harm()
 
 
-@pytest.mark.parametrize("kind", ["covey", pytest.param("etcd35", marks=pytest.mark.qualify("operations"))])
+@pytest.mark.parametrize("kind", ["covey", pytest.param("etcd35", marks=pytest.mark.qualify("operations-trust"))])
 def test_intermediate_cas_certify_only_their_own_host_and_only_while_it_is_a_member(env, directory, kind):
     cluster = Deployment(env, directory, server=server_setting(env, kind)).bootstrap()
     operator, n1, n2, n3 = cluster.operator, *cluster.voters
@@ -205,6 +206,7 @@ def test_intermediate_cas_certify_only_their_own_host_and_only_while_it_is_a_mem
 
 
 @pytest.mark.parametrize("kind", ["covey", "etcd35"])
+@pytest.mark.qualify("operations-trust")
 def test_evicted_host_is_refused_even_with_newly_minted_certificates(env, directory, kind):
     cluster = Deployment(env, directory, server=server_setting(env, kind)).bootstrap()
     operator, n3, honest, loot = cluster.operator, cluster.n3, [cluster.n1, cluster.n2], cluster.directory / "loot"
@@ -245,8 +247,9 @@ def test_evicted_host_is_refused_even_with_newly_minted_certificates(env, direct
 
 
 @pytest.mark.parametrize("kind, attack", [
-    ("covey", "add"), pytest.param("covey", "remove", marks=pytest.mark.qualify("operations")),
-    pytest.param("etcd35", "update", marks=pytest.mark.qualify("operations"))])
+    ("covey", "add"), ("covey", "remove"),
+    ("etcd35", "update")])
+@pytest.mark.qualify("operations-trust")
 def test_host_that_has_changed_the_member_list_can_be_evicted(env, directory, kind, attack):
     cluster = Deployment(env, directory, server=server_setting(env, kind)).bootstrap()
     operator, n3, ids = cluster.add_operator("alice"), cluster.n3, cluster.operator.member_ids()
@@ -312,6 +315,7 @@ def test_adoption_takes_no_ssh_options_and_no_yaml_from_a_member(env, directory)
 # Operators
 
 
+@pytest.mark.qualify("operations-trust")
 def test_checkout_cannot_take_over_and_revoked_operators_and_removed_members_are_refused(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, n1, checkout = cluster.operator, cluster.n1, cluster.machine("checkout")
@@ -353,6 +357,7 @@ def test_checkout_cannot_take_over_and_revoked_operators_and_removed_members_are
     assert "REVOKED CERTIFICATE OF" in listed and "\nn2 " in listed
 
 
+@pytest.mark.qualify("operations-trust")
 def test_hosts_join_only_with_the_printed_commands(env, directory):
     cluster = Deployment(env, directory)
     operator = cluster.operator
@@ -381,6 +386,7 @@ def test_hosts_join_only_with_the_printed_commands(env, directory):
 # A lost laptop
 
 
+@pytest.mark.qualify("operations-trust")
 def test_recovery_kit_replaces_a_lost_laptop(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, laptop = cluster.operator, Machine(env.covey, directory + "/laptop")
@@ -412,6 +418,7 @@ def test_recovery_kit_replaces_a_lost_laptop(env, directory):
     assert not cluster.n1.accepts("client", credentials)
 
 
+@pytest.mark.qualify("operations-trust")
 def test_cluster_is_reclaimed_without_a_kit_and_without_an_outage(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     lost, laptop, servers = cluster.operator, cluster.machine("laptop"), cluster.server_pids()
@@ -436,7 +443,7 @@ def test_cluster_is_reclaimed_without_a_kit_and_without_an_outage(env, directory
     laptop.expect_keys()
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-trust")
 def test_reclaim_takes_no_hooks_and_works_with_a_dead_host(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     laptop = cluster.machine("laptop")
@@ -463,7 +470,7 @@ def test_reclaim_takes_no_hooks_and_works_with_a_dead_host(env, directory):
     laptop.expect_keys()
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-trust")
 @pytest.mark.parametrize("kind", ["covey", "etcd35"])
 def test_data_comes_back_although_the_ca_keys_and_the_certificates_are_lost(env, directory, kind):
     cluster = Deployment(env, directory, server=server_setting(env, kind), tls="{renewal: operator}").bootstrap()
@@ -488,7 +495,7 @@ def laptop_with_the_first_kit(cluster):
     return laptop
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-trust")
 def test_stolen_ca_stays_out_of_use_although_a_rotation_was_under_way_and_an_old_kit_resumes_a_recovery(env, directory):
     cluster = Deployment(env, directory, auth="{enabled: true}", tls="{renewal: operator}").bootstrap()
     operator, laptop = cluster.operator, laptop_with_the_first_kit(cluster)
@@ -517,7 +524,7 @@ def test_stolen_ca_stays_out_of_use_although_a_rotation_was_under_way_and_an_old
         assert host.accepts("client", current) and not any(host.accepts("client", credentials) for credentials in stolen)
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-trust")
 def test_neither_a_spare_that_missed_a_rotation_nor_a_kit_from_its_middle_brings_the_old_ca_back(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, laptop, alice = cluster.operator, Machine(env.covey, directory + "/laptop"), cluster.add_operator("alice")
@@ -539,6 +546,7 @@ def test_neither_a_spare_that_missed_a_rotation_nor_a_kit_from_its_middle_brings
     assert cluster.n4.accepts("client", operator.client_credentials()) and not cluster.n4.accepts("client", old)
 
 
+@pytest.mark.qualify("operations-trust")
 def test_kit_from_the_middle_of_a_rotation_does_not_enroll_hosts_with_the_old_agent_ca(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     operator, laptop, spare = cluster.operator, Machine(env.covey, directory + "/laptop"), cluster.hosts[-1]
@@ -559,7 +567,7 @@ def test_kit_from_the_middle_of_a_rotation_does_not_enroll_hosts_with_the_old_ag
     assert spare.accepts("agent", Credentials.at(laptop.state / "main/operator/agent")) and not spare.accepts("agent", old)
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-trust")
 @pytest.mark.parametrize("role", ["peer", "client"])
 def test_rotation_is_completed_although_the_new_key_is_lost_before_any_host_has_used_it(env, directory, role):
     cluster = Deployment(env, directory).bootstrap()
@@ -574,7 +582,7 @@ def test_rotation_is_completed_although_the_new_key_is_lost_before_any_host_has_
     assert not cluster.n1.accepts(role, old, cluster.n2)
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-trust")
 def test_old_kit_recovers_a_cluster_whose_peer_ca_it_lacks(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     laptop = laptop_with_the_first_kit(cluster)
@@ -591,7 +599,7 @@ def test_old_kit_recovers_a_cluster_whose_peer_ca_it_lacks(env, directory):
     laptop.wait_until_healthy(["n1", "n3", "n4"])
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-trust")
 def test_host_that_a_recovery_excluded_is_not_added_again_unnoticed(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator = cluster.operator
@@ -605,7 +613,7 @@ def test_host_that_a_recovery_excluded_is_not_added_again_unnoticed(env, directo
     operator.wait_until_healthy(["n1", "n2", "n4"])
 
 
-@pytest.mark.qualify("operations")
+@pytest.mark.qualify("operations-trust")
 def test_former_member_loses_its_open_connections_to_etcd_when_it_is_evicted(env, directory):
     cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
     cluster.operator.covey("member", "replace", "n3", "n4", "--yes")
@@ -616,6 +624,7 @@ def test_former_member_loses_its_open_connections_to_etcd_when_it_is_evicted(env
     cluster.operator.wait_until_healthy(["n1", "n2", "n4"])
 
 
+@pytest.mark.qualify("operations-trust")
 def test_restore_from_scratch_trusts_no_former_host_and_no_agent_ca_from_the_backup(env, directory):
     target = pathlib.Path(directory, "backups")
     target.mkdir()
@@ -674,6 +683,7 @@ def test_certificates_renew_on_the_hosts_by_default(env, directory):
     operator.expect_keys()
 
 
+@pytest.mark.qualify("operations-trust")
 def test_expired_certificates_are_repaired_if_the_operator_renews_them(env, directory):
     cluster = Deployment(env, directory, tls="{renewal: operator}").bootstrap()
     operator = cluster.operator
@@ -692,6 +702,7 @@ def test_expired_certificates_are_repaired_if_the_operator_renews_them(env, dire
     operator.expect_keys()
 
 
+@pytest.mark.qualify("operations-trust")
 def test_cluster_runs_on_external_certificates_and_picks_up_new_ones(env, directory):
     pki = directory + "/pki"
     mode = "{mode: external, directory: %s}" % pki

@@ -449,10 +449,8 @@ def test_etcds_etcdctl_against_covey(env, etcd351, recording):
     replay(env.server, etcd351 + "/etcdctl", recording)
 
 
-@pytest.mark.parametrize("recording", [
-    "single-node-3.6.14", "single-node-3.7.1",
-    pytest.param("cluster3-3.6.14", marks=pytest.mark.qualify("operations")),
-    pytest.param("cluster3-3.7.1", marks=pytest.mark.qualify("operations"))])
+@pytest.mark.parametrize("recording", ["single-node-3.6.14", "single-node-3.7.1", "cluster3-3.6.14", "cluster3-3.7.1"])
+@pytest.mark.qualify("compatibility")
 def test_later_compatibility_versions(env, recording):
     version = recording.rsplit("-", 1)[1][:3]
     replay(env.server + " --compatibility-version " + version, env.covey, recording)

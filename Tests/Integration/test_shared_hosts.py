@@ -35,6 +35,7 @@ def test_clusters_on_one_host_are_independent(env, directory):
     assert "Nothing to do" in main.operator.covey("apply")
 
 
+@pytest.mark.qualify("operations")
 def test_one_certificate_serves_all_clusters_across_renewals(env, directory):
     main = Deployment(env, directory, voters=1).bootstrap()
     events = main.beside("events", 1, tls=main.share_client_ca()).bootstrap()

@@ -3,6 +3,8 @@
 from dataclasses import dataclass, field
 
 PYTEST = ".deps/venv/bin/pytest -v --tier=$SHARD"
+INTEGRATION = PYTEST + " -n 3 --io-threads=3"
+DIFFERENTIAL = ".deps/venv/bin/pytest -v -n 2 --io-threads=3 --seed=random --operations=40000 Tests/Integration/test_differential.py"
 DRILLS = PYTEST + " -s --seed=random"
 
 
@@ -49,7 +51,11 @@ SHARDS = {
     "lifecycle-3": Shard(DRILLS, conda=KUBERNETES),
     "lifecycle-large": Shard(DRILLS, conda=KUBERNETES),
     "clients": Shard(PYTEST, debian="default-jdk-headless", is_in_memory=True),
-    "operations": Shard(PYTEST + " -n 3 --io-threads=3", is_in_memory=True),
+    "backups": Shard(INTEGRATION, is_in_memory=True),
+    "operations": Shard(INTEGRATION, is_in_memory=True),
+    "operations-failures": Shard(INTEGRATION, is_in_memory=True),
+    "operations-trust": Shard(INTEGRATION, is_in_memory=True),
+    "compatibility": Shard(f"{INTEGRATION}; {DIFFERENTIAL}", is_in_memory=True),
     "server-load": Shard(PYTEST + " --io-threads=3", is_in_memory=True),
     "services": Shard(PYTEST + " -n 2", debian="chromium", conda=SERVICES, is_in_memory=True),
     "drills-membership": Shard(DRILLS),
