@@ -272,6 +272,20 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         #expect(throws: ArchiveError.self) { try restore(.moment(time(115))) }
     }
 
+    @Test func `the files of an evicted host are reported only until a backup supersedes them`() throws {
+        let evicted = try credentials(of: "agent:evicted", by: ca)
+        let backup = try backUp(60, evicted)
+        try record(56...60, run: "0c", evicted)
+        #expect(try Set(damage()).count >= 2)
+
+        try backUp(100, host)
+        #expect(try damage().isEmpty)
+        #expect(throws: ArchiveError.self) { try restore(.backup(backup.name)) }
+
+        try backUp(80, try credentials(of: "agent:evicted", by: .create(name: "agents", now: 1000, validitySeconds: 1)))
+        #expect(try damage().count == 1)
+    }
+
     @Test func `a forged full backup is not restored, and is reported`() throws {
         let forged = try backUp(100, try credentials(by: .create(name: "agents", now: 1000, validitySeconds: 1)))
         #expect(try listing.rejected.map(\.manifest.name) == [forged.name] && damage().count == 1)

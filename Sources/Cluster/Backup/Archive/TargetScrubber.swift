@@ -1,6 +1,7 @@
 // Reads the files in a target again, and reports those that are damaged or gone. It needs no decryption key.
 
 import BackupModel
+import JSON
 
 package struct TargetScrubber: Sendable {
     /// The number of the pass in which each file was last read.
@@ -16,14 +17,17 @@ package struct TargetScrubber: Sendable {
         var checks: [(name: String, verify: () throws(ArchiveError) -> Void)] = []
         for timeline in Set(listing.manifests.map(\.name.timeline)).sorted() {
             // Older files may be signed under a CA that is no longer trusted.
-            guard let oldest = listing.bases(of: timeline).first else { continue }
+            guard let oldest = listing.bases(of: timeline).first, let newest = listing.bases(of: timeline).last else { continue }
             for manifest in listing.bases(of: timeline) {
                 checks.append((manifest.snapshotName, { () throws(ArchiveError) in try verifier.verify(manifest) }))
             }
             for backup in listing.rejected where backup.manifest.name.timeline == timeline && backup.manifest.name > oldest.name {
+                // An eviction gives up what the host has signed. Once a later backup has superseded that, nothing is left to repair.
+                if backup.manifest.name < newest.name, try archive.isFromDistrustedHost(backup.manifest.name) { continue }
                 damage.append("\(ArchiveError.unauthenticated(name: backup.manifest.name.manifest, reason: backup.reason))")
             }
             for run in listing.runs(of: timeline) where !run.precedes(oldest) {
+                if run.precedes(newest), try archive.isFromDistrustedHost(run) { continue }
                 if run.isBroken { damage.append("\(run.missingSegment)") }
                 for file in run.files { checks.append((file.description, { () throws(ArchiveError) in try verifier.verify(file) })) }
             }
@@ -40,6 +44,26 @@ package struct TargetScrubber: Sendable {
             }
         }
         return damage
+    }
+}
+
+extension BackupArchive {
+    fileprivate func isFromDistrustedHost(_ backup: BackupName) throws(ArchiveError) -> Bool {
+        isSignedByDistrustedHost(try readIfExists(backup.manifest, BackupManifest.bytesMax) ?? [])
+    }
+
+    /// A run has only one signer.
+    fileprivate func isFromDistrustedHost(_ run: ChangeRun) throws(ArchiveError) -> Bool {
+        guard !trust.distrustedHosts.isEmpty, let first = run.files.first else { return false }
+        let start = try readIfExists(first.description, ChangeSegmentHeader.bytesMax) ?? []
+        return isSignedByDistrustedHost(Array(start.prefix { $0 != 0x0a }))
+    }
+
+    /// False for a document with any other fault, which the scrubber then reports.
+    private func isSignedByDistrustedHost(_ document: [UInt8]) -> Bool {
+        guard let json = try? JSONValue(parsing: document) else { return false }
+        func isAccepted(by trust: BackupTrust) -> Bool { (try? trust.check(json)) != nil }
+        return !isAccepted(by: trust) && isAccepted(by: BackupTrust(cas: trust.cas))
     }
 }
 
