@@ -151,8 +151,8 @@ soak: deps release ## run clusters under faults, also mixed with etcd: make soak
 	$(PYTEST) -sv --tier=soak Tests/Integration/test_soak.py --seconds=$(or $(SECONDS),1800) --seed=$(or $(SEED),random)
 
 sanitize: deps ## run a cluster and the unit tests under the address and thread sanitizers
-	Tests/Sanitizers/run.sh
-	Tests/sanitize.sh
+	Tests/Sanitizers/run.sh address
+	Tests/Sanitizers/run.sh thread
 
 package: deps release ## build the Debian package, in .build/package
 	Units/package/build .build/release/covey .build/package

@@ -261,7 +261,6 @@ let package = Package(
             ],
             path: "Tests/OperationSimulation", swiftSettings: forTests),
         tool("covey-fuzz", "Tests/Fuzz/Generator", ["JSON", "Primitives", "Protobuf", "Raft", "RaftWire", "TestSupport"]),
-        tool("covey-server-only", "Tests/Sanitizers/Server", ["Crypto", "Daemon", "Linux"]),
 
         // Tests
         tests("PrimitivesTests", "Tests/Unit/Primitives", ["Digest", "Primitives"]),

@@ -77,7 +77,6 @@ SHARDS = {
     "simulation": Shard(SIMULATION, make_targets="tools"),
     "planted-defects": Shard(PLANTED_DEFECTS, make_targets="tools"),
     "fuzz": Shard("Tests/Fuzz/run.sh all 60", make_targets="tools", is_in_memory=True),
-    "sanitized-cluster": Shard("Tests/Sanitizers/run.sh", is_in_memory=True),
-    "address-sanitizer": Shard("Tests/sanitize.sh address", is_in_memory=True),
-    "thread-sanitizer": Shard("Tests/sanitize.sh thread", is_in_memory=True),
+    "address-sanitizer": Shard("Tests/Sanitizers/run.sh address", is_in_memory=True),
+    "thread-sanitizer": Shard("Tests/Sanitizers/run.sh thread", is_in_memory=True),
 }

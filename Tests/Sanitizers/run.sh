@@ -1,16 +1,21 @@
 #!/usr/bin/env bash
-# Builds the server with each sanitizer and runs a cluster of it:  Tests/Sanitizers/run.sh [thread] [address]
+# Builds everything with a sanitizer, and runs the unit tests and a cluster:  Tests/Sanitizers/run.sh address|thread
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-[ $# -gt 0 ] || set -- thread address
-tests=()
-for kind in "$@"; do
-    # The thread sanitizer gets locks that it can see: Sources/Base/Linux/Mutex.swift.
-    flags=()
-    [ "$kind" = thread ] && flags=(-Xswiftc -DTHREAD_SANITIZER)
-    # Reports name functions. DEBUG_INFO=dwarf adds line numbers, and takes longer.
-    swift build --product covey-server-only --sanitize="$kind" --scratch-path ".build/server-$kind" --disable-index-store \
-        -debug-info-format "${DEBUG_INFO:-none}" "${flags[@]}"
-    tests+=("Tests/Sanitizers/test_sanitized_cluster.py::test_no_reports[$kind]")
-done
-exec .deps/venv/bin/pytest -v --tier=sanitized-cluster --durations=2 "${tests[@]}"
+kind=${1:?choose a sanitizer: address or thread}
+SHARD=$kind-sanitizer
+export SWIFT_BACKTRACE=enable=no
+
+# Reports name functions. DEBUG_INFO=dwarf adds line numbers, and takes longer.
+flags=(--sanitize="$kind" --scratch-path ".build/$kind" --disable-index-store -debug-info-format "${DEBUG_INFO:-none}")
+# The thread sanitizer gets locks that it can see: Sources/Base/Linux/Mutex.swift.
+[ "$kind" != thread ] || flags+=(-Xswiftc -DTHREAD_SANITIZER)
+swift build --build-tests "${flags[@]}"
+
+status=0
+# LMDB keeps its map and thread-local reader slots for the life of the process; that is no leak.
+# Tests that measure memory are left out, because they would measure the sanitizer's.
+ASAN_OPTIONS=detect_leaks=0 TSAN_OPTIONS=halt_on_error=1 swift test --skip-build "${flags[@]}" \
+    --skip '^(ClientTests|EtcdctlTests|OperationsTests|LintTests)\.|bounded memory' || status=$?
+.deps/venv/bin/pytest -v --tier=$SHARD Tests/Sanitizers || status=$?
+exit "$status"

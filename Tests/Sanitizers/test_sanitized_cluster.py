@@ -23,8 +23,6 @@ from harness.cluster import Watch, until
 from harness.environment import Environment
 from harness.server import compile_protos
 
-pytestmark = pytest.mark.qualify("sanitized-cluster")
-
 # The variable with each sanitizer's options, and a function that only instrumented code calls.
 SANITIZERS = {"thread": ("TSAN_OPTIONS", "__tsan_func_entry"), "address": ("ASAN_OPTIONS", "__asan_report_load8")}
 FLAGS = [
@@ -35,7 +33,7 @@ BATCHES, BATCH = 33, 125
 LARGE = dict(key=b"large/", range_end=b"large0")
 
 
-@pytest.fixture(params=SANITIZERS)
+@pytest.fixture(params=[pytest.param(kind, marks=pytest.mark.qualify(f"{kind}-sanitizer")) for kind in SANITIZERS])
 def sanitizer(request):
     return request.param
 
@@ -43,7 +41,7 @@ def sanitizer(request):
 @pytest.fixture
 def env(options, sanitizer):
     options = copy.copy(options)
-    options.covey = "%s/.build/server-%s/debug/covey-server-only" % (ROOT, sanitizer)
+    options.covey = "%s/.build/%s/debug/covey" % (ROOT, sanitizer)
     return Environment(options, compile_protos(ROOT + "/Sources/Base/Protobuf/Protos"))
 
 
