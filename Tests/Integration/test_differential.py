@@ -324,7 +324,8 @@ class Comparison:
         elif kind == 4 and self.random.randrange(3) == 0 and self.done > self.opened + 300:
             # Not soon after a watch was opened: a watcher that is still catching up might be canceled on one server only.
             request = self.message(KV + "Compact")
-            request.revision = self.random.choice([self.revision - self.random.randrange(1, 30), self.compacted, self.revision + 5])
+            # Never revision 0: etcd would cache that compaction's hash, and return it whenever HashKV asks for the current one.
+            request.revision = self.random.choice([self.revision - self.random.randrange(1, 30), self.compacted, self.revision + 5]) or 1
             request.physical = True
             responses = self.both(KV + "Compact", request, user and "root")
             if responses[0][0] == 0:
