@@ -84,6 +84,7 @@ test_totals() {
     cat "$logs"/[0-9]* | awk '
         /^[^ ]+ Test run with [0-9]+ test/ { passed += $5; next }
         /^[^ ]+ Test .* failed after / { passed--; failed++ }
+        /^[^ ]+ Test .* passed after .* known issue/ { passed--; expected++ }
         /^[^ ]+ Test .* skipped(\.|: ".*")$/ { passed--; skipped++ }
         /^=+ .* in [0-9.]+s.* =+$/ {
             for (i = 3; i <= NF; i++) {

@@ -136,7 +136,8 @@ def startup_error(command, args, env):
     return process.returncode, fatal or records[-1:] or [first]
 
 
-KNOWN_DEFECTS = {"a peer URL not advertised": pytest.mark.xfail(reason="Covey words a mismatch of peer URLs as etcd 3.5.1 did")}
+KNOWN_DEFECTS = {
+    "a peer URL not advertised": pytest.mark.xfail(raises=AssertionError, reason="Covey words a mismatch of peer URLs as etcd 3.5.1 did")}
 
 
 @pytest.mark.parametrize("case", [pytest.param(case, marks=KNOWN_DEFECTS.get(case, ())) for case in cases(taken=0)])

@@ -78,10 +78,17 @@ def test_markers_and_shards_match(collected):
     assert run - marked == set(), "these shards have no tests"
 
 
+def test_a_shard_runs_its_tests_in_every_directory():
+    narrowed = r"pytest(?=[^;\n]*--tier=\$SHARD)[^;\n]* (Tests/|-k|-m|--ignore)"
+    assert [name for name, shard in SHARDS.items() if re.search(narrowed, with_scripts(shard.command))] == []
+
+
 def test_expected_failures_are_strict_and_name_their_defect(collected):
     for test in collected:
         for xfail in test["xfails"]:
-            assert xfail.get("reason") and xfail.get("strict", True) and xfail.get("run", True), test["id"]
+            assert xfail.get("reason") and xfail.get("raises") and xfail.get("strict", True) and xfail.get("run", True), test["id"]
+    # Unlike the marker, the function ends a test before it has checked anything.
+    assert [path for path in files("*.py") if re.search(r"(?<!mark\.)\bxfail\(", read(path))] == []
 
 
 def test_every_script_is_run():

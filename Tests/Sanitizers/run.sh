@@ -17,5 +17,5 @@ status=0
 # Tests that measure memory are left out, because they would measure the sanitizer's.
 ASAN_OPTIONS=detect_leaks=0 TSAN_OPTIONS=halt_on_error=1 swift test --skip-build "${flags[@]}" \
     --skip '^(ClientTests|EtcdctlTests|OperationsTests|LintTests)\.|bounded memory' || status=$?
-.deps/venv/bin/pytest -v --tier=$SHARD Tests/Sanitizers || status=$?
+.deps/venv/bin/pytest -v --tier=$SHARD || status=$?
 exit "$status"
