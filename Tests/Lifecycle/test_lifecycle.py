@@ -1,5 +1,6 @@
 """Takes the reference deployment through its life, and asks its applications after each step."""
 
+import contextlib
 import dataclasses
 import random
 
@@ -50,13 +51,11 @@ def test_step(deploy, options, life, name):
         oracle.expect_working()
 
     oracle.observed_defect = None
-    leadership = oracle.leadership()
-    step.run(site, oracle, random.Random(f"{options.seed} {life.name} {name}"))
-    oracle.check()
-    assert len(site.voters()) == 3
-    life.unfinished = None
+    with contextlib.nullcontext() if step.has_outage else oracle.expecting_no_outage():
+        step.run(site, oracle, random.Random(f"{options.seed} {life.name} {name}"))
+        oracle.check()
+        assert len(site.voters()) == 3
+        life.unfinished = None
 
-    if not step.has_outage:
-        assert oracle.leadership() == leadership
     if oracle.observed_defect:
         raise oracle.observed_defect

@@ -1,9 +1,12 @@
 """The oracle notices what it is there to notice."""
 
+from unittest import mock
+
 import pytest
 
 from harness.checks import Failure
-from reference.oracle import REVISION_BUMP, Oracle, missing_writes, watch_errors
+from reference.applications import NotRunning, NotWorking
+from reference.oracle import REVISION_BUMP, Oracle, longest_failure, missing_writes, watch_errors
 
 
 def test_only_a_stated_loss_is_accepted():
@@ -23,3 +26,9 @@ def test_a_watch_sees_each_write_once_and_in_order(events, is_valid):
 def test_a_known_defect_hides_no_other_failure():
     with pytest.raises(Failure), Oracle(None).known_defect("says HEALTHY"):
         raise Failure("a write is lost")
+
+
+def test_an_outage_is_remembered_after_the_recovery():
+    results = [NotWorking("a"), None, NotWorking("b"), NotRunning("restart"), NotWorking("c"), None]
+    application = mock.Mock(**{"probe.side_effect": results})
+    assert longest_failure(application, lambda: application.probe.call_count == len(results)) == ["b", "c"]

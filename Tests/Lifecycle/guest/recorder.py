@@ -38,6 +38,7 @@ class Recorder:
                 action()
             except grpc.RpcError as error:
                 print(action.__name__, error.code(), error.details(), flush=True)
+                self.record(f"{action.__name__} failed", error=error.details())
             time.sleep(interval)
 
     def renew(self):
@@ -54,7 +55,7 @@ class Recorder:
         if response.get(2):
             self.record("write", key=key.decode(), revision=response.header["revision"])
         else:
-            self.record("lock lost")
+            self.record("write failed", error="the lock is lost")
             self.lock = None
 
     def watch(self):

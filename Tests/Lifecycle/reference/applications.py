@@ -26,6 +26,10 @@ class NotWorking(Exception):
     """An application cannot do what it was asked to, at least not yet."""
 
 
+class NotRunning(NotWorking):
+    """An application's own process is not listening, as during a restart."""
+
+
 def require(condition, message):
     if not condition:
         raise NotWorking(message)
@@ -42,6 +46,8 @@ def request(connection, method, path, body=None, **headers):
         connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json", **headers})
         response = connection.getresponse()
         text = response.read().decode()
+    except ConnectionRefusedError as error:
+        raise NotRunning(f"{method} {path}: {error!r}") from None
     except (OSError, http.client.HTTPException) as error:
         raise NotWorking(f"{method} {path}: {error!r}") from None
     finally:
@@ -76,6 +82,10 @@ class Application(abc.ABC):
     @abc.abstractmethod
     def exercise(self, retry):
         """Writes and reads. `retry` repeats a function while it raises NotWorking."""
+
+    @abc.abstractmethod
+    def probe(self):
+        """Raises NotWorking if the application cannot use the cluster now. Changes nothing, and may run beside any other method."""
 
     @abc.abstractmethod
     def stored(self):
@@ -144,6 +154,14 @@ class Recorder(Application):
             require(any(entry["key"] in written for entry in self.log("event")), "the watch is silent")
 
         retry(expect_watched_write)
+
+    def probe(self):
+        latest = json.loads(output(self.host, "sh", "-c", f"""tac {self.LOG} | grep -m 1 '^{{"kind": "write.*}}$'"""))
+        require(latest["kind"] == "write", latest.get("error"))
+
+    def lock_revisions(self):
+        """Changes when the lock is lost, even if the recorder has taken it again."""
+        return [pair["create_revision"] for pair in self.operator.json("covey ctl get /app/lock/ --prefix -w json").get("kvs", [])]
 
     def stored(self):
         return json.loads(output(self.host, *PYTHON, f"{GUEST}/recorder.py", "read"))
@@ -222,6 +240,10 @@ postgresql:
         retry(lambda: require(token in self.api(replica, "GET", "/config"), "the replica has an old configuration"))
         retry(lambda: require(token in self.sql(replica, "select token from orders"), "the replica is behind"))
 
+    def probe(self):
+        for host in self.hosts:
+            self.api(host, "GET", "/cluster")
+
     def stored(self):
         return dict.fromkeys(self.sql(self.roles()[0], "select token from orders"), 0)
 
@@ -267,6 +289,9 @@ class Kubernetes(Application):
         self.writes[created["name"]] = int(created["resourceVersion"])
         # This list comes from the watch cache.
         retry(lambda: require(created["name"] in self.stored("?resourceVersion=0"), "the watch cache is stale"))
+
+    def probe(self):
+        self.api("GET", "/api/v1/namespaces/default")
 
     def stored(self, query=""):
         items = self.api("GET", self.OBJECTS + query)["items"]

@@ -1,15 +1,19 @@
 """Judges a deployment by what its applications experience."""
 
 import contextlib
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from harness.checks import Failure, expect
 
-from .applications import NotWorking
+from .applications import NotRunning, NotWorking
 from .hosts import concurrently
 
 # For how long an application is retried. The first only limits how long a broken run takes; the second is spent on each known outage.
 TIMEOUT_SECONDS, KNOWN_OUTAGE_SECONDS = 180, 20
+# This many failed probes in a row are an outage. Fewer allow for an election, and for a client to give up on a dead member.
+OUTAGE_PROBES, PROBE_INTERVAL_SECONDS = 15, 2
 REVISION_BUMP = 1_000_000_000
 
 
@@ -26,6 +30,21 @@ def retry(function, seconds=TIMEOUT_SECONDS):
             if time.monotonic() > deadline:
                 raise
         time.sleep(0.3)
+
+
+def longest_failure(application, is_finished):
+    """Probes until `is_finished()`, and returns the errors of the longest series of failed probes."""
+    longest, current = [], []
+    while not is_finished():
+        try:
+            application.probe()
+            current = []
+        except NotRunning:
+            continue
+        except NotWorking as error:
+            current = [*current, str(error)]
+            longest = max(longest, current, key=len)
+    return longest
 
 
 def missing_writes(acknowledged, stored, stated_losses):
@@ -88,7 +107,26 @@ class Oracle:
 
     def leadership(self):
         """Changes when an application loses its lock or its primary."""
-        return {"lost locks": len(self.deployment.recorder.log("lock lost")), "timeline": retry(self.deployment.patroni.timeline)}
+        return {"lock": self.deployment.recorder.lock_revisions(), "timeline": retry(self.deployment.patroni.timeline)}
+
+    @contextlib.contextmanager
+    def expecting_no_outage(self):
+        """Watches the applications meanwhile, because `check` sees only that they have recovered."""
+        leadership, finished = self.leadership(), threading.Event()
+        with ThreadPoolExecutor() as pool:
+            failures = {
+                application.unit: pool.submit(longest_failure, application, lambda: finished.wait(PROBE_INTERVAL_SECONDS))
+                for application in self.deployment.applications}
+            try:
+                yield
+            finally:
+                finished.set()
+
+        for unit, future in failures.items():
+            errors = future.result()
+            print(f"{unit} has failed at most {len(errors)} probes in a row")
+            expect(len(errors) < OUTAGE_PROBES, f"{unit} had an outage", errors)
+        expect(self.leadership() == leadership, "the lock or the primary was lost", leadership)
 
     def check(self):
         deployment = self.deployment
