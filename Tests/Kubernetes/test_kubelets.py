@@ -4,7 +4,7 @@ objects. It needs root, the prerequisites of Tests/Lab, and `make package`.
     KUBERNETES=DIRECTORY .deps/venv/bin/pytest -sv --tier=all Tests/Kubernetes/test_kubelets.py [--keep-lab]
 
 KUBERNETES contains kube-apiserver, kube-controller-manager, kube-scheduler, kubeadm, kubelet and kubectl of one release. KUBERNETES_NEXT
-contains those of a later release, and adds an upgrade. The etcd image is made from --etcd35.
+contains those of a later release, and adds an upgrade. The etcd image is made from --etcd35, which needs a release up to 1.33.
 """
 
 import base64

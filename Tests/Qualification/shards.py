@@ -31,7 +31,9 @@ class Shard:
 
 
 KUBERNETES = {"KUBERNETES": Conda("kubernetes=1.34.3", "bin")}
-KUBERNETES_UPGRADE = {"KUBERNETES": Conda("kubernetes=1.33.4", "bin"), "KUBERNETES_NEXT": KUBERNETES["KUBERNETES"]}
+# Later releases of kubeadm start etcd with flags that 3.5 lacks.
+KUBERNETES_FOR_ETCD35 = {"KUBERNETES": Conda("kubernetes=1.33.4", "bin")}
+KUBERNETES_UPGRADE = {**KUBERNETES_FOR_ETCD35, "KUBERNETES_NEXT": KUBERNETES["KUBERNETES"]}
 SERVICES = {"TEST_MINIO": Conda("minio-server=2025.01.20.14.49.07", "bin/minio"), "TEST_VAULT": Conda("vault=2.0.1", "bin/vault")}
 OLDEST_GLIBC = {"TEST_OLDEST_GLIBC": Conda("sysroot_linux-64=2.34 libstdcxx-ng=11 libsystemd0", ".")}
 
@@ -66,8 +68,8 @@ SHARDS = {
     "previous-release": Shard(f"make previous-release; {DRILLS} --previous-release=.build/previous/selected"),
     "kubernetes": Shard("Tests/Kubernetes/run --tier=$SHARD", conda=KUBERNETES, is_in_memory=True),
     "kubelets-upgrade": Shard(DRILLS, debian="gcc", conda=KUBERNETES_UPGRADE),
-    "kubelets-migration": Shard(DRILLS, debian="gcc", conda=KUBERNETES),
-    "kubelets-adoption": Shard(DRILLS, debian="gcc", conda=KUBERNETES),
+    "kubelets-migration": Shard(DRILLS, debian="gcc", conda=KUBERNETES_FOR_ETCD35),
+    "kubelets-adoption": Shard(DRILLS, debian="gcc", conda=KUBERNETES_FOR_ETCD35),
     "etcd36": Shard('Tests/Kubernetes/run --tier=$SHARD --etcd36="$ETCD36"', conda=KUBERNETES, binaries=("ETCD36",), is_in_memory=True),
     "etcd37": Shard(PYTEST + ' -n 2 --etcd36="$ETCD36" --etcd37="$ETCD37"', binaries=("ETCD36", "ETCD37"), is_in_memory=True),
     "oldest-glibc": Shard(PYTEST, conda=OLDEST_GLIBC),
