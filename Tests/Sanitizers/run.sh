@@ -7,7 +7,7 @@ SHARD=$kind-sanitizer
 export SWIFT_BACKTRACE=enable=no
 
 # Reports name functions. DEBUG_INFO=dwarf adds line numbers, and takes longer.
-flags=(--sanitize="$kind" --scratch-path ".build/$kind" --disable-index-store -debug-info-format "${DEBUG_INFO:-none}")
+flags=(--sanitize="$kind" --scratch-path ".build/$kind" -debug-info-format "${DEBUG_INFO:-none}")
 # The thread sanitizer gets locks that it can see: Sources/Base/Linux/Mutex.swift.
 [ "$kind" != thread ] || flags+=(-Xswiftc -DTHREAD_SANITIZER)
 swift build --build-tests "${flags[@]}"
