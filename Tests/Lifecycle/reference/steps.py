@@ -245,7 +245,7 @@ def restore(site, oracle, options, at_least):
     plan = site.operator.run(f"covey restore {options} {BACKUP_KEYS} --yes")
     revision = int(re.search(r"holds revision (\d+)", plan)[1])
     assert revision >= at_least
-    if re.search("LOST: (everything|up to)", plan):
+    if "LOST: everything" in plan:
         oracle.accept_loss_after(revision)
     for server in site.api_servers:
         server.restart()

@@ -252,7 +252,7 @@ private struct RestoreBackupCommand {
             lines.append(
                 "LOST: everything since then. The cluster was restored or recovered after this backup, and is at revision \(seen).")
         } else if let seen, seen > backup.revision {
-            lines.append("LOST: up to \(seen - backup.revision) changes since then: the cluster reached revision \(seen).")
+            lines.append("LOST: everything since then. So far, the cluster has reached revision \(seen), \(seen - backup.revision) more.")
         } else {
             lines.append(
                 seen == nil
@@ -263,6 +263,7 @@ private struct RestoreBackupCommand {
         if !serving.isEmpty {
             lines.append(
                 "The cluster is currently serving: \(serving.joined(separator: ", ")) will be stopped, and their data quarantined.")
+            lines.append("LOST: everything that clients write until the members are stopped.")
         }
         return "\(cluster) will be restored from this backup, starting on \(host):\n" + lines.map { "  - \($0)\n" }.joined()
     }
