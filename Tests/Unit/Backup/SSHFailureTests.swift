@@ -28,4 +28,13 @@ import Testing
         #expect(found == meaning)
         #expect(failure?.isTransient == (meaning == "lost"))
     }
+
+    /// One byte waits for its response. A megabyte does not fit into the pipe.
+    @Test(arguments: [1, 1 << 20])
+    func `a server that hangs counts as a lost connection`(bytes: Int) {
+        #expect(throws: SFTPFailure.lost("the SFTP server has not responded for 1 s")) {
+            let session = try SFTPSession(["sh", "-c", #"printf '\0\0\0\5\2\0\0\0\3'; exec sleep 600"#], silenceSecondsMax: 1)
+            try session.write([0], at: 0, [UInt8](repeating: 0, count: bytes))
+        }
+    }
 }

@@ -51,6 +51,8 @@ final class SFTPSession {
     private let output: Int32
     /// The standard error of ssh.
     private let standardError: Int32
+    /// ssh notices a dead host, but not a server that hangs on its disk.
+    private let silenceSecondsMax: Int32
     private var id: UInt32 = 0
 
     /// The size of one read or write request, which every SFTP server accepts.
@@ -59,7 +61,8 @@ final class SFTPSession {
     /// The maximum size of a response packet.
     private static let packetBytesMax = 1 << 20
 
-    init(_ words: [String]) throws(SFTPFailure) {
+    init(_ words: [String], silenceSecondsMax: Int32 = 60) throws(SFTPFailure) {
+        self.silenceSecondsMax = silenceSecondsMax
         var down: [Int32] = [-1, -1]
         var up: [Int32] = [-1, -1]
         var aside: [Int32] = [-1, -1]
@@ -73,14 +76,21 @@ final class SFTPSession {
         unsafe posix_spawn_file_actions_adddup2(&actions, aside[1], 2)
         var arguments = unsafe words.map { unsafe strdup($0) } + [nil]
         defer { for i in unsafe arguments.indices { unsafe free(arguments[i]) } }
+        // The worker blocks SIGTERM, which ssh must not inherit.
+        var (attributes, none) = (posix_spawnattr_t(), sigset_t())
+        unsafe posix_spawnattr_init(&attributes)
+        defer { unsafe posix_spawnattr_destroy(&attributes) }
+        unsafe posix_spawnattr_setsigmask(&attributes, &none)
+        unsafe posix_spawnattr_setflags(&attributes, Int16(POSIX_SPAWN_SETSIGMASK))
         var process: pid_t = 0
-        let code = unsafe posix_spawnp(&process, words[0], &actions, nil, &arguments, environ)
+        let code = unsafe posix_spawnp(&process, words[0], &actions, &attributes, &arguments, environ)
         for end in [down[0], up[1], aside[1]] { Glibc.close(end) }
         guard code == 0 else {
             for end in [down[1], up[0], aside[0]] { Glibc.close(end) }
             throw .notStarted(SystemError("start", words[0], code: code))
         }
         signal(SIGPIPE, SIG_IGN)
+        _ = fcntl(down[1], F_SETFL, O_NONBLOCK)
         (self.process, input, output, self.standardError) = (process, down[1], up[0], aside[0])
         try send([1, 0, 0, 0, 3])
         guard let version = try packet().first, version == 2 else { throw .malformed }
@@ -274,8 +284,9 @@ final class SFTPSession {
         let whole = Self.number(UInt32(packet.count)) + packet
         var done = 0
         while done < whole.count {
+            try wait(for: POLLOUT, on: input)
             let count = unsafe whole.withUnsafeBytes { unsafe Glibc.write(input, $0.baseAddress! + done, $0.count - done) }
-            if count < 0 && errno == EINTR { continue }
+            if count < 0 && (errno == EINTR || errno == EAGAIN) { continue }
             guard count > 0 else { throw ended() }
             done += count
         }
@@ -288,20 +299,24 @@ final class SFTPSession {
     }
 
     private func receive(_ count: Int) throws(SFTPFailure) -> [UInt8] {
-        var isOver = false
-        let bytes = unsafe [UInt8](unsafeUninitializedCapacity: count) { buffer, filled in
-            while filled < count, let base = buffer.baseAddress {
-                let got = unsafe Glibc.read(output, base + filled, count - filled)
-                if got > 0 {
-                    filled += got
-                } else if got == 0 || errno != EINTR {
-                    isOver = true
-                    break
-                }
-            }
+        var bytes = [UInt8](repeating: 0, count: count)
+        var done = 0
+        while done < count {
+            try wait(for: POLLIN, on: output)
+            let got = unsafe bytes[done...].withUnsafeMutableBytes { unsafe Glibc.read(output, $0.baseAddress, $0.count) }
+            if got < 0 && errno == EINTR { continue }
+            guard got > 0 else { throw ended() }
+            done += got
         }
-        if isOver { throw ended() }
         return bytes
+    }
+
+    private func wait(for event: Int32, on descriptor: Int32) throws(SFTPFailure) {
+        var entry = pollfd(fd: descriptor, events: Int16(event), revents: 0)
+        while case let ready = unsafe poll(&entry, 1, silenceSecondsMax * 1000), ready <= 0 {
+            if ready == 0 { throw .lost("the SFTP server has not responded for \(silenceSecondsMax) s") }
+            guard errno == EINTR else { throw .lost("\(SystemError("poll"))") }
+        }
     }
 
     /// ssh uses one exit code for all failures. Only its messages distinguish a refused login from a lost connection.
