@@ -433,6 +433,19 @@ def test_a_backup_succeeds_although_compactions_overtake_its_copy(env, directory
     backup.wait(0)
 
 
+def test_a_restarted_worker_remembers_the_last_backup(env, directory):
+    cluster = BackedUpCluster(env, directory, voters=1)
+    cluster.n1.kill()
+    cluster.target.rename(cluster.target.with_name("away"))
+    cluster.target.touch()
+    cluster.n1.start()
+
+    def target():
+        return json.loads((cluster.n1.root / "var/lib/covey-backup/main/report.json").read_text())["targets"][0]
+    until(lambda: "failure" in target(), "the target does not fail")
+    assert "verified" in target()
+
+
 def test_the_copies_of_a_killed_worker_are_deleted(env, directory):
     host = BackedUpCluster(env, directory).backup_host()
     host.kill()

@@ -18,7 +18,14 @@ final class BackupReportFile: Sendable {
         let earlier = bestEffort { [path] in try FileSystem.read(path) }.flatMap { BackupReport($0) }
         var report = BackupReport(cluster: settings.cluster, since: earlier?.since ?? now, written: now)
         report.isEncrypted = !settings.backup.recipients.isEmpty
-        report.targets = settings.backup.targets.map { BackupReport.Target(name: $0.name) }
+        report.targets = settings.backup.targets.map { target in
+            var fresh = BackupReport.Target(name: target.name)
+            // Until the target is listed, every backup since `since` would otherwise count as missed.
+            if let known = earlier?.targets.first(where: { $0.name == target.name }) {
+                (fresh.verified, fresh.hasCAKeys, fresh.snapshotBytes) = (known.verified, known.hasCAKeys, known.snapshotBytes)
+            }
+            return fresh
+        }
         self.report = Mutex(report)
     }
 
