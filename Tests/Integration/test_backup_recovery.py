@@ -527,6 +527,15 @@ def test_backups_from_before_a_rotation_are_pruned_unless_the_ca_was_compromised
     assert newest.exists()
 
 
+@pytest.mark.qualify("backups")
+def test_a_backup_right_after_a_rotation_is_signed_under_the_new_ca(env, directory):
+    operator = BackedUpCluster(env, directory, voters=1).operator
+    for _ in range(4):
+        operator.covey("certs", "rotate-ca", "agent", "--compromised", "--yes")
+        name = re.search(r"(\S+) is in near, verified", operator.covey("backup", "now").output)[1]
+        operator.covey("backup", "get", name, "--key", "data/00", "-i", "key.txt")
+
+
 @pytest.mark.parametrize("retention", ["{}", KEEP_ONLY_THE_NEWEST], ids=["merged", "pruned"])
 def test_readers_outlast_the_files_that_they_listed(env, directory, retention):
     cluster = BackedUpCluster(env, directory, retention=retention, voters=1)

@@ -138,15 +138,7 @@ class Deployment:
     def save_cas(self):
         """What the guides ask for after a bootstrap, a CA rotation and an eviction."""
         self.operator.run(f"covey kit export --output-file {KIT}.new; mv {KIT}.new {KIT}")
-
-        # The workers restart some seconds after their trust or inventory has changed, which interrupts a backup.
-        for _ in range(3):
-            try:
-                return self.operator.run("covey backup now")
-            except Failure as failure:
-                if "run the command again" not in str(failure):
-                    raise
-        raise Failure("`covey backup now` is interrupted again and again")
+        self.operator.run("covey backup now")
 
     def configure_applications(self):
         """Gives every application new credentials and the current endpoints, and restarts it."""

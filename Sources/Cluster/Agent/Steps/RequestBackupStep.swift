@@ -27,6 +27,8 @@ struct RequestBackupStep: JSONCommandStep, SynchronousStep {
     }
 
     func act() throws(AgentError) -> String {
+        // After a CA rotation or an eviction, the backup must be signed with new credentials.
+        BackupWorkerSupervisor(machine: machine).update()
         let path = machine.paths.backups + "/" + BackupRunner.requestFileName
         let content = BackupRunner.Request(number: request.payload().number, pins: request.payload().pins).bytes
         try machine.perform { () throws(SystemError) in try FileSystem.write(content, to: path, mode: 0o644) }

@@ -28,6 +28,8 @@ extension BackupRunner {
         package var operatorFiles: @Sendable () -> [OperatorBundleFile] = { [] }
         /// Returns when the timeline with this cluster ID began, and where it has branched off.
         package var origin: @Sendable (UInt64) -> (started: BackupTimestamp, branch: BackupManifest.Branch?)? = { _ in nil }
+        /// Returns whether these settings have been replaced, so that the next backup is left to the next process.
+        package var isOutdated: @Sendable () -> Bool = { false }
         /// How many bytes must stay free on the disk.
         package var bytesFree: Int64 = 1 << 30
 

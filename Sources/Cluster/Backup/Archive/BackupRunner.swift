@@ -193,7 +193,7 @@ package final class BackupRunner: Sendable {
                     for place in targets { place.request.withLock { $0 = Request(number: new.number, pins: new.pins || $0?.pins == true) } }
                 }
                 let due = free.filter { $0.request.withLock { $0 != nil } || isDue($0) }
-                if !due.isEmpty { await backUp(due, &group) }
+                if !due.isEmpty && !settings.isOutdated() { await backUp(due, &group) }
             }
             if tick % 2 == 1 { await poller.poll() }
             tick += 1
@@ -343,7 +343,7 @@ package final class BackupRunner: Sendable {
         let path = settings.directory + "/" + Self.requestFileName
         // A request that cannot be removed is not served, because it would cause a backup every second.
         return bestEffort { () throws(SystemError) -> [UInt8]? in
-            guard let request = try FileSystem.readIfExists(path) else { return nil }
+            guard let request = try FileSystem.readIfExists(path), !settings.isOutdated() else { return nil }
             try FileSystem.remove(path)
             return request
         } ?? nil

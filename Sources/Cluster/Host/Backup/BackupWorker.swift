@@ -56,10 +56,11 @@ package struct BackupWorker: Sendable {
             let began = watched.map(text)
             let inventory = try InventoryFile.read(path).inventory
             guard let backupSettings = inventory.backup else { return 0 }
-            let settings = try settings(inventory, backupSettings)
+            var settings = try settings(inventory, backupSettings)
+            settings.isOutdated = { watched.map(text) != began }
             try FileSystem.makeDirectories(settings.directory)
-            let task = Task { await runBackups(settings) }
-            while watched.map(text) == began { try await Task.sleep(nanoseconds: 5_000_000_000) }
+            let task = Task { [settings] in await runBackups(settings) }
+            while !settings.isOutdated() { try await Task.sleep(nanoseconds: 5_000_000_000) }
             task.cancel()
             return 0
         } catch {

@@ -28,6 +28,18 @@ extension Subcommand {
         guard command.inventory.backup != nil else {
             throw OperationError(code: 3, text: "the inventory has no backup target; add one to spec.backup.targets")
         }
+        for _ in 0..<3 {
+            let tracker = try await backUp(command, session)
+            guard tracker.failures.isEmpty else { throw OperationError(text: tracker.failures.joined(separator: "\n")) }
+            if !tracker.wasInterrupted { return 0 }
+            session.console.log("the backup worker restarted, or another host took over")
+        }
+        throw OperationError(text: "the backup was interrupted three times. To find out why: covey doctor")
+    }
+
+    private static func backUp(_ command: ClusterCommand, _ session: OperatorSession) async throws(OperationError)
+        -> BackupProgressTracker
+    {
         let view = await session.reader.observe(.health)
         _ = try session.membership(view)
         session.agents.exclude(view.unreachable.keys)
@@ -48,9 +60,7 @@ extension Subcommand {
             }
             return tracker.update(report) { session.console.log(taker, $0.reported) }
         }
-        let failures = tracker.failures
-        guard failures.isEmpty else { throw OperationError(text: failures.joined(separator: "\n")) }
-        return 0
+        return tracker
     }
 }
 
@@ -130,6 +140,7 @@ private final class BackupProgressTracker: Sendable {
     private struct State: Sendable {
         var phase = ""
         var failures: [String] = []
+        var wasInterrupted = false
     }
 
     private let before: BackupReport
@@ -137,10 +148,11 @@ private final class BackupProgressTracker: Sendable {
     private let requested: Int64
     private let state = Mutex(State())
     var failures: [String] { state.withLock { $0.failures } }
+    var wasInterrupted: Bool { state.withLock { $0.wasInterrupted } }
 
     init(_ before: BackupReport, requested: Int64) { (self.before, self.requested) = (before, requested) }
 
-    /// True when every target has either a new verified backup or an error.
+    /// True when every target has either a new verified backup or an error, or the host has stopped taking backups.
     func update(_ report: BackupReport, log: (String) -> Void) -> Bool {
         let isNew = state.withLock { state in
             defer { state.phase = report.phase }
@@ -158,7 +170,8 @@ private final class BackupProgressTracker: Sendable {
             if let problem = target.failure, target.failures != old?.failures {
                 failures.append("\(target.name): \(problem)")
             } else if !report.isTaking {
-                failures.append("\(target.name): the backup worker restarted, or another host took over; run the command again")
+                state.withLock { $0.wasInterrupted = true }
+                return true
             } else {
                 open = true
             }
