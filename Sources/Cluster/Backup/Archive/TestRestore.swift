@@ -33,7 +33,8 @@ package struct TestRestore {
 
     private struct Failure: Error, CustomStringConvertible {
         var description: String
-        init(_ description: String) { self.description = description }
+        var exit: SupervisedProcess.Exit?
+        init(_ description: String, exit: SupervisedProcess.Exit? = nil) { (self.description, self.exit) = (description, exit) }
     }
 
     /// How a member that is started on the snapshot differs from the cluster at the revision of `facts`; nil if it matches.
@@ -48,7 +49,10 @@ package struct TestRestore {
                     "the test restore has the hash \(String(outcome.hash, radix: 16)), the cluster \(String(facts.hashKV ?? 0, radix: 16))"
             }
             return outcome.keys == facts.keys ? nil : "the test restore has \(outcome.keys) keys, the cluster \(facts.keys)"
-        } catch { return "\(error)" }
+        } catch {
+            // `systemctl kill -s HUP` signals every process of the worker's unit, which says nothing about the backup.
+            return error.exit == .signal(SIGHUP) ? await difference(of: snapshot, from: facts) : "\(error)"
+        }
     }
 
     /// `compactRevision`: the cluster's compaction revision. The restored member compacts to it too, because the hash depends on it. 0
@@ -101,7 +105,9 @@ package struct TestRestore {
     private func waitUntilServing(_ client: Client, _ server: SupervisedProcess, seconds: Int) async throws(Failure) {
         let end = Clock.monotonic() + UInt64(seconds) * 1_000_000_000
         while Clock.monotonic() < end {
-            if let exit = server.exit() { throw Failure("test restore: the member failed to start: \(exit): \(logTail("server"))") }
+            if let exit = server.exit() {
+                throw Failure("test restore: the member failed to start: \(exit): \(logTail("server"))", exit: exit)
+            }
             // Errors are expected until the member listens, so they are ignored.
             if let status = try? await client.maintenance.status(StatusRequest(), CallOptions(deadline: .after(.seconds(5)))),
                 status.leader != 0
@@ -135,7 +141,7 @@ package struct TestRestore {
     private func finish(_ process: SupervisedProcess, _ name: String) async throws(Failure) {
         while true {
             if let exit = process.exit() {
-                guard exit == .code(0) else { throw Failure("test restore failed: \(exit): \(logTail(name))") }
+                guard exit == .code(0) else { throw Failure("test restore failed: \(exit): \(logTail(name))", exit: exit) }
                 return
             }
             do { try await Task.sleep(nanoseconds: 20_000_000) } catch {
