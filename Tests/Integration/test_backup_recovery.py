@@ -238,7 +238,10 @@ def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
         host.kill()
     for manifest in cluster.target.glob("main/*/full/*.json"):
         manifest.write_text(manifest.read_text().replace(other.n1.record().uid, cluster.n1.record().uid))
-    assert "is not authenticated" in operator.covey("restore", "-i", "key.txt", "--yes", code=(1, 3))
+    # Once a scheduled backup has shown that this cluster went on, the other timeline is ignored instead.
+    plan = operator.covey("restore", "-i", "key.txt", "--dry-run", code=(0, 1, 3))
+    own = files[0].parents[1].name[:8]
+    assert "not authenticated" in plan and ("add: --timeline " if plan.code else "of timeline ") + own in plan
     assert operator.ctl("get", "data/00").stdout == "data/00\nthird\n"
 
 
@@ -498,6 +501,22 @@ def test_a_copy_of_the_inventory_does_not_prune_the_original(env, directory):
     assert [file for file in files if not file.exists()] == []
     assert "unauthenticated files" in pruned and "is not authenticated" in unpinned
     until(lambda: "unauthenticated files" in staging.operator.covey("status", code=(0, 11, 12)), "the kept files are not reported")
+
+
+@pytest.mark.thorough
+def test_the_backups_of_a_copy_do_not_pass_for_the_original(env, directory):
+    production = BackedUpCluster(env, directory + "/production", voters=1)
+    operator, get = production.operator, ["backup", "get", "--key", "owner", "-i", "key.txt"]
+    operator.ctl("put", "owner", "production")
+    staging = BackedUpCluster(env, directory + "/staging", production.target, voters=1, uid=production.n1.record().uid)
+    staging.n1.kill()
+    production.wait_until_uploaded()
+    production.back_up()
+
+    assert operator.covey(*get).stdout == "owner\nproduction\n"
+    operator.covey("backup", "verify", "-i", "key.txt")
+    operator.covey("restore", "--dry-run", "-i", "key.txt")
+    assert "Choose one with --timeline" in operator.covey(*get, "--accept-unsigned", code=1)
 
 
 @pytest.mark.qualify("backups")

@@ -76,6 +76,7 @@ package final class BackupCatalog {
         guard let timeline = chosen ?? history.timeline(at: point) else {
             throw .failed(failures.isEmpty ? "there are no backups; see: covey backup ls" : failures.joined(separator: "\n"))
         }
+        if chosen == nil { try checkIsUnambiguous(timeline, point) }
         var found = sources.flatMap { source in
             source.listing.chains(to: point, in: timeline, acceptsUnverified: acceptsUnverified).map {
                 Candidate(source: source, chain: $0)
@@ -91,6 +92,15 @@ package final class BackupCatalog {
         return found.sorted { $0.chain.base.name > $1.chain.base.name }
     }
 
+    /// Without signatures, nothing tells a cluster from a copy of it.
+    private func checkIsUnambiguous(_ timeline: BackupTimeline, _ point: RestoreChain.RestorePoint) throws(ArchiveError) {
+        if case .backup = point { return }
+        guard sources.contains(where: \.archive.trust.acceptsUnsigned), let rival = history.rival(of: timeline) else { return }
+        throw .failed(
+            "timelines \(rival.short) and \(timeline.short) ran at the same time, so one belongs to a copy of the cluster. "
+                + "Choose one with --timeline ID; see: covey backup ls")
+    }
+
     private func whyNoBase(_ timeline: BackupTimeline, _ point: RestoreChain.RestorePoint) -> ArchiveError {
         let id = ClusterIDText.text(timeline.id)
         let rejected = sources.flatMap(\.listing.rejected).filter { backup in
@@ -102,10 +112,12 @@ package final class BackupCatalog {
             }
         }
         if let last = rejected.last {
+            let own = TimelineHistory(sources.flatMap(\.listing.manifests)).timeline(at: point).flatMap { $0 == timeline ? nil : $0 }
             return .failed(
-                "backup \(last.manifest.name.short) of timeline \(id) is not authenticated: \(last.reason). Anyone who can write to the "
-                    + "target could have forged it.\nImport the newest recovery kit (covey kit import FILE), or choose another timeline "
-                    + "(covey backup ls, --timeline ID). Only if you trust the target, add: --accept-unsigned")
+                "backup \(last.manifest.name.short) of timeline \(id) is not authenticated: \(last.reason). It may be forged, or belong to "
+                    + "a cluster with a copy of the inventory.\nImport the newest recovery kit: covey kit import FILE\n"
+                    + (own.map { "To use the authenticated timeline instead, add: --timeline \($0.short)\n" } ?? "")
+                    + "Only if you know that \(timeline.short) is this cluster's timeline, and trust the target, add: --accept-unsigned")
         }
         guard let oldest = sources.flatMap({ $0.listing.bases(of: timeline) }).min(by: { $0.name < $1.name }) else {
             return .failed("timeline \(id) has no verified backup. Add --accept-unverified or --timeline ID; see: covey backup ls")

@@ -113,9 +113,15 @@ package struct TimelineHistory: Sendable {
         package var branch: BackupManifest.Branch?
         /// The lowest revision of its backups.
         var firstRevision: Int64
+        var lastBackup: BackupTimestamp
+
+        /// Whether the other timeline went on after this one began, which a predecessor does not.
+        fileprivate func began(during other: Entry) -> Bool { other.timeline != timeline && other.lastBackup.seconds > started.seconds }
     }
 
     package let entries: [Entry]
+    /// Without the unauthenticated timelines that ran beside this cluster, such as that of a copy of its inventory.
+    private let succession: [Entry]
 
     /// `unauthenticated` manifests only add timelines that are otherwise unknown. They cannot change the others, or their order.
     package init(_ manifests: [BackupManifest], unauthenticated: [BackupManifest] = []) {
@@ -125,10 +131,19 @@ package struct TimelineHistory: Sendable {
             let index = remaining.firstIndex { entry in !remaining.contains { $0.timeline.id == entry.branch?.parent } }
             ordered.append(remaining.remove(at: index ?? 0))
         }
-        for entry in Self.entries(unauthenticated) where !ordered.contains(where: { $0.timeline == entry.timeline }) {
+        let unknown = Self.entries(unauthenticated).filter { entry in !ordered.contains { $0.timeline == entry.timeline } }
+        let foreign = unknown.filter { entry in ordered.contains { $0.started <= entry.started && entry.began(during: $0) } }
+        for entry in unknown {
             ordered.insert(entry, at: ordered.lastIndex { $0.started <= entry.started }.map { $0 + 1 } ?? 0)
         }
         entries = ordered
+        succession = ordered.filter { entry in !foreign.contains { $0.timeline == entry.timeline } }
+    }
+
+    /// An earlier timeline that ran beside this one, and is not its parent. The two belong to different clusters.
+    package func rival(of timeline: BackupTimeline) -> BackupTimeline? {
+        guard let index = entries.firstIndex(where: { $0.timeline == timeline }), entries[index].branch == nil else { return nil }
+        return entries[..<index].last(where: entries[index].began)?.timeline
     }
 
     private static func entries(_ manifests: [BackupManifest]) -> [Entry] {
@@ -136,7 +151,7 @@ package struct TimelineHistory: Sendable {
             let oldest = backups.min { $0.name < $1.name } ?? backups[0]
             return Entry(
                 timeline: timeline, started: oldest.timelineStarted ?? oldest.taken, branch: oldest.branch,
-                firstRevision: oldest.facts.revision)
+                firstRevision: oldest.facts.revision, lastBackup: backups.map(\.taken).max() ?? oldest.taken)
         }.sorted { ($0.started, $0.firstRevision) < ($1.started, $1.firstRevision) }
     }
 
@@ -144,9 +159,9 @@ package struct TimelineHistory: Sendable {
     package func timeline(at point: RestoreChain.RestorePoint) -> BackupTimeline? {
         switch point {
         case .backup(let name): name.timeline
-        case .newest: entries.last?.timeline
-        case .revision(let revision): (entries.last { $0.firstRevision <= revision } ?? entries.first)?.timeline
-        case .moment(let moment): (entries.last { $0.started <= moment } ?? entries.first)?.timeline
+        case .newest: succession.last?.timeline
+        case .revision(let revision): (succession.last { $0.firstRevision <= revision } ?? succession.first)?.timeline
+        case .moment(let moment): (succession.last { $0.started <= moment } ?? succession.first)?.timeline
         }
     }
 
