@@ -91,6 +91,7 @@ def evict_a_host(site, oracle, random):
     site.operator.run(f"covey host evict {evicted} --yes")
     oracle.expect_working()
     site.save_cas()
+    site.operator.run(f"covey backup verify {BACKUP_KEYS}")
     site.operator.run(f"covey member add {successor}")
 
     site.cut_power([evicted])
@@ -101,7 +102,6 @@ def evict_a_host(site, oracle, random):
     site.enroll([name])
     site.operator.run("covey apply")
     site.save_cas()
-    site.operator.run(f"covey backup verify {BACKUP_KEYS}")
 
 
 @step()

@@ -53,7 +53,7 @@ extension BackupArchive {
     }
 
     /// A run has only one signer.
-    fileprivate func isFromDistrustedHost(_ run: ChangeRun) throws(ArchiveError) -> Bool {
+    package func isFromDistrustedHost(_ run: ChangeRun) throws(ArchiveError) -> Bool {
         guard !trust.distrustedHosts.isEmpty, let first = run.files.first else { return false }
         let start = try readIfExists(first.description, ChangeSegmentHeader.bytesMax) ?? []
         return isSignedByDistrustedHost(Array(start.prefix { $0 != 0x0a }))

@@ -75,8 +75,17 @@ private struct BackupTrial {
         }
         var trials = [(title: backup.name.short, chain: candidate.chain)]
         if let previous = target.listing.bases(of: backup.name.timeline).last(where: { $0.facts.revision < backup.facts.revision }) {
-            let chain = RestoreChain(.revision(backup.facts.revision), base: previous, runs: target.listing.runs(of: backup.name.timeline))
-            if chain.reach.revision >= backup.facts.revision { trials.append(("\(previous.name.short) plus its changes", chain)) }
+            // An eviction gives up what the host has signed.
+            let runs = try target.listing.runs(of: backup.name.timeline).filter {
+                try !$0.precedes(previous) && !target.archive.isFromDistrustedHost($0)
+            }
+            let chain = RestoreChain(.revision(backup.facts.revision), base: previous, runs: runs)
+            let title = "\(previous.name.short) plus its changes"
+            if chain.reach.revision >= backup.facts.revision {
+                trials.append((title, chain))
+            } else {
+                TerminalOutput.data("\(target.name): \(title) was NOT test-restored; they end at revision \(chain.reach.revision)\n")
+            }
         }
         return try trials.compactMap { title, chain in
             try source.withScratchFile { path -> String? in
