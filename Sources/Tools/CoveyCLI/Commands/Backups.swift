@@ -201,8 +201,13 @@ private struct BackupCommand {
         let (catalog, now) = (try source.catalog(), BackupTimestamp(nanoseconds: Int64(Clock.wall())))
         var facts: [JSONValue] = []
         for target in catalog.sources {
-            let result = try BackupPruner.prune(
-                target.archive, target.listing, uid: uid, retention, now: now, reallyRemoves: !dryRun)
+            let result: RetentionPolicy.Verdict
+            do {
+                result = try BackupPruner.prune(target.archive, target.listing, uid: uid, retention, now: now, reallyRemoves: !dryRun)
+            } catch {
+                catalog.failures.append("\(error)")
+                continue
+            }
             facts.append(
                 .object([
                     .init("target", .string(target.name)), .init("backups", .array(result.backups.map { .string($0.short) })),
