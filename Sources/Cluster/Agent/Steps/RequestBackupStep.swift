@@ -20,9 +20,6 @@ struct RequestBackupStep: JSONCommandStep, SynchronousStep {
         guard machine.renderedInventory?.backup != nil else {
             throw AgentError(.refused, "the active inventory has no backup target (spec.backup.targets)")
         }
-        guard try machine.currentBackupReport()?.isTaking == true else {
-            throw AgentError(.refused, "\(machine.name) is not the current backup host of \(machine.cluster)")
-        }
         return nil
     }
 

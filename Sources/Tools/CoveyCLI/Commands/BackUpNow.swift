@@ -28,13 +28,13 @@ extension Subcommand {
         guard command.inventory.backup != nil else {
             throw OperationError(code: 3, text: "the inventory has no backup target; add one to spec.backup.targets")
         }
-        for _ in 0..<3 {
+        for _ in 0..<5 {
             let tracker = try await backUp(command, session)
             guard tracker.failures.isEmpty else { throw OperationError(text: tracker.failures.joined(separator: "\n")) }
             if !tracker.wasInterrupted { return 0 }
             session.console.log("the backup worker restarted, or another host took over")
         }
-        throw OperationError(text: "the backup was interrupted three times. To find out why: covey doctor")
+        throw OperationError(text: "the backup was interrupted five times. To find out why: covey doctor")
     }
 
     private static func backUp(_ command: ClusterCommand, _ session: OperatorSession) async throws(OperationError)
