@@ -75,6 +75,12 @@ def unpack(package):
     return build
 
 
+def describe_package(build):
+    """Its digest, and the commit that it was built from, which may differ from that of the tests."""
+    commit = re.search(r"[0-9a-f]{12}(-dirty)?", output_of(build / "covey", "version"))
+    return f"{build.name} of {commit[0] if commit else 'an unknown commit'}"
+
+
 def install_conda(conda):
     prefix = ROOT / ".deps/conda" / re.sub(r"[ =]", "-", conda.packages)
     if not (prefix / "complete").exists():
@@ -117,7 +123,7 @@ def describe_etcd(path):
     return f"{output_of(path, '--version').split()[2]} (`{path}`)"
 
 
-def run_shard(name, build, minutes):
+def run_shard(name, build, minutes, seed):
     """Returns the fields of the shard's row in the report."""
     shard, log = SHARDS[name], RESULTS / f"{name}.log"
     if missing := [variable for variable in shard.binaries if not os.environ.get(variable)]:
@@ -133,7 +139,7 @@ def run_shard(name, build, minutes):
         # Some tests run a server as another user.
         os.chmod(directory, 0o711)
         variables.update(
-            CI="true", NO_COLOR="1", COLUMNS="200", PYTHONUNBUFFERED="1", TMPDIR=directory, SHARD=name, SEED=str(random.randrange(1 << 31)),
+            CI="true", NO_COLOR="1", COLUMNS="200", PYTHONUNBUFFERED="1", TMPDIR=directory, SHARD=name, SEED=str(seed),
             TEST_PROGRAM=str(build / "covey"), PYTEST_ADDOPTS=shlex.join([f"--package={build}/covey.deb", "--durations=10"]))
         status = execute(shard.command, variables, log, minutes)
 
@@ -161,13 +167,13 @@ def load(name):
 
 def report():
     rows = {name: load(name) for name in SHARDS}
-    columns = ("result", "commit", "package", "minutes", "tests")
-    lines = ["# Qualification", "", "| Shard | Result | Commit | Package (SHA-256) | Minutes | Tests |", "|---|---|---|---|---:|---|"]
+    columns = ("result", "commit", "package", "seed", "minutes", "tests")
+    lines = ["# Qualification", "", f"| Shard | {' | '.join(map(str.capitalize, columns))} |", "|---" * (1 + len(columns)) + "|"]
     for name, row in rows.items():
         lines.append(f"| {name} | {' | '.join(str(row.get(column, '')) for column in columns)} |")
 
     lines += ["", "etcd binaries: " + ", ".join(sorted({etcd for row in rows.values() for etcd in row.get("etcd", [])}))]
-    for kind in ("failures", "expected failures"):
+    for kind in ("failures", "failed attempts", "expected failures"):
         entries = [f"- {name}: {test}" for name, row in rows.items() for test in row.get(kind, [])]
         if entries:
             lines += ["", f"## {kind.capitalize()}", "", *entries]
@@ -182,9 +188,21 @@ def save(name, row):
         (RESULTS / "report.md").write_text(report())
 
 
+def next_attempt(name, subject):
+    """Returns the first fields of a new row. A shard keeps its seed until it passes, and a retry never hides a failure."""
+    last, log = load(name), RESULTS / f"{name}.log"
+    is_same = subject.items() <= last.items()
+    attempts = last.get("failed attempts", []) if is_same else []
+    if is_same and last["result"].startswith("FAILED:"):
+        kept = log.rename(log.with_suffix(f".failed-{len(attempts) + 1}.log"))
+        attempts.append(f"seed {last['seed']}, {last['result']}; see {kept.name}")
+    seed = last["seed"] if "seed" in last and last["result"] != "passed" else random.randrange(1 << 31)
+    return {**subject, "seed": seed, "failed attempts": attempts}
+
+
 def qualify(chosen, build, minutes):
     """Returns whether the shards have passed. One that lacks its etcd binaries counts only if it was chosen by name."""
-    started, subject = time.time(), {"commit": current_commit(), "package": build.name}
+    started, subject = time.time(), {"commit": current_commit(), "package": describe_package(build)}
 
     def is_done(row):
         if not subject.items() <= row.items() or row["result"] == "unfinished":
@@ -200,8 +218,9 @@ def qualify(chosen, build, minutes):
                     continue
                 if not is_done(load(name)):
                     print(f"== {name}: running; the log is {RESULTS / name}.log", flush=True)
-                    save(name, {**subject, "result": "unfinished"})
-                    save(name, {**subject, **run_shard(name, build, minutes)})
+                    row = next_attempt(name, subject)
+                    save(name, {**row, "result": "unfinished"})
+                    save(name, {**row, **run_shard(name, build, minutes, row["seed"])})
                 results[name] = load(name)["result"]
                 print(f"== {name}: {results[name]}", flush=True)
     return all(result == "passed" or (result.startswith("not run") and not chosen) for result in results.values())

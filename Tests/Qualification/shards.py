@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 
 PYTEST = ".deps/venv/bin/pytest -v --tier=$SHARD"
 INTEGRATION = PYTEST + " -n 3 --io-threads=3"
-DIFFERENTIAL = ".deps/venv/bin/pytest -v -n 2 --io-threads=3 --seed=random --operations=40000 Tests/Integration/test_differential.py"
-DRILLS = PYTEST + " -s --seed=random"
+DIFFERENTIAL = ".deps/venv/bin/pytest -v -n 2 --io-threads=3 --seed=$SEED --operations=40000 Tests/Integration/test_differential.py"
+DRILLS = PYTEST + " -s --seed=$SEED"
 
 
 @dataclass
@@ -17,7 +17,7 @@ class Conda:
 
 @dataclass
 class Shard:
-    # Runs in bash, with SHARD, a new random SEED, and options for pytest that select the package and its binary.
+    # Runs in bash, with SHARD, a random SEED, and options for pytest that select the package and its binary.
     command: str
     # Debian packages, besides those of `make test`.
     debian: str = ""

@@ -12,6 +12,7 @@ def run(tmp_path, monkeypatch):
     monkeypatch.setattr(qualify, "RESULTS", tmp_path)
     monkeypatch.setattr(qualify, "prepare", lambda shard: {})
     monkeypatch.setattr(qualify, "describe_etcd", str)
+    monkeypatch.setattr(qualify, "describe_package", str)
 
     def run(chosen=(), commit="first", minutes=5, **shards):
         monkeypatch.setattr(qualify, "SHARDS", shards)
@@ -25,6 +26,14 @@ def test_a_run_resumes_only_at_the_same_commit(run, tmp_path):
     for commit in ("first", "first", "second"):
         assert not run(commit=commit, **shards)
     assert (tmp_path / "runs").read_text().split() == ["bad", "good", "bad", "bad", "good"]
+
+
+def test_a_retry_has_the_same_seed_and_keeps_the_failure(run, tmp_path):
+    flaky = Shard("echo $SEED >>seeds; [ $(wc -l <seeds) -gt 1 ]")
+    assert not run(flaky=flaky) and run(flaky=flaky)
+    first, second = (tmp_path / "seeds").read_text().split()
+    assert first == second and first in (tmp_path / "flaky.failed-1.log").read_text()
+    assert f"- flaky: seed {first}, FAILED" in (tmp_path / "report.md").read_text()
 
 
 def test_a_skip_and_a_timeout_fail(run):
