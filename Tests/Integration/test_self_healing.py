@@ -1,5 +1,6 @@
 """Agents replace members, reclaim space and move the leadership without an operator. Reboots need systemd: see Tests/Lab."""
 
+import itertools
 import json
 import socket
 
@@ -77,8 +78,13 @@ def fill(operator, key):
 @pytest.mark.parametrize("engine", ENGINES)
 def test_nospace_is_cleared_once_the_live_data_fits(env, directory, engine):
     operator = deploy(env, directory, engine, storage="{maxFsyncP99: 1s, quota: 16MiB}").bootstrap().operator
-    fill(operator, "live/{}".format)
-    wait_for_text(operator, "over 90 % of the quota")
+    numbers = itertools.count()
+
+    # etcd may reach the quota with a fragmented file, and the agents then make room.
+    def is_full():
+        fill(operator, lambda _: "live/%d" % next(numbers))
+        return "over 90 % of the quota" in json.dumps(operator.status())
+    until(is_full, "the status does not say that the live data is too large", seconds=180)
     assert int(operator.ctl("del", "--prefix", "live/").stdout) > 10
     until(lambda: operator.ctl("put", "after", "", code=(0, 1)).code == 0, "the alarm is not cleared", seconds=180)
     operator.expect_keys()
