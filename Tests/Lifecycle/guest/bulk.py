@@ -1,7 +1,7 @@
 """Writes Kubernetes' recorded objects in bulk.
 
     bulk.py fill MEGABYTES      stores that many megabytes of pods
-    bulk.py verify MEGABYTES    fails unless they are all there, unchanged
+    bulk.py verify MEGABYTES    fails unless they are all there, unchanged, and the load has written meanwhile
     bulk.py load NODES          updates objects at the rates of that many nodes, forever
     bulk.py overflow            overwrites one key until the quota is exceeded
 """
@@ -38,9 +38,12 @@ def fill(megabytes):
 
 
 def verify(megabytes):
+    start = connection.range(b"/app/load/leases/").header["revision"]
     for prefix, pairs in batches(megabytes):
         if {pair.get(1): pair.get(5) for pair in connection.range(prefix).messages(2)} != pairs:
             sys.exit(f"the keys under {prefix} have changed")
+    if all(pair.get(3) <= start for pair in connection.range(b"/app/load/leases/").messages(2)):
+        sys.exit("the load has stopped")
 
 
 def load(nodes):

@@ -11,8 +11,8 @@ FILES = Path("/etc/app")
 
 
 class Connection:
-    def __init__(self):
-        endpoints = re.findall(r"https://([0-9.:]+)", (FILES / "env").read_text())
+    def __init__(self, *endpoints):
+        endpoints = endpoints or re.findall(r"https://([0-9.:]+)", (FILES / "env").read_text())
         tls = grpc.ssl_channel_credentials(*((FILES / name).read_bytes() for name in ("ca.crt", "client.key", "client.crt")))
         self.channel = grpc.secure_channel("ipv4:" + ",".join(endpoints), tls, [
             # One channel verifies one name, and every member's certificate has this one.

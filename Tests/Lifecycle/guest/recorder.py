@@ -1,7 +1,8 @@
 """The grpcio application. It holds a lock, writes new keys under it, and watches them.
 
-    recorder.py run FILE    appends what it observes to FILE, as JSON lines
-    recorder.py read        prints the revision of each key whose value is intact
+    recorder.py run FILE          appends what it observes to FILE, as JSON lines
+    recorder.py read              prints the revision of each key whose value is intact
+    recorder.py try ADDRESS...    reads through each of these members
 """
 
 import json
@@ -81,5 +82,8 @@ class Recorder:
 
 if sys.argv[1] == "run":
     Recorder(sys.argv[2]).run()
+elif sys.argv[1] == "try":
+    for address in sys.argv[2:]:
+        Connection(f"{address}:2379").range(PREFIX, (3, 1))
 else:
     print(json.dumps({pair.get(1).decode(): pair.get(3) for pair in Connection().range(PREFIX).messages(2) if pair.get(5) == pair.get(1)}))

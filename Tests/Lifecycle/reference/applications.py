@@ -159,6 +159,10 @@ class Recorder(Application):
         latest = json.loads(output(self.host, "sh", "-c", f"""tac {self.LOG} | grep -m 1 '^{{"kind": "write.*}}$'"""))
         require(latest["kind"] == "write", latest.get("error"))
 
+    def try_each(self, hosts):
+        """The load balancer would hide a member that this client rejects."""
+        output(self.host, *PYTHON, f"{GUEST}/recorder.py", "try", *(host.address for host in hosts))
+
     def lock_revisions(self):
         """Changes when the lock is lost, even if the recorder has taken it again."""
         return [pair["create_revision"] for pair in self.operator.json("covey ctl get /app/lock/ --prefix -w json").get("kvs", [])]

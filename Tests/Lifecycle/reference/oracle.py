@@ -139,6 +139,7 @@ class Oracle:
             expect(not missing, f"{application.unit} has lost {len(missing)} acknowledged writes", list(missing.items())[:10])
         errors = watch_errors(deployment.recorder.log("watch", "event", "write"))
         expect(not errors, "a watch is wrong", errors[:10])
+        retry(lambda: deployment.recorder.try_each(map(deployment.hosts.get, deployment.voters())))
         if deployment.megabytes:
             retry(lambda: deployment.recorder.bulk("verify", deployment.megabytes))
 
