@@ -2,11 +2,11 @@
 
 import Glibc
 
-enum ProcessSpawner {
+package enum ProcessSpawner {
     /// `words` is the complete argv. Without an `environment`, the child inherits that of this process.
     /// `searchesPath` finds an `executable` without a slash in PATH. `isGroup` gives the child its own process group.
     /// `code` is zero, or the error number if no process was started.
-    static func spawn(
+    package static func spawn(
         _ executable: String, _ words: [String], environment: [String]? = nil, actions: inout posix_spawn_file_actions_t,
         searchesPath: Bool, isGroup: Bool
     ) -> (id: pid_t, code: Int32) {

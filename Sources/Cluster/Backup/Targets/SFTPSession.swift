@@ -74,16 +74,7 @@ final class SFTPSession {
         unsafe posix_spawn_file_actions_adddup2(&actions, down[0], 0)
         unsafe posix_spawn_file_actions_adddup2(&actions, up[1], 1)
         unsafe posix_spawn_file_actions_adddup2(&actions, aside[1], 2)
-        var arguments = unsafe words.map { unsafe strdup($0) } + [nil]
-        defer { for i in unsafe arguments.indices { unsafe free(arguments[i]) } }
-        // The worker blocks SIGTERM, which ssh must not inherit.
-        var (attributes, none) = (posix_spawnattr_t(), sigset_t())
-        unsafe posix_spawnattr_init(&attributes)
-        defer { unsafe posix_spawnattr_destroy(&attributes) }
-        unsafe posix_spawnattr_setsigmask(&attributes, &none)
-        unsafe posix_spawnattr_setflags(&attributes, Int16(POSIX_SPAWN_SETSIGMASK))
-        var process: pid_t = 0
-        let code = unsafe posix_spawnp(&process, words[0], &actions, &attributes, &arguments, environ)
+        let (process, code) = unsafe ProcessSpawner.spawn(words[0], words, actions: &actions, searchesPath: true, isGroup: false)
         for end in [down[0], up[1], aside[1]] { Glibc.close(end) }
         guard code == 0 else {
             for end in [down[1], up[0], aside[0]] { Glibc.close(end) }
