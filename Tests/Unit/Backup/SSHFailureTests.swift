@@ -33,7 +33,7 @@ import Testing
     @Test(arguments: [1, 1 << 20])
     func `a server that hangs counts as a lost connection`(bytes: Int) {
         #expect(throws: SFTPFailure.lost("the SFTP server has not responded for 1 s")) {
-            let session = try SFTPSession(["sh", "-c", #"printf '\0\0\0\5\2\0\0\0\3'; exec sleep 600"#], silenceSecondsMax: 1)
+            let session = try SFTPSession(["sh", "-c", #"printf '\0\0\0\5\2\0\0\0\3'; exec sleep 600"#], timeoutSeconds: 1)
             try session.write([0], at: 0, [UInt8](repeating: 0, count: bytes))
         }
     }

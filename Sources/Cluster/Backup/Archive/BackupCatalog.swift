@@ -92,12 +92,14 @@ package final class BackupCatalog {
         return found.sorted { $0.chain.base.name > $1.chain.base.name }
     }
 
-    /// Without signatures, nothing tells a cluster from a copy of it.
+    /// Without signatures, a cluster cannot be distinguished from a copy of it.
     private func checkIsUnambiguous(_ timeline: BackupTimeline, _ point: RestoreChain.RestorePoint) throws(ArchiveError) {
         if case .backup = point { return }
-        guard sources.contains(where: \.archive.trust.acceptsUnsigned), let rival = history.rival(of: timeline) else { return }
+        guard sources.contains(where: \.archive.trust.acceptsUnsigned), let other = history.timeline(concurrentWith: timeline) else {
+            return
+        }
         throw .failed(
-            "timelines \(rival.short) and \(timeline.short) ran at the same time, so one belongs to a copy of the cluster. "
+            "timelines \(other.short) and \(timeline.short) ran at the same time, so one belongs to a copy of the cluster. "
                 + "Choose one with --timeline ID; see: covey backup ls")
     }
 

@@ -22,7 +22,9 @@ final class BackupReportFile: Sendable {
             var fresh = BackupReport.Target(name: target.name)
             // Until the target is listed, every backup since `since` would otherwise count as missed.
             if let known = earlier?.targets.first(where: { $0.name == target.name }) {
-                (fresh.verified, fresh.hasCAKeys, fresh.snapshotBytes) = (known.verified, known.hasCAKeys, known.snapshotBytes)
+                fresh.verified = known.verified
+                fresh.hasCAKeys = known.hasCAKeys
+                fresh.snapshotBytes = known.snapshotBytes
             }
             return fresh
         }

@@ -34,7 +34,10 @@ package struct TestRestore {
     private struct Failure: Error, CustomStringConvertible {
         var description: String
         var exit: SupervisedProcess.Exit?
-        init(_ description: String, exit: SupervisedProcess.Exit? = nil) { (self.description, self.exit) = (description, exit) }
+        init(_ description: String, exit: SupervisedProcess.Exit? = nil) {
+            self.description = description
+            self.exit = exit
+        }
     }
 
     /// How a member that is started on the snapshot differs from the cluster at the revision of `facts`; nil if it matches.

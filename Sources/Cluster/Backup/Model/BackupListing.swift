@@ -121,7 +121,7 @@ package struct TimelineHistory: Sendable {
 
     package let entries: [Entry]
     /// Without the unauthenticated timelines that ran beside this cluster, such as that of a copy of its inventory.
-    private let succession: [Entry]
+    private let ownEntries: [Entry]
 
     /// `unauthenticated` manifests only add timelines that are otherwise unknown. They cannot change the others, or their order.
     package init(_ manifests: [BackupManifest], unauthenticated: [BackupManifest] = []) {
@@ -137,11 +137,11 @@ package struct TimelineHistory: Sendable {
             ordered.insert(entry, at: ordered.lastIndex { $0.started <= entry.started }.map { $0 + 1 } ?? 0)
         }
         entries = ordered
-        succession = ordered.filter { entry in !foreign.contains { $0.timeline == entry.timeline } }
+        ownEntries = ordered.filter { entry in !foreign.contains { $0.timeline == entry.timeline } }
     }
 
     /// An earlier timeline that ran beside this one, and is not its parent. The two belong to different clusters.
-    package func rival(of timeline: BackupTimeline) -> BackupTimeline? {
+    package func timeline(concurrentWith timeline: BackupTimeline) -> BackupTimeline? {
         guard let index = entries.firstIndex(where: { $0.timeline == timeline }), entries[index].branch == nil else { return nil }
         return entries[..<index].last(where: entries[index].began)?.timeline
     }
@@ -159,9 +159,9 @@ package struct TimelineHistory: Sendable {
     package func timeline(at point: RestoreChain.RestorePoint) -> BackupTimeline? {
         switch point {
         case .backup(let name): name.timeline
-        case .newest: succession.last?.timeline
-        case .revision(let revision): (succession.last { $0.firstRevision <= revision } ?? succession.first)?.timeline
-        case .moment(let moment): (succession.last { $0.started <= moment } ?? succession.first)?.timeline
+        case .newest: ownEntries.last?.timeline
+        case .revision(let revision): (ownEntries.last { $0.firstRevision <= revision } ?? ownEntries.first)?.timeline
+        case .moment(let moment): (ownEntries.last { $0.started <= moment } ?? ownEntries.first)?.timeline
         }
     }
 

@@ -52,7 +52,7 @@ final class SFTPSession {
     /// The standard error of ssh.
     private let standardError: Int32
     /// ssh notices a dead host, but not a server that hangs on its disk.
-    private let silenceSecondsMax: Int32
+    private let timeoutSeconds: Int32
     private var id: UInt32 = 0
 
     /// The size of one read or write request, which every SFTP server accepts.
@@ -61,8 +61,8 @@ final class SFTPSession {
     /// The maximum size of a response packet.
     private static let packetBytesMax = 1 << 20
 
-    init(_ words: [String], silenceSecondsMax: Int32 = 60) throws(SFTPFailure) {
-        self.silenceSecondsMax = silenceSecondsMax
+    init(_ words: [String], timeoutSeconds: Int32 = 60) throws(SFTPFailure) {
+        self.timeoutSeconds = timeoutSeconds
         var down: [Int32] = [-1, -1]
         var up: [Int32] = [-1, -1]
         var aside: [Int32] = [-1, -1]
@@ -304,8 +304,8 @@ final class SFTPSession {
 
     private func wait(for event: Int32, on descriptor: Int32) throws(SFTPFailure) {
         var entry = pollfd(fd: descriptor, events: Int16(event), revents: 0)
-        while case let ready = unsafe poll(&entry, 1, silenceSecondsMax * 1000), ready <= 0 {
-            if ready == 0 { throw .lost("the SFTP server has not responded for \(silenceSecondsMax) s") }
+        while case let ready = unsafe poll(&entry, 1, timeoutSeconds * 1000), ready <= 0 {
+            if ready == 0 { throw .lost("the SFTP server has not responded for \(timeoutSeconds) s") }
             guard errno == EINTR else { throw .lost("\(SystemError("poll"))") }
         }
     }

@@ -29,36 +29,36 @@ extension Subcommand {
             throw OperationError(code: 3, text: "the inventory has no backup target; add one to spec.backup.targets")
         }
         for _ in 0..<5 {
-            let tracker = try await backUp(command, session)
+            let tracker = try await session.backUp(command)
             guard tracker.failures.isEmpty else { throw OperationError(text: tracker.failures.joined(separator: "\n")) }
             if !tracker.wasInterrupted { return 0 }
             session.console.log("the backup worker restarted, or another host took over")
         }
         throw OperationError(text: "the backup was interrupted five times. To find out why: covey doctor")
     }
+}
 
-    private static func backUp(_ command: ClusterCommand, _ session: OperatorSession) async throws(OperationError)
-        -> BackupProgressTracker
-    {
-        let view = await session.reader.observe(.health)
-        _ = try session.membership(view)
-        session.agents.exclude(view.unreachable.keys)
-        let (taker, before) = try await session.backupHost()
+extension OperatorSession {
+    fileprivate func backUp(_ command: ClusterCommand) async throws(OperationError) -> BackupProgressTracker {
+        let view = await reader.observe(.health)
+        _ = try membership(view)
+        agents.exclude(view.unreachable.keys)
+        let (taker, before) = try await backupHost()
         let requested = view.agents[taker]?.wallClock ?? 0
-        try await session.coordinator.run(
+        try await coordinator.run(
             BackupRequest(
                 host: taker, archive: try .init(encrypting: command.directory, for: command.inventory), pins: command.flag("pin"),
                 number: requested), view: view)
-        session.console.log(taker, "taking a backup")
+        console.log(taker, "taking a backup")
         let tracker = BackupProgressTracker(before, requested: requested)
         let given = command.values.duration("timeout") / GoDuration.second
-        let seconds = command.values.isSet("timeout") ? given : Int64(session.reader.storeTimeout(seconds: Int(given)))
-        try await session.poll(seconds: seconds, "the backup is not verified") {
+        let seconds = command.values.isSet("timeout") ? given : Int64(reader.storeTimeout(seconds: Int(given)))
+        try await poll(seconds: seconds, "the backup is not verified") {
             // An agent that does not respond is polled again.
-            guard let json = try? await session.agents.query(BackupStatusQuery(), of: taker), let report = BackupReport(json) else {
+            guard let json = try? await agents.query(BackupStatusQuery(), of: taker), let report = BackupReport(json) else {
                 return false
             }
-            return tracker.update(report) { session.console.log(taker, $0.reported) }
+            return tracker.update(report) { console.log(taker, $0.reported) }
         }
         return tracker
     }
