@@ -39,10 +39,11 @@ def add_key(machine):
 class BackedUpCluster(Deployment):
     """A cluster with authentication, which uploads its changes every second."""
 
-    def __init__(self, env, directory, target=None, retention="{}", **options):
+    def __init__(self, env, directory, target=None, retention="{}", schedule="hourly", **options):
         self.target = target or pathlib.Path(directory, "target")
         self.target.mkdir(parents=True, exist_ok=True)
-        backup = "{targets: {near: %s}, encryptTo: [%s], changes: 1s, retention: %s}" % (self.target, AGE_RECIPIENT, retention)
+        backup = "{targets: {near: %s}, encryptTo: [%s], changes: 1s, retention: %s, schedule: '%s'}" % (
+            self.target, AGE_RECIPIENT, retention, schedule)
         super().__init__(env, directory, backup=backup, auth="{enabled: true}", **options)
         add_key(self.operator)
         self.bootstrap()
@@ -213,7 +214,8 @@ def test_damage_in_a_target_is_noticed(env, directory):
 
 @pytest.mark.thorough
 def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
-    cluster = BackedUpCluster(env, directory + "/own")
+    # A scheduled backup would prove that the other timeline below is not this cluster's successor.
+    cluster = BackedUpCluster(env, directory + "/own", schedule="%02d:00" % ((now().hour + 12) % 24))
     operator = cluster.operator
 
     # A file in the middle disappears.
@@ -238,10 +240,10 @@ def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
         host.kill()
     for manifest in cluster.target.glob("main/*/full/*.json"):
         manifest.write_text(manifest.read_text().replace(other.n1.record().uid, cluster.n1.record().uid))
-    # Once a scheduled backup has shown that this cluster went on, the other timeline is ignored instead.
-    plan = operator.covey("restore", "-i", "key.txt", "--dry-run", code=(0, 1, 3))
-    own = files[0].parents[1].name[:8]
-    assert "not authenticated" in plan and ("add: --timeline " if plan.code else "of timeline ") + own in plan
+    refused = operator.covey("restore", "-i", "key.txt", "--yes", code=(1, 3))
+    assert "is not authenticated" in refused
+    advice = re.search(r"add: (--timeline) (\w+)", refused.output).groups()
+    assert operator.covey("backup", "get", *advice, "--key", "data/00", "-i", "key.txt").stdout == "data/00\nthird\n"
     assert operator.ctl("get", "data/00").stdout == "data/00\nthird\n"
 
 

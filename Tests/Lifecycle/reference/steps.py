@@ -102,6 +102,7 @@ def evict_a_host(site, oracle, random):
     site.enroll([name])
     site.operator.run("covey apply")
     site.save_cas()
+    site.operator.run(f"covey backup verify {BACKUP_KEYS}")
 
 
 @step()
