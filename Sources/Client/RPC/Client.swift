@@ -118,8 +118,6 @@ public final class Client: Sendable {
             let (result, response) = await transport.unary(call)
             if result.status.isOK { return try decode(response, result) }
             var error = result.error
-            // If the server notices the deadline first, it may report it as UNKNOWN.
-            if error.message == EtcdError.contextDeadlineExceeded.message { error.code = .deadlineExceeded }
             if error.detail.isEmpty { error.detail = lastFailure }
             switch RetryPolicy.decide(result, isSafe: isSafe, hasCredentials: tokens.canAuthenticate, endpoints: endpoints) {
             case .fail: throw error

@@ -81,7 +81,13 @@ package final class PendingCall: GRPCCallReceiver {
     package func writable() { sink.sendQueueChanged(0) }
 
     package func ended(_ outcome: GRPCCallOutcome) {
-        conclude(CallResult(status: outcome.status, notProcessed: outcome.notProcessed))
+        let status = isDeadlineReport(outcome.status) ? EtcdError.contextDeadlineExceeded : outcome.status
+        conclude(CallResult(status: status, notProcessed: outcome.notProcessed))
+    }
+
+    /// A server that notices the deadline before this side does may reset the stream, or report the deadline as UNKNOWN.
+    private func isDeadlineReport(_ status: GRPCStatus) -> Bool {
+        status.code == .cancelled ? request.deadline.hasPassed : status.message == EtcdError.contextDeadlineExceeded.message
     }
 
     private func conclude(_ result: CallResult) {

@@ -43,6 +43,17 @@ let inTime: TimeLimitTrait = .timeLimit(.minutes(5))
         #expect("\(error!)" == "etcdserver: key is not provided")
     }
 
+    /// These deadlines are shorter than the interval of the client's own checks, so etcd usually ends the call first.
+    @Test func `a call that etcd cancels at its deadline has exceeded the deadline`() async throws {
+        let client = try await SharedEtcd.client()
+        defer { client.close() }
+        for _ in 0..<50 {
+            let stream = client.watches.open(CallOptions(deadline: .after(.milliseconds(2))))
+            let error = await #expect(throws: ClientError.self) { try await stream.next() }
+            #expect(error?.status == EtcdError.contextDeadlineExceeded)
+        }
+    }
+
     @Test func `many calls share the connection`() async throws {
         let client = try await SharedEtcd.client()
         defer { client.close() }
