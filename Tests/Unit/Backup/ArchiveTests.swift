@@ -286,6 +286,47 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         #expect(try damage().count == 1)
     }
 
+    @Test mutating func `a backup of a later timeline supersedes the files of an evicted host`() throws {
+        let (evicted, ended) = (try credentials(of: "agent:evicted", by: ca), timeline)
+        func isCutShort() throws -> Bool {
+            try archive.isCutShort(try archive.reach(of: try #require(try listing.chains(to: .newest, in: ended).first)), in: try listing)
+        }
+        for file in try listing.changeFiles where file.run == "0b" { try FileSystem.remove(directory("target/\(file)")) }
+        try record(66...80, run: "0b", evicted)
+        try backUp(75, evicted)
+        // This timeline has authenticated changes, but no authenticated backup.
+        timeline = BackupTimeline(cluster: "main", id: 8)
+        try backUp(85, evicted)
+        try record(86...90, run: "0c", host)
+        #expect(try isCutShort() && damage().count == 4)
+
+        timeline = BackupTimeline(cluster: "main", id: 9)
+        try backUp(100, host)
+        #expect(try !isCutShort() && damage() == [])
+
+        // The eviction explains no gap before the host's own files.
+        try FileSystem.remove(try file(endingAt: 60))
+        #expect(try isCutShort() && damage().count == 1)
+
+        // Nor does it explain the loss of another host's manifest.
+        timeline = BackupTimeline(cluster: "main", id: 8)
+        try FileSystem.remove(directory("target/" + (try backUp(90, host).name.manifest)))
+        #expect(try damage().count == 2)
+    }
+
+    @Test mutating func `a backup of an earlier timeline supersedes nothing in the current one`() throws {
+        timeline = BackupTimeline(cluster: "main", id: 8)
+        try backUp(50, host)
+        try record(31...60, run: "0c", try credentials(of: "agent:evicted", by: ca))
+        // The names of the run's files claim a time before the first timeline's backup.
+        for var file in try listing.changeFiles where file.run == "0c" {
+            let path = directory("target/\(file)")
+            file.complete = time(10)
+            try FileSystem.rename(path, to: directory("target/\(file)"))
+        }
+        #expect(try !damage().isEmpty)
+    }
+
     @Test func `a forged full backup is not restored, and is reported`() throws {
         let forged = try backUp(100, try credentials(by: .create(name: "agents", now: 1000, validitySeconds: 1)))
         #expect(try listing.rejected.map(\.manifest.name) == [forged.name] && damage().count == 1)

@@ -114,7 +114,9 @@ package final class BackupArchive {
         do throws(BackupTrust.Rejection) {
             try trust.check(json)
             listing.manifests.append(manifest)
-        } catch { listing.rejected.append(.init(manifest, reason: error.reason)) }
+        } catch {
+            listing.rejected.append(.init(manifest, reason: error.reason, isFromDistrustedHost: trust.isSignedByDistrustedHost(json)))
+        }
     }
 
     private func heartbeat(of timeline: BackupTimeline) throws(ArchiveError) -> ChangeSegmentHeader? {

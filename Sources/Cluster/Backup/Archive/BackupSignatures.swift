@@ -89,6 +89,12 @@ package final class BackupTrust: Sendable {
         }
     }
 
+    /// False for a document that has any other fault.
+    func isSignedByDistrustedHost(_ document: JSONValue) -> Bool {
+        func isAccepted(by trust: BackupTrust) -> Bool { (try? trust.check(document)) != nil }
+        return !distrustedHosts.isEmpty && !isAccepted(by: self) && isAccepted(by: BackupTrust(cas: cas))
+    }
+
     private func key(of signer: JSONValue) throws(Rejection) -> PrivateKey {
         let id = signer.text()
         if let known = signers.withLock({ $0[id] }) { return known }

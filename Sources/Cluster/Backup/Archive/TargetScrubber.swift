@@ -17,17 +17,16 @@ package struct TargetScrubber: Sendable {
         var checks: [(name: String, verify: () throws(ArchiveError) -> Void)] = []
         for timeline in Set(listing.manifests.map(\.name.timeline)).sorted() {
             // Older files may be signed under a CA that is no longer trusted.
-            guard let oldest = listing.bases(of: timeline).first, let newest = listing.bases(of: timeline).last else { continue }
+            guard let oldest = listing.bases(of: timeline).first else { continue }
             for manifest in listing.bases(of: timeline) {
                 checks.append((manifest.snapshotName, { () throws(ArchiveError) in try verifier.verify(manifest) }))
             }
             for backup in listing.rejected where backup.manifest.name.timeline == timeline && backup.manifest.name > oldest.name {
-                // An eviction gives up what the host has signed. Once a later backup has superseded that, nothing is left to repair.
-                if backup.manifest.name < newest.name, try archive.isFromDistrustedHost(backup.manifest.name) { continue }
+                if listing.isGivenUp(backup) { continue }
                 damage.append("\(ArchiveError.unauthenticated(name: backup.manifest.name.manifest, reason: backup.reason))")
             }
             for run in listing.runs(of: timeline) where !run.precedes(oldest) {
-                if run.precedes(newest), try archive.isFromDistrustedHost(run) { continue }
+                if try archive.isGivenUp(run, in: listing) { continue }
                 if run.isBroken { damage.append("\(run.missingSegment)") }
                 for file in run.files { checks.append((file.description, { () throws(ArchiveError) in try verifier.verify(file) })) }
             }
@@ -48,22 +47,29 @@ package struct TargetScrubber: Sendable {
 }
 
 extension BackupArchive {
-    fileprivate func isFromDistrustedHost(_ backup: BackupName) throws(ArchiveError) -> Bool {
-        isSignedByDistrustedHost(try readIfExists(backup.manifest, BackupManifest.bytesMax) ?? [])
+    /// Whether the changes end before the point that the files promise, and no eviction explains that.
+    package func isCutShort(_ end: ChangeStream.End, in listing: BackupListing) throws(ArchiveError) -> Bool {
+        let (reached, promised) = (end.point, end.chain.promised)
+        guard reached.revision < promised.revision || reached.moment < promised.moment else { return false }
+        for run in end.chain.runs where run.files[0].first <= reached.revision + 1 && run.end > reached {
+            if try isGivenUp(run, in: listing) { return false }
+        }
+        return true
+    }
+
+    /// The counterpart of `BackupListing.isGivenUp`, which needs the run's first header.
+    fileprivate func isGivenUp(_ run: ChangeRun, in listing: BackupListing) throws(ArchiveError) -> Bool {
+        guard listing.hasBackup(after: run) else { return false }
+        return try isFromDistrustedHost(run)
     }
 
     /// A run has only one signer.
     package func isFromDistrustedHost(_ run: ChangeRun) throws(ArchiveError) -> Bool {
         guard !trust.distrustedHosts.isEmpty, let first = run.files.first else { return false }
         let start = try readIfExists(first.description, ChangeSegmentHeader.bytesMax) ?? []
-        return isSignedByDistrustedHost(Array(start.prefix { $0 != 0x0a }))
-    }
-
-    /// False for a document with any other fault, which the scrubber then reports.
-    private func isSignedByDistrustedHost(_ document: [UInt8]) -> Bool {
-        guard let json = try? JSONValue(parsing: document) else { return false }
-        func isAccepted(by trust: BackupTrust) -> Bool { (try? trust.check(json)) != nil }
-        return !isAccepted(by: trust) && isAccepted(by: BackupTrust(cas: trust.cas))
+        // An invalid header is reported when the file is verified.
+        guard let header = try? JSONValue(parsing: Array(start.prefix { $0 != 0x0a })) else { return false }
+        return trust.isSignedByDistrustedHost(header)
     }
 }
 

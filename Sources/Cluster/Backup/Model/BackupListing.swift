@@ -7,8 +7,14 @@ package struct BackupListing: Sendable {
     package struct Rejected: Sendable {
         package var manifest: BackupManifest
         package var reason: String
+        /// The signature is intact, and belongs to a host that is evicted or excluded.
+        package var isFromDistrustedHost: Bool
 
-        package init(_ manifest: BackupManifest, reason: String) { (self.manifest, self.reason) = (manifest, reason) }
+        package init(_ manifest: BackupManifest, reason: String, isFromDistrustedHost: Bool = false) {
+            self.manifest = manifest
+            self.reason = reason
+            self.isFromDistrustedHost = isFromDistrustedHost
+        }
     }
 
     package var manifests: [BackupManifest] = []
@@ -33,8 +39,31 @@ package struct BackupListing: Sendable {
 
     /// The damage that shows without reading any backup.
     package var damage: [String] {
-        unreadable + orphans.keys.sorted().map { "timeline \($0.short) has signed changes, but its full backups are missing or damaged" }
+        // A snapshot without a manifest shows that the timeline has had other backups than those of an evicted host.
+        let explained = Set(rejected.filter(isGivenUp).map(\.manifest.name.timeline)).subtracting(incomplete.map(\.timeline))
+        let lost = Set(orphans.keys).subtracting(explained).sorted()
+        return unreadable + lost.map { "timeline \($0.short) has signed changes, but its full backups are missing or damaged" }
     }
+
+    /// An eviction gives up what the host has signed. Once a verified backup follows that, nothing is left to repair.
+    package func isGivenUp(_ backup: Rejected) -> Bool {
+        let name = backup.manifest.name
+        guard backup.isFromDistrustedHost else { return false }
+        return hasEnded(name.timeline, at: backup.manifest.taken) || bases(of: name.timeline).contains { $0.name > name }
+    }
+
+    /// Whether a verified backup follows the run.
+    package func hasBackup(after run: ChangeRun) -> Bool {
+        hasEnded(run.timeline, at: run.end.moment) || bases(of: run.timeline).contains(where: run.precedes)
+    }
+
+    /// Whether the newest verified backup is of another timeline, and later than this moment.
+    private func hasEnded(_ timeline: BackupTimeline, at moment: BackupTimestamp) -> Bool {
+        guard let newest = verified.max(by: { $0.taken < $1.taken }) else { return false }
+        return newest.name.timeline != timeline && newest.taken > moment
+    }
+
+    private var verified: [BackupManifest] { manifests.filter(\.state.isVerified) }
 
     /// Leaves out the timelines of other clusters. Those of release 0.1 name no cluster, and stay.
     package mutating func keep(uid: String) {
@@ -55,13 +84,13 @@ package struct BackupListing: Sendable {
 
     /// Whether a backup of an earlier listing is gone as pruning removes it: with its manifest, and after a later one was verified.
     package func hasPruned(_ backup: BackupManifest) -> Bool {
-        sizes[backup.name.manifest] == nil && manifests.contains { $0.state.isVerified && $0.taken > backup.taken }
+        sizes[backup.name.manifest] == nil && verified.contains { $0.taken > backup.taken }
     }
 
     /// Whether a file of an earlier listing is gone as pruning removes it: with the rest of its run, and after a later backup was verified.
     package func hasPruned(_ file: ChangeFileName) -> Bool {
         if changeFiles.contains(where: { $0.run == file.run && $0.sequence.upperBound >= file.sequence.upperBound }) { return false }
-        return manifests.filter(\.state.isVerified).contains { backup in
+        return verified.contains { backup in
             backup.name.timeline == file.timeline ? backup.facts.revision >= file.last : backup.taken > file.complete
         }
     }

@@ -25,6 +25,7 @@ package struct ChangeRun: Equatable, Sendable {
     package let contiguous: [ChangeFileName]
 
     package var id: String { files[0].run }
+    package var timeline: BackupTimeline { files[0].timeline }
     /// What the run's files reach, including those behind a missing one.
     package var end: RecoveryPoint {
         files.reduce(into: RecoveryPoint(revision: 0, moment: files[0].complete)) { $0.advance(to: $1.last, $1.complete) }

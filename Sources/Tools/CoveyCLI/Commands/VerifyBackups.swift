@@ -49,10 +49,9 @@ private struct BackupTrial {
                     if case .pruned = error { continue }
                     throw error
                 }
-                let (end, promised) = (reached.point, reached.chain.promised)
-                TerminalOutput.data("\(target.name): timeline \(timeline.short) reaches \(end.withAge)\n")
-                if end.revision < promised.revision || end.moment < promised.moment {
-                    damage.append("timeline \(timeline.short) should reach \(promised)")
+                TerminalOutput.data("\(target.name): timeline \(timeline.short) reaches \(reached.point.withAge)\n")
+                if try target.archive.isCutShort(reached, in: target.listing) {
+                    damage.append("timeline \(timeline.short) should reach \(reached.chain.promised)")
                 }
             }
             problems += damage.map { "\(target.name): \($0)" }
