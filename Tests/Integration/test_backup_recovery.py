@@ -75,6 +75,20 @@ class BackedUpCluster(Deployment):
     def change_files(self):
         return sorted(self.target.glob("main/*/changes/*.changes"))
 
+    def lose_all_hosts(self):
+        for host in self.hosts:
+            host.kill()
+            shutil.rmtree(host.root, ignore_errors=True)
+
+    def restore_from_scratch(self, machine, command):
+        """Starts each agent once the command has enrolled its host."""
+        restore = Process(
+            [*command, "--yes", *self.remote_shell], machine.directory / "restore.log", cwd=machine.directory, env=machine.variables)
+        for host in self.hosts:
+            restore.wait_for(host.name + "  enrolled")
+            host.start()
+        restore.wait(0)
+
 
 def contents(ctl):
     """Everything that a restore must bring back."""
@@ -391,9 +405,7 @@ def test_every_command_of_the_guides_works(env, directory):
     # Everything is lost: first with the recovery kit, and then without.
     operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", "kit.age")
     for name, pattern in (("kit", "cluster.yaml"), ("bare", "new.yaml")):
-        for host in cluster.hosts:
-            host.kill()
-            shutil.rmtree(host.root, ignore_errors=True)
+        cluster.lose_all_hosts()
         laptop = Machine(env.covey, cluster.directory / name, pattern)
         add_key(laptop)
         if name == "kit":
@@ -403,12 +415,7 @@ def test_every_command_of_the_guides_works(env, directory):
             laptop.file.write_text(guides.run(laptop, "covey backup get .*unsigned.*").stdout)
         (words,) = guides.find("covey restore .* --to " + pattern)
         words += ["--timeline", guides.values["4f1c9a0b"]] if name == "bare" else []
-        restore = Process(
-            [*words, "--yes", *cluster.remote_shell], laptop.directory / "restore.log", cwd=laptop.directory, env=laptop.variables)
-        for host in cluster.hosts:
-            restore.wait_for(host.name + "  enrolled")
-            host.start()
-        restore.wait(0)
+        cluster.restore_from_scratch(laptop, words)
         laptop.expect_keys()
         assert laptop.status()["revision"] > highest
         highest = laptop.status()["revision"]
@@ -546,6 +553,26 @@ def test_backups_from_before_a_rotation_are_pruned_unless_the_ca_was_compromised
     newest = max(rotate("--compromised"))
     until(lambda: "unauthenticated files" in operator.covey("status", code=(0, 11, 12)), "the kept files are not reported")
     assert newest.exists()
+
+
+@pytest.mark.qualify("backups")
+def test_hosts_that_are_restored_from_scratch_verify_the_backups_of_earlier_cas(env, directory):
+    cluster = BackedUpCluster(env, directory, retention=KEEP_ONLY_THE_NEWEST, voters=1)
+    operator, laptop = cluster.operator, Machine(env.covey, cluster.directory / "laptop", "cluster.yaml")
+    manifest = max(cluster.target.glob("main/*/full/*.json"))
+    pinned = manifest.stem.lstrip("0")
+    operator.covey("backup", "pin", pinned)
+    operator.covey("certs", "rotate-ca", "agent", "--yes")
+    cluster.back_up()
+    operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "kit.age")
+
+    cluster.lose_all_hosts()
+    add_key(laptop)
+    laptop.covey("kit", "import", "kit.age", "-i", "key.txt")
+    cluster.restore_from_scratch(laptop, ["covey", "restore", "--target", cluster.target, "-i", "key.txt", "--to", "cluster.yaml"])
+    laptop.covey("backup", "unpin", pinned)
+    cluster.operator = laptop
+    back_up_until_pruned(cluster, [manifest])
 
 
 @pytest.mark.qualify("backups")

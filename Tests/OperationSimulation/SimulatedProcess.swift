@@ -185,6 +185,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, LocalFil
     var lostCAs: [CARole] { [] }
     func replaceLostCA(_ role: CARole) { world.violation("a CA was replaced although its key is not lost") }
     func rotation(_ role: CARole) -> (old: [UInt8], new: [UInt8])? { nil }
+    func backupCAs() -> [AgentPB.CertificateFile] { [] }
     func retireReplacedCAs(_ record: ClusterRecord) -> [CARole] { [] }
     func issued() -> [AgentPB.IssuedCertificate] { [] }
     func revoked() -> [AgentPB.IssuedCertificate] { [] }

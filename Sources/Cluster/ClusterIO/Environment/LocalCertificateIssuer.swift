@@ -72,6 +72,13 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         } catch { throw OperationError(error) }
     }
 
+    package func backupCAs() throws(OperationError) -> [AgentPB.CertificateFile] {
+        do throws(PKIError) {
+            let store = try CAStore(cas.directory.pki, .agent)
+            return ClusterRecord.entries(ofBackupCAs: try store.backupCAs(), before: store.current)
+        } catch { throw OperationError(error) }
+    }
+
     package func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole] {
         var retired: [CARole] = []
         do {
@@ -120,9 +127,12 @@ extension ClusterRecord {
 
     /// Records the earlier agent CAs whose backups stay valid for as long as `current` is trusted. They thus lapse with a stolen CA.
     package mutating func setBackupCAs(_ earlier: [Certificate], before current: Certificate) {
-        let name = Self.backupCAPrefix + Hexadecimal.encode(current.fingerprint)
         caHistory.removeAll { $0.name.hasPrefix(Self.backupCAPrefix) }
-        caHistory += earlier.map { AgentPB.CertificateFile(name: name, pem: $0.pem) }
+        caHistory += Self.entries(ofBackupCAs: earlier, before: current)
+    }
+
+    fileprivate static func entries(ofBackupCAs earlier: [Certificate], before current: Certificate) -> [AgentPB.CertificateFile] {
+        earlier.map { AgentPB.CertificateFile(name: backupCAPrefix + Hexadecimal.encode(current.fingerprint), pem: $0.pem) }
     }
 
     /// The predecessors of these agent CAs. They verify backups, and nothing else.

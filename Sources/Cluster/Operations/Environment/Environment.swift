@@ -149,6 +149,8 @@ package protocol CertificateIssuer: Sendable {
     func replaceLostCA(_ role: CARole) throws(OperationError)
     /// The certificates of the previous and the current CA, in PEM form; nil unless a rotation is under way.
     func rotation(_ role: CARole) throws(OperationError) -> (old: [UInt8], new: [UInt8])?
+    /// The earlier agent CAs that still verify backups, as the cluster record lists them.
+    func backupCAs() throws(OperationError) -> [AgentPB.CertificateFile]
     /// Retires the CAs that the record lists as replaced, as those of an old recovery kit are, and returns their roles.
     func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole]
     /// Every unexpired certificate that this machine has issued.
