@@ -46,18 +46,7 @@ package struct MaintenanceSteps: Sendable {
                 Phase("add new members", outcome: members.summary) { try await addJoining() },
             ]
         case .space(let host?): return [defragmentation(of: host)]
-        case .space(nil):
-            let healthy = operation.voters.filter { view.members[$0]?.isHealthy == true }
-            let ordered = healthy.filter { $0 != view.leader } + healthy.filter { $0 == view.leader }
-            let compaction = Phase("compact", "the history is discarded") {
-                try await members.call(.compact, "compact", on: ordered.first ?? "", seconds: timeoutSeconds)
-            }
-            return (inventory.compaction == .off ? [] : [compaction]) + [.unlisted { try await waitUntilDataFits(ordered) }]
-                + ordered.map(defragmentation) + [
-                    Phase("clear the alarm", "writes are accepted") {
-                        try await members.call(.clearNoSpace, "alarm-disarm", on: ordered.first ?? "")
-                    }
-                ]
+        case .space(nil): return phasesToClearNoSpace(view)
         case .reboot(let host):
             return [Phase("release \(host)", "it may reboot") { try await MemberRestarter(operation).prepareToStop(host) }]
         case .leader(let host): return MoveLeaderProcedure(to: host, SafetyCheckOverrides()).phases(operation)
@@ -125,6 +114,27 @@ package struct MaintenanceSteps: Sendable {
     }
 
     // MARK: Space
+
+    private func phasesToClearNoSpace(_ view: ClusterView) -> [Phase] {
+        let healthy = operation.voters.filter { view.members[$0]?.isHealthy == true }
+        let ordered = healthy.filter { $0 != view.leader } + healthy.filter { $0 == view.leader }
+        let first = ordered.first ?? ""
+        let compaction = Phase("compact", "the history is discarded") {
+            try await members.call(.compact, "compact", on: first, seconds: timeoutSeconds)
+        }
+
+        var phases = inventory.compaction == .off ? [] : [compaction]
+        if inventory.engine == .covey {
+            phases.append(.unlisted { try await waitUntilDataFits(ordered) })
+            phases += ordered.map(defragmentation)
+        } else {
+            // etcd counts freed pages as in use until its next write, which the alarm prevents. Only a defragmented member shows its size.
+            phases += [defragmentation(of: first), .unlisted { try await waitUntilDataFits([first]) }]
+            phases += ordered.dropFirst().map(defragmentation)
+        }
+        phases.append(Phase("clear the alarm", "writes are accepted") { try await members.call(.clearNoSpace, "alarm-disarm", on: first) })
+        return phases
+    }
 
     /// The members compact in the background. The margin keeps the alarm from returning at once.
     private func waitUntilDataFits(_ hosts: [String]) async throws(OperationError) {
