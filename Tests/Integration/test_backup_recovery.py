@@ -493,6 +493,24 @@ def back_up_until_pruned(cluster, files):
     until(is_pruned, "the hosts do not prune their own backups")
 
 
+@pytest.mark.qualify("backups")
+def test_a_target_that_cannot_be_pruned_does_not_stop_the_others(env, directory):
+    cluster = BackedUpCluster(env, directory, voters=1)
+    cluster.n1.kill()
+    leftover = next(cluster.target.glob("main/*/full")) / "upload.part"
+    leftover.touch()
+    os.utime(leftover, (0, 0))
+    copy = shutil.copytree(cluster.target, cluster.target.with_name("copy"))
+    cluster.operator.edit("targets: {", "targets: {copy: %s, " % copy)
+    protected = copy / leftover.parent.relative_to(cluster.target)
+    protected.chmod(0o500)
+    cleanup.defer(lambda: protected.chmod(0o700))
+
+    obeying_permissions = ["setpriv", "--bounding-set=-dac_override"] if os.geteuid() == 0 else []
+    assert "Permission denied" in cluster.operator.run(*obeying_permissions, "covey", "backup", "prune", code=1)
+    assert not leftover.exists()
+
+
 def test_a_copy_of_the_inventory_does_not_prune_the_original(env, directory):
     production = BackedUpCluster(env, directory + "/production", voters=1)
     production.operator.covey("backup", "pin", "latest")

@@ -356,6 +356,20 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         #expect(try restore(.newest) == 120)
     }
 
+    @Test func `a test restore is repeated after SIGHUP, but not after a failure`() async throws {
+        let script = #"""
+            #!/bin/sh
+            echo >> "$0.runs"
+            [ "$(wc -l < "$0.runs")" -gt 1 ] || kill -HUP $$
+            echo "run $(wc -l < "$0.runs") failed"
+            exit 1
+            """#
+        try FileSystem.write(Array(script.utf8), to: directory("covey"), mode: 0o700)
+        let restore = TestRestore(binary: directory("covey"), directory: directory("trial"))
+        let difference = await restore.difference(of: directory("taken-40.db"), from: try listing.manifests[0].facts)
+        #expect(difference?.hasSuffix("run 2 failed") == true)
+    }
+
     /// A target that accepts all writes but returns truncated objects.
     private final class TruncatingTarget: BackupTarget {
         let target: DirectoryTarget
