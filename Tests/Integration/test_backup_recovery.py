@@ -594,6 +594,29 @@ def test_hosts_that_are_restored_from_scratch_verify_the_backups_of_earlier_cas(
 
 
 @pytest.mark.qualify("backups")
+def test_an_eviction_outlasts_the_loss_of_all_hosts(env, directory):
+    cluster = BackedUpCluster(env, directory)
+    operator, laptop = cluster.operator, Machine(env.covey, cluster.directory / "laptop", "cluster.yaml")
+    evicted = cluster.backup_host()
+    operator.covey("host", "evict", evicted.name, "--yes")
+    evicted.kill()
+    cluster.back_up()
+    operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "kit.age")
+
+    cluster.lose_all_hosts()
+    cluster.hosts = [host for host in cluster.hosts if host is not evicted]
+    add_key(laptop)
+    laptop.covey("kit", "import", "kit.age", "-i", "key.txt")
+    assert "signed by %s, which is evicted" % evicted.name in laptop.covey("backup", "ls")
+
+    cluster.restore_from_scratch(laptop, ["covey", "restore", "--target", cluster.target, "-i", "key.txt", "--to", "cluster.yaml"])
+    cluster.operator = laptop
+    cluster.back_up()
+    assert cluster.hosts[0].record().evicted == [evicted.name]
+    laptop.covey("backup", "verify", "-i", "key.txt")
+
+
+@pytest.mark.qualify("backups")
 def test_a_backup_right_after_a_rotation_is_signed_under_the_new_ca(env, directory):
     operator = BackedUpCluster(env, directory, voters=1).operator
     for _ in range(4):

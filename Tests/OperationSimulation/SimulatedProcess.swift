@@ -186,6 +186,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, LocalFil
     func replaceLostCA(_ role: CARole) { world.violation("a CA was replaced although its key is not lost") }
     func rotation(_ role: CARole) -> (old: [UInt8], new: [UInt8])? { nil }
     func backupCAs() -> [AgentPB.CertificateFile] { [] }
+    func evictedHosts() -> [String] { [] }
     func retireReplacedCAs(_ record: ClusterRecord) -> [CARole] { [] }
     func issued() -> [AgentPB.IssuedCertificate] { [] }
     func revoked() -> [AgentPB.IssuedCertificate] { [] }

@@ -79,6 +79,8 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         } catch { throw OperationError(error) }
     }
 
+    package func evictedHosts() throws(OperationError) -> [String] { try cas.directory.evictedHosts() }
+
     package func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole] {
         var retired: [CARole] = []
         do {

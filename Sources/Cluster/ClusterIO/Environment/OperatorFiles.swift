@@ -40,17 +40,7 @@ package struct OperatorFiles: LocalFiles {
         return path
     }
 
-    package func knownRecord() throws(OperationError) -> VerifiedRecord? {
-        do {
-            guard let bytes = try FileSystem.readIfExists(directory.record) else { return nil }
-            return try VerifiedRecord(stored: AgentPB.SignedRecord(decoding: bytes))
-        } catch {
-            throw OperationError(
-                code: 3,
-                text: "cannot read \(directory.record): \(error).\nIt is this machine's copy of the cluster record. If it is damaged, move "
-                    + "it aside; the next command fetches the record from the hosts")
-        }
-    }
+    package func knownRecord() throws(OperationError) -> VerifiedRecord? { try directory.knownRecord() }
 
     package func remember(_ record: VerifiedRecord) throws(OperationError) {
         // Another command may have stored a newer record meanwhile.
@@ -66,5 +56,30 @@ package struct OperatorFiles: LocalFiles {
 
     package func readChunk(_ path: String, at offset: UInt64) throws(OperationError) -> [UInt8] {
         try FileChunkReader(path).read(at: offset)
+    }
+}
+
+extension StateDirectory {
+    /// A file among the CAs that a recovery kit brings along, with one host name a line.
+    package static let evictedHostsFile = "evicted"
+
+    /// According to the known record, and to the recovery kit from which the CAs were imported.
+    package func evictedHosts() throws(OperationError) -> [String] {
+        let listed: [UInt8]
+        do { listed = try FileSystem.readIfExists("\(pki)/\(Self.evictedHostsFile)") ?? [] } catch { throw OperationError(error) }
+        let names = String(decoding: listed, as: UTF8.self).split(separator: "\n").map(String.init)
+        return Set(names + (try knownRecord()?.evicted ?? [])).sorted()
+    }
+
+    fileprivate func knownRecord() throws(OperationError) -> VerifiedRecord? {
+        do {
+            guard let bytes = try FileSystem.readIfExists(record) else { return nil }
+            return try VerifiedRecord(stored: AgentPB.SignedRecord(decoding: bytes))
+        } catch {
+            throw OperationError(
+                code: 3,
+                text: "cannot read \(record): \(error).\nIt is this machine's copy of the cluster record. If it is damaged, move "
+                    + "it aside; the next command fetches the record from the hosts")
+        }
     }
 }

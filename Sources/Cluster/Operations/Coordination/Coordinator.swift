@@ -211,14 +211,18 @@ package struct Coordinator: Sendable {
         let revoked = try environment.certificates?.revoked() ?? []
         // These certificates are issued without the lock. They are recorded now, so that any machine can revoke them.
         let enrolled = try environment.certificates?.issued().filter { $0.ca == CAKind.agent.rawValue || !$0.belongsToHost } ?? []
-        // After the loss of all hosts, only this machine knows the CAs under which earlier backups were signed.
+        // After the loss of all hosts, only this machine knows whose signatures on earlier backups count.
         let backupCAs = try environment.certificates?.backupCAs() ?? []
+        let evicted = try environment.certificates?.evictedHosts() ?? []
         let takeover: OperationLock.Request.Takeover = resuming.map { .operation($0.id) } ?? (proposal.isEmergency ? .always : .never)
         let request = OperationLock.Request(
             takeover: takeover, requiresAllHosts: proposal.requiresAllHosts, startsEra: !proposal.acceptors.isEmpty || substitutes != nil)
         let lock = try await OperationLock.acquire(request, view, reader, environment) { head, ballot in
             var record = head ?? ClusterRecord(uid: uid, inventory: proposal.target ?? document)
-            if head == nil { record.caHistory = backupCAs }
+            if head == nil {
+                record.caHistory = backupCAs
+                record.evicted = evicted
+            }
             var operation = AgentPB.Operation(id: id, kind: kind, state: "open", began: now, acceptors: proposal.acceptors)
             if resuming != nil, let open = record.openOperation { operation = open } else { record.target = record.inventory }
             (operation.arguments, operation.owner, operation.epoch, operation.outcome) = (arguments, owner, ballot.epoch, "")

@@ -151,6 +151,8 @@ package protocol CertificateIssuer: Sendable {
     func rotation(_ role: CARole) throws(OperationError) -> (old: [UInt8], new: [UInt8])?
     /// The earlier agent CAs that still verify backups, as the cluster record lists them.
     func backupCAs() throws(OperationError) -> [AgentPB.CertificateFile]
+    /// The hosts whose eviction this machine knows of, also if it has only a recovery kit.
+    func evictedHosts() throws(OperationError) -> [String]
     /// Retires the CAs that the record lists as replaced, as those of an old recovery kit are, and returns their roles.
     func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole]
     /// Every unexpired certificate that this machine has issued.

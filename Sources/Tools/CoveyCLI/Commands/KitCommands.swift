@@ -63,8 +63,23 @@ extension ClusterCommand {
             }
             return recipient
         }
-        let path = values.text("output-file")
-        let kit = try RecoveryKit.export(self, to: path.isEmpty ? nil : path, recipients: recipients)
+        guard ClusterCAs.areOnThisMachine(directory) else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        return run { command, session throws(OperationError) in
+            // This updates the known record, because another operator may have evicted a host.
+            if await session.reader.observe(.hosts).agents.isEmpty {
+                session.console.log("! no agent is reachable, so the kit lists only the evictions that this machine has seen")
+            }
+            let path = command.values.text("output-file")
+            command.announce(try RecoveryKit.export(command, to: path.isEmpty ? nil : path, recipients: recipients))
+            do throws(OperationError) { return try await Self.recordKit(session) } catch {
+                let confirm = Remedy.exportRecoveryKit.command(file: command.file.path) + " --stored"
+                session.console.log("! the kit was written, but the cluster has not recorded that. Run later: \(confirm)\n\(error.text)")
+                return 0
+            }
+        }
+    }
+
+    private func announce(_ kit: RecoveryKit.Export) {
         if values.asJSON {
             TerminalOutput.json([
                 "file": .string(kit.path), "recipients": .array(kit.recipients.map { .string($0.description) }),
@@ -77,13 +92,6 @@ extension ClusterCommand {
         TerminalOutput.error(
             "Exported the recovery kit of \(inventory.name), encrypted to \(kit.recipients.map(\.description).joined(separator: ", ")).\n"
                 + "Keep it off this machine. To use it: covey kit import \(kit.path) --identity KEY\n")
-        return run { command, session in
-            do throws(OperationError) { return try await Self.recordKit(session) } catch {
-                let confirm = Remedy.exportRecoveryKit.command(file: command.file.path) + " --stored"
-                session.console.log("! the kit was written, but the cluster has not recorded that. Run later: \(confirm)\n\(error.text)")
-                return 0
-            }
-        }
     }
 
     private static func recordKit(_ session: OperatorSession) async throws(OperationError) -> Int32 {

@@ -144,7 +144,7 @@ struct EnrollCommand: Sendable {
             throw OperationError(code: 2, text: "\(unknown) is not a host in \(file.path)")
         }
         let wanted = file.inventory.hosts.filter { hosts.isEmpty || hosts.contains($0.name) }
-        let evicted = try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord()?.evicted ?? []
+        let evicted = try directory.evictedHosts()
         guard let host = wanted.first(where: { evicted.contains($0.name) }) else { return wanted }
         let refusal = Refusal(
             "HOSTS", "\(host.name) was evicted, and its name cannot be used again",

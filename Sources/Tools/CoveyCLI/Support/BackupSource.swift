@@ -59,7 +59,7 @@ struct BackupSource: Sendable {
             let directory = try StateDirectory(values.text("state-dir"), of: file.inventory)
             let (own, onHost) = (CallerIdentity.toAgents(directory), FileSystem.parent(of: file.path) + "/" + BackupCredentials.fileName)
             let record = try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord()
-            distrusted += record?.evicted ?? []
+            distrusted += try directory.evictedHosts()
             currentTimeline = record?.activeMembership.map { BackupTimeline(cluster: $0.cluster, id: $0.timeline.clusterId) }
             if ClusterCAs.areOnThisMachine(directory) {
                 let store = try CAStore(directory.pki, .agent)

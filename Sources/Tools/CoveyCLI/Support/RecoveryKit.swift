@@ -2,6 +2,7 @@
 //
 //     ca/agent-ca.crt, ca/agent-ca.key, ...    the CAs that are trusted now; their certificates carry the cluster's UID
 //     ca/issued, ca/revoked                    the indexes of certificates
+//     ca/evicted                               the names of evicted hosts, whose backups must not be trusted
 //     cluster.yaml                             the inventory; a backup has its own copy instead
 
 import BackupModel
@@ -20,10 +21,10 @@ struct RecoveryKit {
 
     // MARK: Writing
 
-    static func files(of directory: StateDirectory) throws(PKIError) -> [OperatorBundleFile] {
-        var files: [OperatorBundleFile] = []
-        for name in try PKIFileSystem.perform({ () throws(SystemError) in try FileSystem.names(in: directory.pki) }) where isIncluded(name)
-        {
+    static func files(of directory: StateDirectory) throws -> [OperatorBundleFile] {
+        let evicted = try directory.evictedHosts().map { $0 + "\n" }.joined()
+        var files = [OperatorBundleFile(OperatorBundleFile.caDirectory + StateDirectory.evictedHostsFile, Array(evicted.utf8))]
+        for name in try FileSystem.names(in: directory.pki) where isIncluded(name) {
             files.append(OperatorBundleFile(OperatorBundleFile.caDirectory + name, try PKIFileSystem.read("\(directory.pki)/\(name)")))
         }
         return files
@@ -61,7 +62,6 @@ struct RecoveryKit {
     /// the backups, or to a new identity.
     static func export(_ command: ClusterCommand, to path: String? = nil, recipients: [AgeRecipient] = []) throws(OperationError) -> Export
     {
-        guard ClusterCAs.areOnThisMachine(command.directory) else { throw OperatorCertificateGrant.missingCAKeysFailure }
         do {
             var export = Export(path: try path ?? unusedPath(command), recipients: recipients)
             guard try !PKIFileSystem.exists(export.path) else {
@@ -149,7 +149,9 @@ struct RecoveryKit {
         try PKIFileSystem.makeDirectories(staging)
         for file in files where file.name.hasPrefix(OperatorBundleFile.caDirectory) {
             let name = String(file.name.dropFirst(OperatorBundleFile.caDirectory.count))
-            guard !name.utf8.contains(UInt8(ascii: "/")), Self.isIncluded(name) else { continue }
+            guard !name.utf8.contains(UInt8(ascii: "/")), Self.isIncluded(name) || name == StateDirectory.evictedHostsFile else {
+                continue
+            }
             if onlyClientCA, !name.hasPrefix("client-ca."), !["issued", "revoked"].contains(name) { continue }
             try PKIFileSystem.write(file.bytes, to: "\(staging)/\(name)", mode: name.hasSuffix(".crt") ? 0o644 : 0o600)
         }
