@@ -594,22 +594,26 @@ def test_hosts_that_are_restored_from_scratch_verify_the_backups_of_earlier_cas(
 
 
 @pytest.mark.qualify("backups")
-def test_an_eviction_outlasts_the_loss_of_all_hosts(env, directory):
+@pytest.mark.parametrize("kit", ["new", "old"])
+def test_an_eviction_outlasts_the_loss_of_all_hosts(env, directory, kit):
     cluster = BackedUpCluster(env, directory)
-    operator, laptop = cluster.operator, Machine(env.covey, cluster.directory / "laptop", "cluster.yaml")
-    evicted = cluster.backup_host()
-    operator.covey("host", "evict", evicted.name, "--yes")
+    owner, laptop = cluster.operator, Machine(env.covey, cluster.directory / "laptop", "cluster.yaml")
+    owner.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "old")
+    evicted, cluster.operator = cluster.backup_host(), cluster.add_operator("alice")
+    cluster.operator.covey("host", "evict", evicted.name, "--yes")
     evicted.kill()
     cluster.back_up()
-    operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "kit.age")
+    owner.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "new")
 
     cluster.lose_all_hosts()
     cluster.hosts = [host for host in cluster.hosts if host is not evicted]
     add_key(laptop)
-    laptop.covey("kit", "import", "kit.age", "-i", "key.txt")
-    assert "signed by %s, which is evicted" % evicted.name in laptop.covey("backup", "ls")
+    laptop.covey("kit", "import", kit, "-i", "key.txt")
+    laptop.edit("    %s: {%s}\n" % (evicted.name, evicted.inventory_entry), "")
+    assert ("signed by %s, which is evicted" % evicted.name in laptop.covey("backup", "ls")) == (kit == "new")
 
-    cluster.restore_from_scratch(laptop, ["covey", "restore", "--target", cluster.target, "-i", "key.txt", "--to", "cluster.yaml"])
+    restore = ["covey", "restore", "--target", cluster.target, "-i", "key.txt", "--to", "cluster.yaml"]
+    cluster.restore_from_scratch(laptop, restore + (["--exclude", evicted.name] if kit == "old" else []))
     cluster.operator = laptop
     cluster.back_up()
     assert cluster.hosts[0].record().evicted == [evicted.name]

@@ -19,7 +19,7 @@ package struct HostEviction: EmergencyProcedure {
     }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        guard let record = view.record?.content, record.evicted.contains(name) || coordinator.agents.address(of: name) != nil else {
+        guard let record = view.record?.content, wasEnrolled(record) || coordinator.agents.address(of: name) != nil else {
             throw OperationError(code: 2, text: "\(name) is not a host of this cluster")
         }
         let current = record.inventory.inventory
@@ -105,6 +105,11 @@ package struct HostEviction: EmergencyProcedure {
         }
         phases.append(Phase("verify", outcome: { outcome(operation) }) { try await verify(operation) })
         return phases
+    }
+
+    /// A host that the inventory no longer lists may still have signed backups.
+    private func wasEnrolled(_ record: ClusterRecord) -> Bool {
+        record.evicted.contains(name) || (record.issued + record.revoked).contains { $0.belongsToHost && $0.owner == name }
     }
 
     /// etcd checks certificates only when a connection is opened, so a former member or a spare may still have one.

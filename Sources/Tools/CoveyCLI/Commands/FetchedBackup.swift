@@ -181,7 +181,7 @@ struct BackupDownloader {
         events.log("restored the client CA from the backup, so clients keep their certificates; the agent and peer CAs will be new")
     }
 
-    /// The CAs in a backup may be much older than its record, which knows the certificates that were issued and revoked since then.
+    /// The CAs in a backup may be much older than its record, which knows the certificates and the evictions since then.
     /// If the CAs come from the same backup, they cannot vouch for it.
     private func restoreCertificateIndexes(_ files: [OperatorBundleFile]?, verifying: Bool) throws {
         guard try PKIFileSystem.exists(directory.pki), let file = files?.first(where: { $0.name == OperatorBundleFile.record }) else {
@@ -200,6 +200,7 @@ struct BackupDownloader {
         let now = Int64(Clock.wall() / 1_000_000_000)
         try IssuedCertificateIndex(directory.pki + "/issued").add(record.issued.filter(\.isSound), now: now)
         try IssuedCertificateIndex(directory.pki + "/revoked").add(record.revoked.filter(\.isSound), now: now)
+        if verifying { try directory.addEvictedHosts(record.evicted) }
     }
 
     /// Nil when this command enrolls no host.

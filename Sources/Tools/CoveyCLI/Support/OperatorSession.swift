@@ -68,7 +68,11 @@ struct OperatorSession: Sendable {
 
     /// These hosts are neither contacted nor believed. An unknown name is refused, because the intended host would be trusted.
     func exclude(_ hosts: [String]) throws(OperationError) {
-        if let unknown = hosts.first(where: { agents.address(of: $0) == nil && !agents.excluded.contains($0) }) {
+        // After the loss of all hosts, the inventory lists the new ones, and only the certificates still name the former ones.
+        let certificates = coordinator.environment.certificates
+        let former = try (certificates?.issued() ?? []) + (certificates?.revoked() ?? [])
+        let known = Set(former.filter(\.belongsToHost).map(\.owner)).union(agents.excluded)
+        if let unknown = hosts.first(where: { agents.address(of: $0) == nil && !known.contains($0) }) {
             throw OperationError(code: 2, text: "\(unknown) is not a host in \(coordinator.file)")
         }
         agents.exclude(hosts)
