@@ -228,6 +228,13 @@ postgresql:
         """PostgreSQL's timeline, which every promotion increments."""
         return json.loads(self.api(self.roles()[0], "GET", "/primary"))["timeline"]
 
+    def set_lock_ttl(self, seconds):
+        """Raises NotWorking until the leader lock has a lease with this TTL."""
+        self.api(self.roles()[0], "PATCH", "/config", {"ttl": seconds})
+        locks = self.operator.json(f"covey ctl get {self.LEADER_KEY} -w json").get("kvs", [])
+        leases = [self.operator.json(f"covey ctl lease timetolive {lock['lease']:x} -w json") for lock in locks]
+        require([lease["granted-ttl"] for lease in leases] == [seconds], f"the lock's lease is {leases}")
+
     def exercise(self, retry):
         token = uuid.uuid4().hex
 

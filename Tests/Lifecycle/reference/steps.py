@@ -267,6 +267,8 @@ def restore_to_a_point_in_time(site, oracle, random):
 
 @step(has_outage=True, defect="a restore hands Patroni's leader lock back to its former holder")
 def restore_to_before_a_switchover(site, oracle, random):
+    # With the default of 30 seconds, a slow restore would outlast the lock, and hide the defect.
+    retry(lambda: site.patroni.set_lock_ttl(600))
     revision = wait_for_backup(site)
     former, successor = retry(site.patroni.roles)
     site.patroni.api(former, "POST", "/switchover", {"leader": former.name, "candidate": successor.name})
@@ -276,6 +278,7 @@ def restore_to_before_a_switchover(site, oracle, random):
     locks = site.operator.json(f"covey ctl get {site.patroni.LEADER_KEY} -w json").get("kvs", [])
     with oracle.known_defect("has the lock again"):
         expect(all(lock["create_revision"] > revision for lock in locks), f"{former.name} has the lock again")
+    retry(lambda: site.patroni.set_lock_ttl(30))
 
 
 @step(has_outage=True)
