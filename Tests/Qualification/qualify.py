@@ -126,6 +126,7 @@ def describe_etcd(path):
 def run_shard(name, build, minutes, seed):
     """Returns the fields of the shard's row in the report."""
     shard, log = SHARDS[name], RESULTS / f"{name}.log"
+    minutes = minutes or shard.minutes
     if missing := [variable for variable in shard.binaries if not os.environ.get(variable)]:
         return {"result": "not run: needs " + " and ".join(missing)}
     try:
@@ -230,7 +231,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("shards", nargs="*", metavar="SHARD", help=" ".join(SHARDS))
     parser.add_argument("--package", type=os.path.abspath, help="the Debian package to test (default: run `make package`)")
-    parser.add_argument("--minutes", type=float, default=30, help="the time limit of each shard")
+    parser.add_argument("--minutes", type=float, help="the time limit of each shard (default: that in shards.py)")
     options = parser.parse_args()
     if unknown := set(options.shards) - set(SHARDS):
         parser.error(f"there is no shard {', '.join(sorted(unknown))}; choose from: {' '.join(SHARDS)}")

@@ -28,6 +28,8 @@ class Shard:
     binaries: tuple[str, ...] = ()
     # Keeps temporary files in /dev/shm, as `make test` does for the integration tests.
     is_in_memory: bool = False
+    # The time limit.
+    minutes: int = 30
 
 
 KUBERNETES = {"KUBERNETES": Conda("kubernetes=1.34.3", "bin")}
@@ -51,7 +53,8 @@ SHARDS = {
     "lifecycle-1": Shard(DRILLS, conda=KUBERNETES),
     "lifecycle-2": Shard(DRILLS, conda=KUBERNETES),
     "lifecycle-3": Shard(DRILLS, conda=KUBERNETES),
-    "lifecycle-large": Shard(DRILLS, conda=KUBERNETES),
+    # One cluster must go through all steps, so this shard cannot be split.
+    "lifecycle-large": Shard(DRILLS, conda=KUBERNETES, minutes=60),
     "clients": Shard(PYTEST, debian="default-jdk-headless", is_in_memory=True),
     "backups": Shard(INTEGRATION, is_in_memory=True),
     "operations": Shard(INTEGRATION, is_in_memory=True),
