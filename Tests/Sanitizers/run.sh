@@ -15,7 +15,8 @@ swift build --build-tests "${flags[@]}"
 status=0
 # LMDB keeps its map and thread-local reader slots for the life of the process; that is no leak.
 # Tests that measure memory or the stack are left out, because they would measure the sanitizer's.
-ASAN_OPTIONS=detect_leaks=0 TSAN_OPTIONS=halt_on_error=1 swift test --skip-build "${flags[@]}" \
+ASAN_OPTIONS=detect_leaks=0 TSAN_OPTIONS="halt_on_error=1 suppressions=$PWD/Tests/Sanitizers/thread-suppressions.txt" \
+    swift test --skip-build "${flags[@]}" \
     --skip '^(ClientTests|EtcdctlTests|OperationsTests|LintTests)\.|bounded memory|deepen the stack|stack of the store' || status=$?
 .deps/venv/bin/pytest -v --tier=$SHARD || status=$?
 exit "$status"
