@@ -22,7 +22,8 @@ import Testing
             }
         }
         var logged: [String] = []
-        let saving = KeyIndexSaver(one.member, revisionsMin: 1_000, bytesMin: 0) { what, _ in
+        // With a lower threshold, a slow machine would save the index before it has applied all puts.
+        let saving = KeyIndexSaver(one.member, revisionsMin: 3_000, bytesMin: 0) { what, _ in
             logged.append(what)
             loop.stop()
         }
