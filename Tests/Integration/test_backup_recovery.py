@@ -609,6 +609,8 @@ def test_an_eviction_outlasts_the_loss_of_all_hosts(env, directory, kit):
     cluster.hosts = [host for host in cluster.hosts if host is not evicted]
     add_key(laptop)
     laptop.covey("kit", "import", kit, "-i", "key.txt")
+    if kit == "new":
+        assert evicted.name + " was evicted" in laptop.covey("restore", "snapshot.db", "--yes", code=3)
     laptop.edit("    %s: {%s}\n" % (evicted.name, evicted.inventory_entry), "")
     assert ("signed by %s, which is evicted" % evicted.name in laptop.covey("backup", "ls")) == (kit == "new")
 

@@ -125,7 +125,19 @@ private struct RestoreBackupCommand {
         return try await restore(path)
     }
 
+    /// Without a record, nothing else keeps an evicted host from taking part, and from receiving the data.
+    private func refuseEvictedHosts() throws(OperationError) {
+        guard session.reader.record == nil else { return }
+        let evicted = try command.directory.evictedHosts()
+        guard let host = session.inventory.hosts.first(where: { evicted.contains($0.name) }) else { return }
+        throw OperationError(
+            code: 3,
+            text: "\(host.name) was evicted, and its name cannot be used again. Nothing was restored.\n"
+                + "Remove it from \(command.file.path), or give a reinstalled host a new name, and run the command again")
+    }
+
     private func restore(_ path: String) async throws(OperationError) -> Int32 {
+        try refuseEvictedHosts()
         ProgressLog(session.inventory).log("checking \(fetched == nil ? path : "the backup")")
         let backup = try SnapshotFileInfo(path)
         try session.exclude(command.values.list("exclude"))
