@@ -29,6 +29,11 @@ package struct SafetyChecker: Sendable {
         var context = context
         if isRecheck { context.checks.removeAll { $0 == .disk } }
         var facts = await facts(context, view, isRecheck: isRecheck)
+        if !facts.cutOff.isEmpty {
+            // Members reconnect when a CA is retired, so the previous command may have left them apart for a moment.
+            try await runtime.pause(.seconds(2), before: "making any change")
+            facts = await self.facts(context, await coordinator.reader.observe(.full), isRecheck: isRecheck)
+        }
         var waited: Int64 = 0
         while waited < Self.waitMax {
             let waits = context.waits(facts).filter { !overrides.checks.contains($0.check.rawValue) }
