@@ -479,8 +479,9 @@ def test_join_after_peer_urls_changed(scenario):
         c.forget(ours)
 
 
-@pytest.mark.xfail(raises=grpc.RpcError, reason="Covey and etcd since 3.5.3 refuse each other's simple tokens")
-@pytest.mark.parametrize("issuer, receiver", [("covey", "etcd35"), ("etcd35", "covey")])
+@pytest.mark.parametrize("issuer, receiver", [
+    ("covey", "etcd35"), ("etcd35", "covey"), ("covey", "etcd351"), ("etcd351", "covey"),
+    *(pytest.param(*kinds, marks=pytest.mark.qualify("etcd37")) for kinds in (("covey", "etcd37"), ("etcd37", "covey")))])
 def test_simple_tokens_are_valid_on_all_members(scenario, issuer, receiver):
     c = scenario.cluster(kind=[issuer, receiver], flags={"all": ["--bcrypt-cost=4"]})
     c[1].call("Auth/UserAdd", name="root", password="secret")

@@ -24,6 +24,8 @@ package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStrin
     package let snapshotCount: UInt64
     /// Whether the bootstrap entries of a new cluster's log omit their id field, which is zero.
     package var omitsBootstrapID: Bool { self >= .v3_7 }
+    /// Whether the pairs of a keys-only range lack their lease, unless they are sorted by value.
+    package var omitsLeasesFromKeysOnly: Bool { self >= .v3_7 }
 
     package static let v3_5 = CompatibilityVersion(
         version: ClusterVersion(3, 5), release: ClusterVersion(3, 5, 33), hasStorageVersion: false, initialVersionAPI: "v2 API",
@@ -78,6 +80,12 @@ extension ClusterVersion {
     /// Whether every member of a cluster with this version, including any that joins later, supports the v3 requests that publish member
     /// attributes and cluster versions. Older members crash on these requests, and 3.7 members crash on the v2 form.
     package var supportsV3MembershipRequests: Bool { self >= CompatibilityVersion.v3_5.version }
+
+    /// The first release of etcd whose simple tokens end with the index before that of their entry.
+    package static let firstWithPreviousIndexTokens = ClusterVersion(3, 5, 3)
+
+    /// Whether etcd's tree of a user's permissions orders those with the same first key by their end, instead of by arrival.
+    package var ordersGrantsByEnd: Bool { self >= CompatibilityVersion.v3_7.version }
 
     /// Whether all members of a cluster with this version validate a logged transaction's top-level ranges before applying its writes.
     package var checksLoggedRanges: Bool { self >= CompatibilityVersion.v3_7.version }

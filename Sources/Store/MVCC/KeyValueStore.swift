@@ -81,6 +81,8 @@ package final class KeyValueStore {
     /// Whether each compaction computes and keeps the hash at its revision, so that members can compare hashes to detect corruption.
     /// Computing it reads all records up to that revision.
     package var remembersCompactionHashes = false
+    /// See `CompatibilityVersion.omitsLeasesFromKeysOnly`.
+    package var omitsLeasesFromKeysOnly = false
     package var rememberedHashes: [StoreHash] { compactor.hashes }
 
     package let diskStalls: DiskStallMeter

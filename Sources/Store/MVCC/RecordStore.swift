@@ -144,8 +144,8 @@ final class RecordStore {
     }
 
     /// The encoded size of a pair as a protobuf field of a response, including tag and length.
-    func fieldBytes(_ version: KeyVersion, keysOnly: Bool) -> Int {
-        ProtobufFieldWriter.bytesCount(keysOnly ? parts(version.revision).countWithoutValue : bytesStored(version))
+    func fieldBytes(_ version: KeyVersion, keysOnly: Bool, omitsLease: Bool = false) -> Int {
+        ProtobufFieldWriter.bytesCount(keysOnly ? parts(version.revision).countWithoutValue(omitsLease: omitsLease) : bytesStored(version))
     }
 
     /// Returns the numeric fields of a stored revision. The byte ranges in the result are invalid, because the record is not retained.

@@ -243,6 +243,14 @@ private struct PlainSigner: TokenSigner {
         #expect(tokens.count == 0)
     }
 
+    @Test func `a token is also accepted with the index of the entry before`() {
+        var tokens = SimpleTokens(timeToLive: 300 * .second)
+        #expect(tokens.mayBeUnapplied(bytes("abc.6"), appliedIndex: 6))
+        tokens.assign(bytes("abc.7"), to: bytes("u"), now: 0)
+        #expect(!tokens.mayBeUnapplied(bytes("abc.6"), appliedIndex: 7) && !tokens.mayBeUnapplied(bytes("abc.7"), appliedIndex: 7))
+        #expect(["abc.5", "abc.6", "abd.6"].map { tokens.user(of: bytes($0), now: 0) } == [nil, bytes("u"), nil])
+    }
+
     @Test func `unused tokens do not accumulate`() {
         var tokens = SimpleTokens(timeToLive: 10 * .second)
         for i in 0..<10_000 as Range<Int64> { tokens.assign(bytes("t.\(i)"), to: bytes("u"), now: i * .second) }
@@ -323,8 +331,11 @@ private struct PlainSigner: TokenSigner {
                     && universe.allSatisfy {
                         precedes($0, from) || covered($0)
                     }
-            } else if end.isEmpty || !precedes(from, end) {
+            } else if end.isEmpty {
                 expected = covered(from)
+            } else if !precedes(from, end) {
+                #expect(covered(from) || !set.contains(key: from.rawSpan, rangeEnd: end.rawSpan), "seed \(seed) \(from) \(end)")
+                continue
             } else {
                 expected = universe.allSatisfy { precedes($0, from) || !precedes($0, end) || covered($0) }
                 // Between two keys of the universe there are others, which single keys do not cover.

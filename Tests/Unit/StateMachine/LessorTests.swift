@@ -242,6 +242,17 @@ import Testing
         #expect(lessor.renew(LeaseID(1), now: 0) == .renewed(ttl: 1000, clearCheckpoint: false))
     }
 
+    @Test func `a former leader takes no checkpoints`() throws {
+        var settings = Lessor.Settings()
+        settings.checkpoints = true
+        var lessor = leader(settings)
+        _ = try grant(&lessor, 1, 1000)
+        lessor.demote()
+        var batch = StoreBatch(number: 1)
+        lessor.checkpoint(LeaseID(1), remainingTTL: 900, now: 100 * .second, into: &batch)
+        #expect(lessor.takeCheckpoints(now: 800 * .second).isEmpty)
+    }
+
     @Test func `keys belong to one lease, the last they were written with`() throws {
         var lessor = leader()
         _ = try grant(&lessor, 1, 10)

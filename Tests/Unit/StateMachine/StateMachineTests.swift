@@ -164,8 +164,8 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             ("txn of nothing", txn([]), nil),
             ("txn, a compare denied", .txn(TxnRequest(compare: [compareX])), denied),
             ("txn, the other branch denied", txn([], else: [putOp("x")]), denied),
-            ("txn, a direct range is not checked in the log", txn([putOp("a"), range("x")]), nil),
-            ("txn, a nested range is", txn([txnOp(TxnRequest(success: [range("x")]))]), denied),
+            ("txn, a direct range", txn([putOp("a"), range("x")]), denied),
+            ("txn, a nested range", txn([txnOp(TxnRequest(success: [range("x")]))]), denied),
             ("txn, a nested put is", txn([txnOp(TxnRequest(failure: [putOp("x")]))]), denied),
             ("txn, a put onto another's lease", txn([putOp("a", lease: 7)]), denied),
             ("txn, a put with the previous pair", txn([putOp("w", prevKv: true)]), denied),
@@ -245,7 +245,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             let (world, u) = try guarded()
             world.apply(.clusterVersionSet(.init(ver: version)))
             world.expectSuccess(compact(3))
-            for unreadable in [range("a", revision: 2), range("a", revision: 99), range("x")] {
+            for unreadable in [range("a", revision: 2), range("a", revision: 99)] {
                 let (applied, _) = world.apply(txn([putOp("b"), unreadable]), as: u, awaited: isAwaited)
                 #expect(applied.hasChanges == writes, "\(version)")
             }

@@ -11,6 +11,7 @@ package struct KeyValueReadBatch: Sendable {
 
     private let tag: UInt8
     private var keysOnly: Bool
+    private var omitsLeases: Bool
     private var revisions: [UInt8] = []
     /// Parts of the response that are already encoded. `places` records how they interleave with the pairs still to be read (`revisions`).
     private var ready: [UInt8] = []
@@ -22,12 +23,15 @@ package struct KeyValueReadBatch: Sendable {
 
     init(_ options: RangeOptions, field tag: UInt8) {
         keysOnly = options.keysOnly
+        omitsLeases = options.omitsLeases
         self.tag = tag
     }
 
     /// Clears the pairs and keeps the memory for another response.
     mutating func reset(_ options: RangeOptions) {
-        (keysOnly, bytesCount) = (options.keysOnly, 0)
+        keysOnly = options.keysOnly
+        omitsLeases = options.omitsLeases
+        bytesCount = 0
         revisions.removeAll(keepingCapacity: true)
         guard !places.isEmpty else { return }
         ready.removeAll(keepingCapacity: true)
@@ -36,9 +40,9 @@ package struct KeyValueReadBatch: Sendable {
 
     /// Adds a pair by copying its encoded KeyValue. Used for pairs that are not committed yet, and so cannot be read from the store.
     mutating func add(stored: RawSpan) {
-        let (tag, keysOnly) = (tag, keysOnly)
-        addEncoded {
-            if keysOnly { ProtobufFieldWriter.pairWithoutValue(tag, stored, &$0) } else { ProtobufFieldWriter.bytes(tag, stored, &$0) }
+        addEncoded { [tag, keysOnly, omitsLeases] in
+            guard keysOnly else { return ProtobufFieldWriter.bytes(tag, stored, &$0) }
+            ProtobufFieldWriter.pairWithoutValue(tag, stored, omitsLease: omitsLeases, &$0)
         }
     }
 
@@ -77,7 +81,7 @@ package struct KeyValueReadBatch: Sendable {
         var missing = 0
         view.get(.key, each: RevisionKey.putCount, of: revisions.rawSpan.extracting(range)) {
             guard let stored = $0 else { return missing += 1 }
-            if keysOnly { return ProtobufFieldWriter.pairWithoutValue(tag, stored, &bytes) }
+            if keysOnly { return ProtobufFieldWriter.pairWithoutValue(tag, stored, omitsLease: omitsLeases, &bytes) }
             ProtobufFieldWriter.bytes(tag, stored, &bytes)
         }
         if missing > 0 { view.failMissing("\(missing) revisions") }

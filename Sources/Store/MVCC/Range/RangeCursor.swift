@@ -75,11 +75,11 @@ package struct RangeCursor {
     /// Advances the cursor by about `budget` keys, and adds the encoded size of their pairs to `bytes`.
     mutating func measure(_ store: KeyValueStore, budget: Int, _ bytes: inout Int) throws(KeyValueError) {
         try check(store)
-        let keysOnly = options.keysOnly
+        let (keysOnly, omitsLeases) = (options.keysOnly, options.omitsLeases)
         var left = budget
         var sum = 0
         advance(store, stepsMax: budget) { version in
-            sum += store.records.fieldBytes(version, keysOnly: keysOnly)
+            sum += store.records.fieldBytes(version, keysOnly: keysOnly, omitsLease: omitsLeases)
             // If the size has to be read from the store, charge 16 times as much as for a size that the index knows.
             left -= keysOnly || version.storedBytes == 0 ? 16 : 1
             return left > 0 && !store.diskStalls.hasWaitedForDisk()

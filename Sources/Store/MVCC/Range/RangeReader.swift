@@ -20,6 +20,8 @@ package struct RangeOptions: Sendable, Equatable {
     package var order = SortOrder.none
     package var target = SortTarget.key
     package var keysOnly = false
+    /// Whether the pairs of a keys-only response lack their lease too.
+    package var omitsLeases = false
     package var countOnly = false
     /// Each of these filters is active when it is not zero.
     package var minModRevision: Int64 = 0
@@ -260,6 +262,6 @@ extension RecordStore {
     @inline(__always)
     fileprivate func append(_ version: KeyVersion, _ options: RangeOptions, _ tag: UInt8, _ bytes: inout [UInt8]) {
         guard options.keysOnly else { return appendStored(version.revision, field: tag, to: &bytes) }
-        withMetadata(version.revision) { ProtobufFieldWriter.pairWithoutValue(tag, $0, &bytes) }
+        withMetadata(version.revision) { ProtobufFieldWriter.pairWithoutValue(tag, $0, omitsLease: options.omitsLeases, &bytes) }
     }
 }

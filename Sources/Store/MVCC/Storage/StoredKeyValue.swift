@@ -34,9 +34,9 @@ package struct StoredKeyValue {
     }
 
     /// The size of the same KeyValue without its value.
-    var countWithoutValue: Int {
+    func countWithoutValue(omitsLease: Bool) -> Int {
         StoredKeyValue.count(
-            key: key.count, value: 0, create: createRevision, mod: modRevision, version: version, lease: lease)
+            key: key.count, value: 0, create: createRevision, mod: modRevision, version: version, lease: omitsLease ? 0 : lease)
     }
 
     package static func append(
@@ -165,13 +165,13 @@ enum ProtobufFieldWriter {
     }
 
     /// Appends an encoded KeyValue without its value, for a keys_only response.
-    static func pairWithoutValue(_ tag: UInt8, _ stored: RawSpan, _ bytes: inout [UInt8]) {
+    static func pairWithoutValue(_ tag: UInt8, _ stored: RawSpan, omitsLease: Bool, _ bytes: inout [UInt8]) {
         guard let known = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
         bytes.append(tag)
-        varint(UInt64(known.countWithoutValue), &bytes)
+        varint(UInt64(known.countWithoutValue(omitsLease: omitsLease)), &bytes)
         StoredKeyValue.append(
             key: stored.extracting(known.key), value: RawSpan(), create: known.createRevision, mod: known.modRevision,
-            version: known.version, lease: known.lease, to: &bytes)
+            version: known.version, lease: omitsLease ? 0 : known.lease, to: &bytes)
     }
 
     @inline(__always)

@@ -247,6 +247,7 @@ package struct TxnExecutor {
         guard ranges.needResponses else { return nil }
         let range = ValidatedTxnDecoder.range(request)
         var options = RangeOptions(range)
+        options.omitLeases(if: store.omitsLeasesFromKeysOnly)
         appendHeader(store, &response)
         do throws(KeyValueError) {
             if let revision {
@@ -376,6 +377,9 @@ extension RangeOptions {
         if request.sortOrder.rawValue != 0 { order = SortOrder(request.sortOrder) }
         if request.sortTarget.rawValue != 0 { target = SortTarget(request.sortTarget) }
     }
+
+    /// Sorting by value makes etcd read the whole pairs, and it then returns their leases.
+    package mutating func omitLeases(if isOmitted: Bool) { omitsLeases = isOmitted && keysOnly && target != .value }
 
     /// Whether the sort order and target are known enum values. Others are rejected (docs/spec/requests.md#ranges).
     package static func isKnownSort(_ order: RangeRequest.SortOrder, _ target: RangeRequest.SortTarget) -> Bool {

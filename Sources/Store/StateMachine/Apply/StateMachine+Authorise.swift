@@ -59,16 +59,13 @@ extension StateMachine {
     }
 
     /// Checks permissions for all compares of a transaction, and all operations of both branches. Before proposing, everything is checked.
-    /// With `atApply`, the cluster's rules apply, which below 3.7 skip top-level ranges (docs/spec/apply.md#logged-ranges).
+    /// With `atApply`, the cluster's rules apply. Ranges are always checked (docs/spec/apply.md#logged-ranges).
     package func authoriseTxn(_ request: RawSpan, _ identity: AuthIdentity, atApply: Bool) throws(GRPCStatus) {
         guard auth.isEnabled else { return }
-        try authoriseTxn(
-            request, identity, skipsRanges: atApply && !checksLoggedRanges, isFull: !atApply || auth.rules.checksNestedTransactions)
+        try authoriseTxn(request, identity, isFull: !atApply || auth.rules.checksNestedTransactions)
     }
 
-    private func authoriseTxn(
-        _ request: RawSpan, _ identity: AuthIdentity, skipsRanges: Bool, isFull: Bool
-    ) throws(GRPCStatus) {
+    private func authoriseTxn(_ request: RawSpan, _ identity: AuthIdentity, isFull: Bool) throws(GRPCStatus) {
         do {
             let txn = try TxnRequestView(decoding: request)
             var compares = txn.compare.makeIterator()
@@ -76,8 +73,8 @@ extension StateMachine {
                 let compare = try CompareView(decoding: bytes)
                 try auth.check(identity, .read, key: compare.key, rangeEnd: compare.rangeEnd)
             }
-            try authorise(txn.success, identity, skipsRanges: skipsRanges, isFull: isFull)
-            try authorise(txn.failure, identity, skipsRanges: skipsRanges, isFull: isFull)
+            try authorise(txn.success, identity, isFull: isFull)
+            try authorise(txn.failure, identity, isFull: isFull)
         } catch let status as GRPCStatus {
             throw status
         } catch {
@@ -85,14 +82,12 @@ extension StateMachine {
         }
     }
 
-    private func authorise(
-        _ operations: borrowing RepeatedPayloads, _ identity: AuthIdentity, skipsRanges: Bool, isFull: Bool
-    ) throws {
+    private func authorise(_ operations: borrowing RepeatedPayloads, _ identity: AuthIdentity, isFull: Bool) throws {
         var list = operations.makeIterator()
         while let bytes = list.next() {
             let operation = try RequestOpView(decoding: bytes)
             switch operation.requestField {
-            case 1 where !skipsRanges:
+            case 1:
                 try authoriseRange(try RangeRequestView(decoding: operation.requestRange), identity)
             case 2:
                 let put = try PutRequestView(decoding: operation.requestPut)
@@ -102,9 +97,7 @@ extension StateMachine {
             case 3:
                 try authoriseDeleteRange(try DeleteRangeRequestView(decoding: operation.requestDeleteRange), identity)
             case 4 where isFull:
-                // Ranges inside nested transactions are never skipped, because every etcd release that checks nested transactions checks
-                // them.
-                try authoriseTxn(operation.requestTxn, identity, skipsRanges: false, isFull: true)
+                try authoriseTxn(operation.requestTxn, identity, isFull: true)
             default:
                 break
             }

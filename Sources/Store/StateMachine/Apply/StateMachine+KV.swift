@@ -25,9 +25,10 @@ extension StateMachine {
     ) throws(GRPCStatus) -> ResponseCursor? {
         let start = output.count
         header.append(revision: kv.visibleRevision, term: raftTerm, to: &output)
+        var options = RangeOptions(request)
+        options.omitLeases(if: kv.omitsLeasesFromKeysOnly)
         do {
-            let result = try kv.range(
-                request.key, request.rangeEnd, RangeOptions(request), weightMax: weightMax, into: &output)
+            let result = try kv.range(request.key, request.rangeEnd, options, weightMax: weightMax, into: &output)
             if let rest = result.remainder { return ResponseCursor(rest.cursor) }
             result.appendCounts(to: &output)
             return nil

@@ -42,7 +42,7 @@ package final class StateMachine {
     package var lessor: Lessor
     package let auth: AuthStore
     package internal(set) var alarms = Alarms()
-    package internal(set) var membership: Membership
+    package internal(set) var membership: Membership { didSet { adoptClusterVersion() } }
 
     package private(set) var appliedIndex: LogIndex
     package private(set) var appliedTerm: Term
@@ -92,7 +92,10 @@ package final class StateMachine {
         appliedTerm = StateMachine.number(StateMachine.termKey, in: view) ?? 0
         if index == nil && view.count(.auth) == 0 { auth.initialise(into: &kv.batch) }
         completeMeta(view)
+        adoptClusterVersion()
     }
+
+    private func adoptClusterVersion() { auth.ordersGrantsByEnd = membership.version?.ordersGrantsByEnd ?? false }
 
     /// Updates the metadata that etcd expects in a store: adds Raft's ConfState, which etcd 3.4 does not store, and corrects an outdated
     /// storage version.

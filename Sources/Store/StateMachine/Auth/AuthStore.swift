@@ -42,6 +42,7 @@ package final class AuthStore {
         /// The names of the roles, sorted.
         var roles: [Bytes]
         var noPassword: Bool
+        var isDeleted = false
         /// A cache of the merged permissions of the user's roles. It is cleared by every change that may affect it.
         var permissions: (read: KeyIntervalSet, write: KeyIntervalSet)?
 
@@ -55,6 +56,18 @@ package final class AuthStore {
         var isRoot: Bool { roles.contains(AuthStore.root) }
     }
 
+    /// The user of a call that may outlive its token. It ends when the user is deleted or changes the password.
+    package final class Login {
+        fileprivate let user: UserRecord
+        /// A snapshot replaces all records. The salted hash then shows whether the user and the password are still the same.
+        fileprivate let passwordHash: Bytes
+
+        fileprivate init(_ user: UserRecord) {
+            self.user = user
+            passwordHash = user.passwordHash
+        }
+    }
+
     static let root = Bytes("root".utf8)
     private static let enabledKey = Bytes("authEnabled".utf8)
     private static let revisionKey = Bytes("authRevision".utf8)
@@ -63,6 +76,8 @@ package final class AuthStore {
     package internal(set) var isEnabled = false
     package private(set) var revision: UInt64 = 1
     package var tokens: SimpleTokens
+    /// See `ClusterVersion.ordersGrantsByEnd`.
+    var ordersGrantsByEnd = false { didSet { if ordersGrantsByEnd != oldValue { clearPermissionCache() } } }
 
     /// Hashes the passwords in entries that contain them in clear text.
     let hasher: any PasswordHasher
@@ -186,7 +201,9 @@ package final class AuthStore {
                 if permission.permType != .read { write.append(interval) }
             }
         }
-        let merged = (read: KeyIntervalSet(read), write: KeyIntervalSet(write))
+        let merged = (
+            read: KeyIntervalSet(read, ordersByEnd: ordersGrantsByEnd), write: KeyIntervalSet(write, ordersByEnd: ordersGrantsByEnd)
+        )
         user.permissions = merged
         return merged
     }
@@ -221,9 +238,8 @@ package final class AuthStore {
         guard let user = users[name.bytes] else { throw EtcdError.authFailed }
         guard !user.noPassword else { throw EtcdError.noPasswordUser }
         guard let signer else {
-            let token = "\(tokenPrefix).\(index)"
-            tokens.assign(Bytes(token.utf8), to: user.name, now: clock.now)
-            return token
+            tokens.assign(Bytes("\(tokenPrefix).\(index)".utf8), to: user.name, now: clock.now)
+            return "\(tokenPrefix).\(tokens.issuesPreviousIndex ? index - 1 : index)"
         }
         guard isAwaited else { return "" }
         guard let token = signer.sign(user: user.name, authRevision: revision, unixTime: clock.unixTime) else {
@@ -237,6 +253,14 @@ package final class AuthStore {
     package func identify(token: Bytes, clock: ApplyClock) -> AuthIdentity? {
         if let signer { return signer.verify(token, unixTime: clock.unixTime) }
         return tokens.user(of: token, now: clock.now).map { AuthIdentity(user: $0, authRevision: revision) }
+    }
+
+    package func login(of identity: AuthIdentity) throws(GRPCStatus) -> Login { Login(try validUser(identity)) }
+
+    package func identify(_ login: Login) throws(GRPCStatus) -> AuthIdentity {
+        guard !login.user.isDeleted, let user = users[login.user.name] else { throw EtcdError.permissionDenied }
+        guard user.passwordHash == login.passwordHash else { throw EtcdError.invalidAuthToken }
+        return AuthIdentity(user: user.name, authRevision: revision)
     }
 
     // MARK: persistence
@@ -296,7 +320,7 @@ package final class AuthStore {
     }
 
     func removeUser(_ name: Bytes, from batch: inout StoreBatch) {
-        users.removeValue(forKey: name)
+        users.removeValue(forKey: name)?.isDeleted = true
         lastUser = nil
         batch.delete(.authUsers, name)
     }

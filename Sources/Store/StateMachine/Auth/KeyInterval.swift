@@ -15,7 +15,7 @@ package struct KeyInterval: Equatable, Sendable {
     package var end: Bytes?
 
     /// Reads a range as in a request: an empty `rangeEnd` means a single key, and one zero byte means no end. An inverted range
-    /// contains no key, but is treated like its first key, so that asking for it still needs a permission.
+    /// contains no key, but is treated like its first key.
     package init(key: RawSpan, rangeEnd: RawSpan) {
         start = Bytes(key)
         if rangeEnd.byteCount == 1 && rangeEnd[byte: 0] == 0 {
@@ -34,8 +34,11 @@ package struct KeyInterval: Equatable, Sendable {
 package struct KeyIntervalSet: Sendable {
     /// Sorted by start, without overlaps, and with a gap between any two.
     private(set) var intervals: [KeyInterval] = []
+    private let tree: GrantTree
 
-    init(_ parts: [KeyInterval]) {
+    /// The order of `parts` and `ordersByEnd` matter only for inverted ranges; see `GrantTree`.
+    init(_ parts: [KeyInterval], ordersByEnd: Bool = false) {
+        tree = GrantTree(parts, ordersByEnd: ordersByEnd)
         let sorted = parts.sorted { precedes($0.start, $1.start) }
         for part in sorted {
             guard var last = intervals.popLast() else {
@@ -63,11 +66,11 @@ package struct KeyIntervalSet: Sendable {
     /// Whether the set contains the whole range of a request. Does not allocate memory.
     package func contains(key: RawSpan, rangeEnd: RawSpan) -> Bool {
         guard let interval = interval(around: key) else { return false }
-        guard let end = interval.end else { return true }
+        if rangeEnd.byteCount == 0 { return true }
         let isFromKey = rangeEnd.byteCount == 1 && rangeEnd[byte: 0] == 0
-        if isFromKey { return false }
-        let isOneKey = rangeEnd.byteCount == 0 || rangeEnd.compare(key) <= 0
-        return isOneKey || rangeEnd.compare(end.rawSpan) <= 0
+        if !isFromKey, rangeEnd.compare(key) <= 0 { return tree.permits(inverted: key, rangeEnd: rangeEnd) }
+        guard let end = interval.end else { return true }
+        return !isFromKey && rangeEnd.compare(end.rawSpan) <= 0
     }
 
     /// The interval that contains `key`.

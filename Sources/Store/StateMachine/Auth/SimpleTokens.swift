@@ -2,6 +2,8 @@
 // checked the password draws the letters; every member computes the same token when it applies the entry. Tokens exist only in
 // memory. A token expires when it has not been used for `timeToLive`, when its user is deleted or changes the password, and when
 // authentication is switched off.
+//
+// Since 3.5.3, etcd writes the index of the entry before instead, and accepts only that. Both forms are accepted here.
 
 import Primitives
 
@@ -17,6 +19,8 @@ package struct SimpleTokens {
         var isLive: Bool
     }
 
+    /// Whether this member's clients get the form that current etcd accepts.
+    package var issuesPreviousIndex = false
     private let timeToLive: Nanoseconds
     private var slots: [Bytes: UInt32] = [:]
     private var tokens: [Token] = []
@@ -34,7 +38,19 @@ package struct SimpleTokens {
         return String(decoding: text, as: UTF8.self)
     }
 
-    /// Parses the log index at the end of a token. A member knows the token only once it has applied that entry.
+    /// Whether a token is unknown only because its entry may not have been applied yet.
+    package func mayBeUnapplied(_ text: Bytes, appliedIndex: LogIndex) -> Bool {
+        guard let index = Self.index(of: text.rawSpan) else { return false }
+        return index > appliedIndex || index == appliedIndex && slots[text] == nil
+    }
+
+    private func slot(of text: Bytes) -> UInt32? {
+        if let slot = slots[text] { return slot }
+        guard let index = Self.index(of: text.rawSpan), index < .max, let dot = text.lastIndex(of: 0x2e) else { return nil }
+        return slots[Bytes(text[...dot]) + "\(index + 1)".utf8]
+    }
+
+    /// Parses the log index at the end of a token.
     package static func index(of token: RawSpan) -> LogIndex? {
         var dot = token.byteCount - 1
         while dot >= 0 && token[byte: dot] != 0x2e { dot -= 1 }
@@ -71,7 +87,7 @@ package struct SimpleTokens {
 
     /// Returns the user of a token. Using a token extends its validity.
     package mutating func user(of text: Bytes, now: Nanoseconds) -> Bytes? {
-        guard let slot = slots[text] else { return nil }
+        guard let slot = slot(of: text) else { return nil }
         guard tokens[Int(slot)].deadline > now else {
             remove(slot)
             return nil
