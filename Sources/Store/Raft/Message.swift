@@ -4,7 +4,8 @@
 //   append            term, index and logTerm of the entry before, entries, commit
 //   appendResponse    index (matched), or reject: index echoes, rejectHint and logTerm show where to retry
 //   vote, preVote     term (pre-vote: own + 1), index and logTerm of the last entry, context on a transfer
-//   heartbeat(R.)     commit (never beyond what the target acknowledged), context = confirmation round of reads
+//   heartbeat(R.)     commit (never beyond what the target acknowledged), context = confirmation round of reads;
+//                     a Covey member's response also carries a `FollowerReport`
 //   propose           term 0, entries with kind and data only
 //   readIndex(R.)     term 0 in the request; entries[0].data = token; index in the response
 //   transferLeader    from = the member that shall lead

@@ -9,6 +9,8 @@
 //
 // probe: one append at a time, until we know where the logs agree. replicate: appends are sent without waiting for responses, as far
 // as the window allows. snapshot: nothing is sent until the snapshot has arrived or failed.
+//
+// Entries are sent again only when they are known to be lost. While none may be sent, an empty append finds that out.
 
 import Primitives
 
@@ -33,11 +35,19 @@ struct Progress {
     var needsProbe = false
     /// The commit index last sent to the member.
     private(set) var sentCommit: LogIndex = 0
-    /// While probing: an append was sent, and the leader waits for its response or for a heartbeat response.
+    /// While probing: an append was sent, and the leader waits for its response.
     private(set) var isWaiting = false
     /// Whether the driver is reading compacted entries for this member.
     var awaitsRead = false
     private(set) var window: InflightWindow
+    /// How many more bytes of entries the connection takes; see `RaftNode.updateRoom`.
+    var room = Int.max
+    /// From the last heartbeat response; nil if the member runs etcd.
+    private(set) var report: FollowerReport?
+    /// The ticks since the last heartbeat response in this term; nil before the first.
+    var silentTicks: Int?
+    /// Whether the member was sent a snapshot since it last had all committed entries.
+    var wasSentSnapshot = false
 
     init(id: MemberID, next: LogIndex, windowMessagesMax: Int, windowBytesMax: Int) {
         self.id = id
@@ -53,6 +63,9 @@ struct Progress {
         }
     }
 
+    /// Whether no entries may be sent now.
+    var isBlocked: Bool { isPaused || room <= 0 || report?.isFull == true }
+
     /// Resets the follower's progress when this member becomes the leader.
     mutating func reset(match: LogIndex, next: LogIndex) {
         self.match = match
@@ -62,6 +75,9 @@ struct Progress {
         hasDiverged = false
         needsProbe = false
         sentCommit = 0
+        report = nil
+        silentTicks = nil
+        wasSentSnapshot = false
     }
 
     // MARK: - Sending
@@ -69,6 +85,7 @@ struct Progress {
     mutating func sentAppend(count: Int, bytes: Int, commit: LogIndex) {
         needsProbe = false
         sentCommit = commit
+        room -= bytes
         switch state {
         case .probe:
             isWaiting = true
@@ -83,6 +100,7 @@ struct Progress {
 
     mutating func sentSnapshot(index: LogIndex) {
         change(to: .snapshot(pending: index))
+        wasSentSnapshot = true
     }
 
     // MARK: - Responses
@@ -127,11 +145,10 @@ struct Progress {
         return true
     }
 
-    /// Called on a heartbeat response. Responses may have been lost, so a pending probe may be repeated, and a full window frees one slot.
-    mutating func heartbeatResponded() {
+    mutating func heartbeatResponded(_ report: FollowerReport?) {
         isRecentlyActive = true
-        isWaiting = false
-        if case .replicate = state, window.isFull { window.freeFirst() }
+        silentTicks = 0
+        self.report = report
     }
 
     mutating func unreachableReported() {
@@ -146,7 +163,7 @@ struct Progress {
         change(to: .probe)
         next = succeeded ? max(match + 1, pending + 1) : match + 1
         isWaiting = true
-        needsProbe = true
+        needsProbe = false
     }
 
     private mutating func change(to newState: State) {
@@ -186,11 +203,6 @@ struct InflightWindow {
 
     mutating func free(through index: LogIndex) {
         while head < sent.count && sent[head].last <= index { dropFirst() }
-        reclaimSpace()
-    }
-
-    mutating func freeFirst() {
-        if head < sent.count { dropFirst() }
         reclaimSpace()
     }
 

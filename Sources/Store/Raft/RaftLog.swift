@@ -21,7 +21,8 @@ package struct RaftLog {
     /// The index of the last compacted entry, just before the first entry in memory.
     private(set) var snapshotIndex: LogIndex
     private(set) var snapshotTerm: Term
-    var compacted: CompactedLog
+    private(set) var compacted: CompactedLog
+    private var offsets: LogOffsets
 
     package private(set) var committed: LogIndex
     package private(set) var applied: LogIndex
@@ -33,8 +34,10 @@ package struct RaftLog {
     /// The size of all entries in memory.
     private(set) var heldBytes = 0
 
-    init(snapshotIndex: LogIndex, snapshotTerm: Term, entries: [Entry], committed: LogIndex, applied: LogIndex) {
+    /// `sizeStep`: the precision of `bytes(after:through:)`.
+    init(snapshotIndex: LogIndex, snapshotTerm: Term, entries: [Entry], committed: LogIndex, applied: LogIndex, sizeStep: Int = 1) {
         storage = entries
+        offsets = LogOffsets(after: snapshotIndex, step: sizeStep)
         self.snapshotIndex = snapshotIndex
         self.snapshotTerm = snapshotTerm
         compacted = CompactedLog(after: snapshotIndex, term: snapshotTerm)
@@ -59,6 +62,7 @@ package struct RaftLog {
         self.committed = max(self.committed, applied)
         for entry in entries {
             heldBytes += entry.weight
+            offsets.append(entry)
             if entry.index > applied { waitingBytes += entry.weight }
         }
     }
@@ -110,6 +114,9 @@ package struct RaftLog {
         return Array(storage[first..<stop])
     }
 
+    /// The approximate size of the entries in (after, through], including those that are only on disk.
+    package func bytes(after: LogIndex, through: LogIndex) -> Int { offsets.bytes(after: after, through: through) }
+
     /// Whether an entry in (after, through] changes the configuration.
     func containsConfChange(after: LogIndex, through: LogIndex) -> Bool {
         guard through > after else { return false }
@@ -121,6 +128,7 @@ package struct RaftLog {
     mutating func append(_ entry: Entry) {
         waitingBytes += entry.weight
         heldBytes += entry.weight
+        offsets.append(entry)
         storage.append(entry)
     }
 
@@ -128,10 +136,10 @@ package struct RaftLog {
     mutating func truncate(from index: LogIndex) {
         invariant(index > committed, "a conflict at \(index), committed up to \(committed): the members' histories have diverged")
         let kept = position(of: index)
-        for entry in storage[kept...] {
-            waitingBytes -= entry.weight
-            heldBytes -= entry.weight
-        }
+        let bytes = storage[kept...].reduce(0) { $0 + $1.weight }
+        waitingBytes -= bytes
+        heldBytes -= bytes
+        offsets.truncate(from: index, bytes: bytes)
         storage.removeLast(storage.count - kept)
         stable = min(stable, index - 1)
         written = min(written, index - 1)
@@ -177,6 +185,7 @@ package struct RaftLog {
         snapshotIndex = index
         snapshotTerm = term
         compacted = CompactedLog(after: index, term: term)
+        offsets.restart(after: index)
         stable = min(stable, committed)
         committed = index
         written = index
@@ -200,6 +209,12 @@ package struct RaftLog {
             storage.removeFirst(head)
             head = 0
         }
+    }
+
+    /// Records that the compacted entries up to `index` cannot be read from disk.
+    mutating func forgetCompacted(through index: LogIndex) {
+        compacted.forget(through: index)
+        offsets.forget(through: min(index, snapshotIndex))
     }
 
     /// The first index of the longest suffix of the log that takes at most `bytes`.

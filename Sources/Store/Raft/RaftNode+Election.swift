@@ -159,6 +159,15 @@ extension RaftNode {
         receiveTransfer(Message(.transferLeader, to: leader, from: transferee, term: term))
     }
 
+    /// Like `transferLeader`, for a leader that cannot deliver the rest of its log. The transferee campaigns at once, and wins if a
+    /// majority has no more than it has. The other entries are lost; they were not committed.
+    package mutating func abdicate(to transferee: MemberID) {
+        guard role == .leader else { return }
+        transferLeader(to: transferee)
+        guard leaderTransferee == transferee, let slot = slot(of: transferee), peers[slot].match < log.lastIndex else { return }
+        send(Message(.timeoutNow, to: transferee, from: id, term: term))
+    }
+
     mutating func receiveTransfer(_ message: Message) {
         guard role == .leader else {
             guard role == .follower, leader != .none else { return }

@@ -4,6 +4,7 @@ import Primitives
 
 extension RaftNode {
     mutating func receiveAppend(_ message: Message) {
+        leaderCommit = message.commit
         if message.index < log.committed {
             return sendWhenDurable(appendResponse(to: message.from, index: log.committed))
         }
@@ -64,7 +65,9 @@ extension RaftNode {
             return isCredible ? fence(after: term) : becomeFollower(term: term + 1, leader: .none)
         }
         log.commit(to: message.commit)
-        send(Message(.heartbeatResponse, to: message.from, from: id, term: term, context: message.context))
+        var response = Message(.heartbeatResponse, to: message.from, from: id, term: term, context: message.context)
+        report?.add(to: &response)
+        send(response)
     }
 
     mutating func receiveSnapshot(_ message: Message) {

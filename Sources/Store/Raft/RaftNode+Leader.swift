@@ -57,36 +57,56 @@ extension RaftNode {
     /// Sends one append if it is needed and allowed. `shared` caches the entries sent last, for reuse by followers at the same index.
     private mutating func sendAppend(_ slot: Int, _ shared: inout (from: LogIndex, entries: [Entry])?) -> Bool {
         let peer = peers[slot]
-        let hasEntries = peer.next <= log.lastIndex
-        guard !peer.isPaused, hasEntries || peer.needsProbe || peer.sentCommit < log.committed else { return false }
-        guard let previousTerm = log.term(at: peer.next - 1) else {
-            if peer.next > log.compacted.start { requestRead(slot) } else { sendSnapshot(slot) }
+        if case .snapshot = peer.state { return false }
+        let isBehind = peer.next <= log.lastIndex || peer.sentCommit < log.committed
+        guard peer.needsProbe || isBehind && !peer.isBlocked else { return false }
+
+        let previous = peer.next - 1
+        guard let previousTerm = log.term(at: previous) ?? log.compacted.term(at: previous), !isSnapshotCheaper(for: peer) else {
+            sendSnapshot(slot)
             return false
         }
+        if peer.isBlocked {
+            sendAppend([], to: slot, previousTerm: previousTerm, checksum: peer.needsChecksum ? checksum(at: previous) : nil)
+            return false
+        }
+        guard previous >= log.snapshotIndex else {
+            requestRead(slot)
+            return false
+        }
+
         if shared?.from != peer.next {
             let entries = log.entries(from: peer.next, through: log.lastIndex, bytesMax: settings.appendBytesMax)
             shared = (peer.next, entries)
         }
-        let entries = shared!.entries
-        send(
-            Message(
-                .append, to: peer.id, from: id, term: term, logTerm: previousTerm, index: peer.next - 1, entries: entries,
-                commit: log.committed, context: peer.needsChecksum ? checksum(at: peer.next - 1) ?? [] : []))
-        let bytes = entries.reduce(0) { $0 + $1.weight }
-        peers[slot].sentAppend(count: entries.count, bytes: bytes, commit: log.committed)
+        sendAppend(shared!.entries, to: slot, previousTerm: previousTerm, checksum: peer.needsChecksum ? checksum(at: previous) : nil)
         return true
     }
 
-    /// Asks the driver for the next compacted entries. Less is in flight than usual, because a follower that cannot apply them fast enough
-    /// drops what arrives. Each heartbeat response still allows one append, since all others may have been lost.
+    private mutating func sendAppend(_ entries: [Entry], to slot: Int, previousTerm: Term, checksum: Bytes?) {
+        send(
+            Message(
+                .append, to: peers[slot].id, from: id, term: term, logTerm: previousTerm, index: peers[slot].next - 1, entries: entries,
+                commit: log.committed, context: checksum ?? []))
+        let bytes = entries.reduce(0) { $0 + $1.weight }
+        peers[slot].sentAppend(count: entries.count, bytes: bytes, commit: log.committed)
+        if bytes > 0, peers[slot].room <= 0 { hasFilledRoom = true }
+    }
+
+    /// A member gets one such snapshot until it has caught up. The writes during the transfer could otherwise cause the next, without end.
+    private func isSnapshotCheaper(for peer: borrowing Progress) -> Bool {
+        guard peer.next <= log.applied, peer.isRecentlyActive, !peer.wasSentSnapshot, peer.report?.isFull != true else { return false }
+        return log.bytes(after: peer.next - 1, through: log.applied) > snapshotCostBytes
+    }
+
+    /// Asks the driver for the next compacted entries.
     private mutating func requestRead(_ slot: Int) {
-        let (appendsPerRead, appendsInFlightMax) = (4, 16)
         let peer = peers[slot]
-        let hasRoom = peer.window.count < appendsInFlightMax
-        guard !peer.awaitsRead, hasRoom || peer.needsProbe else { return }
+        guard !peer.awaitsRead else { return }
         peers[slot].awaitsRead = true
-        let bytesMax = settings.appendBytesMax * (hasRoom && peer.state == .replicate ? appendsPerRead : 1)
-        compactedReads.append(CompactedRead(follower: peer.id, after: peer.next - 1, bytesMax: bytesMax, log: log.compacted))
+        let appendsPerRead = peer.state == .replicate ? 2 : 1
+        compactedReads.append(
+            CompactedRead(follower: peer.id, after: peer.next - 1, bytesMax: appendsPerRead * settings.appendBytesMax, log: log.compacted))
     }
 
     /// Sends the entries that the driver has read, if the follower still needs them. They are committed, so they are valid in any term.
@@ -104,16 +124,12 @@ extension RaftNode {
                 batch.append(entry)
                 bytes += entry.weight
             }
-            send(
-                Message(
-                    .append, to: read.follower, from: id, term: term, logTerm: previousTerm, index: first.index - 1, entries: batch,
-                    commit: log.committed, context: peers[slot].needsChecksum ? Self.checksum(of: previous) ?? [] : []))
-            peers[slot].sentAppend(count: batch.count, bytes: bytes, commit: log.committed)
+            sendAppend(batch, to: slot, previousTerm: previousTerm, checksum: peers[slot].needsChecksum ? Self.checksum(of: previous) : nil)
             previous = batch.last
         }
     }
 
-    /// Sends a snapshot, because the entries are gone. An inactive member gets none, because snapshots are expensive.
+    /// An inactive member gets no snapshot, because snapshots are expensive.
     private mutating func sendSnapshot(_ slot: Int) {
         guard peers[slot].isRecentlyActive else { return }
         let term = log.term(at: log.applied)
@@ -156,14 +172,15 @@ extension RaftNode {
             return reject(.acknowledgesUnknownEntry)
         }
         if peers[slot].accepted(message.index) { advanceCommit() }
+        if peers[slot].match >= log.committed { peers[slot].wasSentSnapshot = false }
         appendsDue = true
         completeTransferIfCaughtUp(slot)
     }
 
     mutating func receiveHeartbeatResponse(_ message: Message) {
         guard role == .leader, let slot = slot(of: message.from), message.from != id else { return }
-        peers[slot].heartbeatResponded()
-        if peers[slot].match < log.lastIndex {
+        peers[slot].heartbeatResponded(FollowerReport(message))
+        if peers[slot].match < log.lastIndex || peers[slot].isWaiting {
             peers[slot].needsProbe = true
             appendsDue = true
         }
@@ -171,6 +188,17 @@ extension RaftNode {
     }
 
     // MARK: - Reports of the driver
+
+    /// Sets how many bytes of entries the connection to each member takes. The leader exceeds that by at most one append, or one read.
+    package mutating func updateRoom(_ room: (MemberID) -> Int) {
+        hasFilledRoom = false
+        guard role == .leader else { return }
+        for slot in peers.indices where peers[slot].id != id {
+            let wasFull = peers[slot].room <= 0
+            peers[slot].room = room(peers[slot].id)
+            if wasFull, peers[slot].room > 0 { appendsDue = true }
+        }
+    }
 
     /// Called when messages to this member were lost. The leader then probes again.
     package mutating func reportUnreachable(_ member: MemberID) {

@@ -55,7 +55,7 @@ extension RaftNode {
         if role == .leader {
             if leaderTransferee != .none { return hold(message) }
             let bytes = message.entries.reduce(0) { $0 + ($1.data?.count ?? 0) }
-            guard admitProposals(bytes: bytes) == .appended(0) else { return }
+            guard admitProposals(bytes: bytes) == .appended(0) else { return drop(message) }
             for entry in message.entries { appendProposal(entry) }
         } else if role == .follower && leader == .none {
             // The sender took this member for the leader, but an election is in progress. Keep the proposal until the new leader is known.
@@ -64,8 +64,12 @@ extension RaftNode {
             var forwarded = message
             forwarded.to = leader
             send(forwarded)
+        } else {
+            drop(message)
         }
     }
+
+    private mutating func drop(_ proposals: Message) { droppedProposals += UInt64(proposals.entries.count) }
 
     // MARK: - While the leadership is handed over
 
@@ -75,9 +79,11 @@ extension RaftNode {
     /// Keeps a forwarded proposal for the next leader. This is safe: it is in no log yet, so it cannot take effect twice.
     private mutating func hold(_ message: Message) {
         let bytes = held.reduce(0) { $0 + $1.entries.reduce(0) { $0 + $1.weight } }
-        guard message.entries.reduce(bytes, { $0 + $1.weight }) <= Self.heldBytesMax else { return }
+        guard message.entries.reduce(bytes, { $0 + $1.weight }) <= Self.heldBytesMax else { return drop(message) }
         held.append(message)
     }
+
+    mutating func dropHeld() { for message in exchange(&held, with: []) { drop(message) } }
 
     /// Appends or forwards the proposals that were held back. Called when a leadership transfer has failed or a new leader is known.
     mutating func releaseHeld() {

@@ -5,7 +5,7 @@ import Primitives
 extension RaftNode {
     package var hasReady: Bool {
         appendsDue || !outbox.isEmpty || !withheldNew.isEmpty || !readStates.isEmpty || log.written < log.lastIndex
-            || snapshotToWrite != nil || mayHandOut || hardState != lastHardState || softState != lastSoftState
+            || snapshotToWrite != nil || isSyncRequested || mayHandOut || hardState != lastHardState || softState != lastSoftState
     }
 
     package mutating func ready() -> Ready {
@@ -58,7 +58,7 @@ extension RaftNode {
             log.markWritten()
             mustSync = true
         }
-        guard mustSync else { return }
+        guard exchange(&isSyncRequested, with: false) || mustSync else { return }
         lastTicket += 1
         ready.ticket = lastTicket
         writes.append((lastTicket, log.lastIndex))
@@ -96,6 +96,9 @@ extension RaftNode {
     }
 
     // MARK: - Reports of the driver
+
+    /// Makes the next `Ready` have a ticket, for a record that the driver has added to the WAL by itself.
+    package mutating func requestSync() { isSyncRequested = true }
 
     /// Called when all writes up to and including `ticket` have been synced to disk.
     package mutating func persisted(through ticket: WriteTicket) {
@@ -135,6 +138,6 @@ extension RaftNode {
 
     /// Called when the driver can no longer read the entries up to `index` from its disk.
     package mutating func forgetCompacted(through index: LogIndex) {
-        log.compacted.forget(through: index)
+        log.forgetCompacted(through: index)
     }
 }

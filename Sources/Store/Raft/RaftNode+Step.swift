@@ -36,7 +36,7 @@ extension RaftNode {
         electionElapsed += 1
         if role == .leader {
             tickLeader()
-        } else if electionElapsed >= electionTimeout || tickFailover() {
+        } else if electionElapsed >= electionTimeout + (campaignsLast ? 2 * settings.electionTicks : 0) || tickFailover() {
             // The election timer keeps running on a member that may not campaign, so that it can vote for others once the leader has timed
             // out.
             guard mayCampaign else {
@@ -51,6 +51,7 @@ extension RaftNode {
 
     private mutating func tickLeader() {
         heartbeatElapsed += 1
+        for slot in peers.indices { peers[slot].silentTicks? += 1 }
         if electionElapsed >= settings.electionTicks {
             electionElapsed = 0
             checkQuorum()
@@ -167,6 +168,7 @@ extension RaftNode {
             acknowledged = log.committed
         }
         leader = .none
+        leaderCommit = 0
         electionElapsed = 0
         heartbeatElapsed = 0
         failoverTicksLeft = nil
@@ -190,14 +192,14 @@ extension RaftNode {
     mutating func becomePreCandidate() {
         invariant(role != .leader, "a leader does not campaign")
         reset(term: term)
-        held = []  // After an election timeout without a leader, the proposers of these entries will have timed out.
+        dropHeld()  // After an election timeout without a leader, the proposers of these entries will have timed out.
         role = .preCandidate
     }
 
     mutating func becomeCandidate() {
         invariant(role != .leader, "a leader does not campaign")
         reset(term: term + 1)
-        held = []
+        dropHeld()
         role = .candidate
         vote = id
     }

@@ -29,6 +29,7 @@
 // 5. `messages` may hold kind `.snapshot`: its metadata names the oldest useful index. The driver sends a snapshot at that
 //    index or later, and reports the result with `reportSnapshot`. It should keep the later entries in the meantime.
 //    Messages that cannot be delivered may be dropped; `reportUnreachable` makes the node probe that member again.
+//    `updateRoom` limits the entries to what the connections take.
 // 6. `compact(to:)` after the driver has made a snapshot of its own. Start again with `init(settings:seed:restart)`.
 //    A driver that keeps compacted entries on its disk serves `compactedReads`, until it calls `forgetCompacted`.
 //
@@ -90,6 +91,14 @@ package struct RaftNode: ~Copyable {
     package internal(set) var fencedAfter: Term?
     /// Prevents campaigning. The driver sets it while it is still fetching this member's ack watermark from its peers.
     package var isCampaignPaused = false
+    /// Delays this member's campaigns by two election timeouts, so that it leads only if no other member can.
+    package var campaignsLast = false
+    /// What this member tells its leader in heartbeat responses.
+    package var report: FollowerReport?
+    /// The commit index in the leader's last append. It is beyond `lastIndex` while this member lacks committed entries.
+    package internal(set) var leaderCommit: LogIndex = 0
+    /// A follower that lacks more bytes of entries than this gets a snapshot instead.
+    package var snapshotCostBytes = Int.max
 
     // The election and heartbeat timers, in ticks.
     var electionElapsed = 0
@@ -107,11 +116,15 @@ package struct RaftNode: ~Copyable {
     // Replication progress of each member, including this one, sorted by id. Only a leader tracks progress; other roles use just the ids.
     var peers: [Progress] = []
     var appendsDue = false
+    /// Whether appends have used up a member's room since `updateRoom`. The driver should then update it again soon.
+    package internal(set) var hasFilledRoom = false
     /// No further configuration change is accepted until this index is applied (docs/spec/consensus.md#membership-changes).
     package internal(set) var pendingConfIndex: LogIndex = 0
     package internal(set) var leaderTransferee = MemberID.none
     /// Proposals forwarded by other members during a leadership transfer or an election, kept for the next leader.
     var held: [Message] = []
+    /// How many forwarded proposals were neither appended nor passed on.
+    package internal(set) var droppedProposals: UInt64 = 0
     var uncommittedBytes = 0
     var reads = ReadIndexQueue()
 
@@ -129,6 +142,7 @@ package struct RaftNode: ~Copyable {
     /// The index of a received snapshot that is not installed yet. While it is set, nothing is applied and this member does not campaign.
     package internal(set) var installing: LogIndex?
     var lastTicket: WriteTicket = 0
+    var isSyncRequested = false
     /// The writes in flight, oldest first, each with the index of the last entry that it makes durable.
     var writes: [(ticket: WriteTicket, lastIndex: LogIndex)] = []
 
@@ -151,7 +165,8 @@ package struct RaftNode: ~Copyable {
         random = SeededRandom(seed: seed)
         log = RaftLog(
             snapshotIndex: restart.snapshotIndex, snapshotTerm: restart.snapshotTerm, entries: restart.entries,
-            committed: restart.hardState.commit, applied: max(restart.applied, restart.snapshotIndex))
+            committed: restart.hardState.commit, applied: max(restart.applied, restart.snapshotIndex),
+            sizeStep: settings.appendBytesMax / 4)
         // After an incomplete write, the log may have entries of a term whose hard state was lost. No response from that term was
         // sent, so the member may still vote in it.
         let isTorn = restart.hardState.term < log.lastTerm
@@ -205,6 +220,9 @@ package struct RaftNode: ~Copyable {
         package var state: State
         package var isRecentlyActive: Bool
         package var isLearner: Bool
+        /// The ticks since the member's last heartbeat response, and the report in it.
+        package var silentTicks: Int?
+        package var report: FollowerReport?
     }
 
     package var peerStatus: [PeerStatus] {
@@ -218,7 +236,8 @@ package struct RaftNode: ~Copyable {
                 }
             return PeerStatus(
                 id: peer.id, match: peer.match, next: peer.next, state: state,
-                isRecentlyActive: peer.isRecentlyActive || peer.id == id, isLearner: confState.isLearner(peer.id))
+                isRecentlyActive: peer.isRecentlyActive || peer.id == id, isLearner: confState.isLearner(peer.id),
+                silentTicks: peer.silentTicks, report: peer.report)
         }
     }
 

@@ -118,6 +118,15 @@ final class ScriptRunner {
         },
         Sentence("@ requests a transfer to @") { run, words in try run.each(words[0]) { $0.node.transferLeader(to: try run.id(words[1])) }
         },
+        Sentence("@ abdicates to @") { run, words in try run.each(words[0]) { $0.node.abdicate(to: try run.id(words[1])) } },
+        Sentence("@ reports that it (is|is not) full") { run, words in
+            var report = FollowerReport()
+            report.isFull = words[1] == "is"
+            try run.each(words[0]) { $0.node.report = report }
+        },
+        Sentence(#"A snapshot of @ costs (\d+) bytes"#) { run, words in
+            try run.each(words[0]) { $0.node.snapshotCostBytes = Int(try Notation.number(words[1])) }
+        },
         Sentence("@ reads") { run, words in
             run.lastToken += 1
             try run.each(words[0]) { run.lastOutcome = "\($0.node.readIndex(Bytes("read \(run.lastToken)".utf8)))" }
@@ -130,6 +139,10 @@ final class ScriptRunner {
             let kind = words[0] == "message" ? nil : try Notation.kind(words[0])
             let (senders, receivers) = (try run.ids(words[1]), try run.ids(words[2]))
             run.cluster.delays.append { (kind == nil || $0.kind == kind) && senders.contains($0.from) && receivers.contains($0.to) }
+        },
+        Sentence(#"The connections of @ take (\d+) bytes"#) { run, words in
+            let room = Int(try Notation.number(words[1]))
+            try run.each(words[0]) { $0.node.updateRoom { _ in room } }
         },
         Sentence("New messages are not delayed") { run, _ in run.cluster.delays = [] },
         Sentence("The (oldest )?delayed messages? (arrives?|are lost)") { run, words in
