@@ -34,7 +34,7 @@ RELEASE := $(RELEASE_BUILD) --pkg-config-path .build/link -Xlinker $(LINK_OBJECT
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps test-deps build link-inputs release release-arm64 tools up check test qualify reference-deployment previous-release bench simulate simulate-coverage simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
+.PHONY: help deps test-deps build link-inputs release release-arm64 tools up check test qualify reference-deployment previous-release bench bench-faults simulate simulate-coverage simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
 
 help:
 	@grep -E '^[-a-z0-9]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
@@ -125,6 +125,10 @@ bench: deps $(LINK_OBJECT) ## benchmark Covey and etcd in the same run: make ben
 	$(RELEASE) --product covey
 	$(RELEASE) --product covey-bench
 	.build/release/covey-bench --write docs/PERFORMANCE.md $(CASE)
+
+bench-faults: test-deps release ## compare Covey and etcd with one sick member (root): make bench-faults ONLY=wal ETCD37=BINARY
+	$(PYTEST) -qs Tests/Integration/test_sick_members.py --tier=all --compare-etcd $(if $(ETCD37),--etcd37='$(ETCD37)') \
+		-k 'healthy_members $(if $(ONLY),and ($(ONLY)))'
 
 simulate: tools ## simulate clusters with faults: make simulate SEEDS=1..20000
 	.build/release/covey-sim --seeds $(or $(SEEDS),1..20000)

@@ -45,7 +45,7 @@ OPTIONS = {
     "--rounds": dict(type=int, help="rounds in the randomized storage and WebSocket tests"),
     "--keys": dict(type=int, default=100_000, help="keys in the tests of large requests; a multiple of 125"),
     "--calls": dict(type=int, help="the most calls in each fuzzing test"),
-    "--compare-etcd": dict(action="store_true", help="repeat each attack on etcd 3.5 and print its results"),
+    "--compare-etcd": dict(action="store_true", help="repeat each attack or sickness on etcd, and print its results"),
     "--endpoint": dict(metavar="HOST:PORT", help="attack this running server without TLS; attacks write to it"),
     "--pid": dict(type=int, help="the process of --endpoint, to measure its memory and CPU time"),
     "--keep-data": dict(action="store_true", help="keep the data and logs of every test"),

@@ -113,7 +113,7 @@ def test_healthy_members_agree(scenario):
     expect({n.hash(revision) for n in c} == hashes, "the hashes are stored")
     expect(all(alarms(n) == [] for n in c), "no alarm")
     expect(not any("Detected compaction hash mismatch" in n.log() for n in c), "no mismatch")
-    # A member that is down is skipped, and is compared once it has caught up.
+    # A member that is down is skipped, and is compared at the first compaction after it has caught up.
     one = c.followers()[0]
     one.kill()
     until("a change", lambda: c.leader().put("while", "one is away", seconds=3))
@@ -121,6 +121,8 @@ def test_healthy_members_agree(scenario):
     until("the rest is compared", lambda: has_logged(c.leader(), SOME_MATCH, revision))
     one.start()
     c.ready()
+    until("the member has caught up", lambda: one.put("back", "1"))
+    revision = compact(c)
     until("all are compared", lambda: has_logged(c.leader(), ALL_MATCH, revision))
     expect(alarms(c[1]) == [], "still no alarm")
 

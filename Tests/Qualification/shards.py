@@ -62,6 +62,7 @@ SHARDS = {
     "operations-trust": Shard(INTEGRATION, is_in_memory=True),
     "compatibility": Shard(f"{INTEGRATION}; {DIFFERENTIAL}", is_in_memory=True),
     "server-load": Shard(PYTEST + " --io-threads=3", is_in_memory=True),
+    "sick-members": Shard(PYTEST + " -s", is_in_memory=True),
     "services": Shard(PYTEST + " -n 2", debian="chromium", conda=SERVICES, is_in_memory=True),
     "drills-membership": Shard(DRILLS),
     "drills-hosts": Shard(DRILLS),

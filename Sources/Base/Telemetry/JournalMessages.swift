@@ -129,9 +129,23 @@ package struct JournalMessage: Sendable {
         id: "1f864de6b6274e5f9f1701904ddad520", text: "slow fdatasync", subject: "The disk is too slow",
         explanation: """
             A write to the WAL took @COVEY_TOOK@ to reach the disk of @COVEY_PATH@, or many writes in a row took about that long.
-            Every write waits for the WAL: clients become slow, and a leader with such a disk keeps losing its leadership. Check
+            Every write waits for the WAL: clients become slow, and a leader with such a disk hands over to a faster member. Check
             for other processes that use the disk, and for disk errors in the kernel's log. A separate disk for the member helps.
-            Until then, transfer leadership: covey member move-leader.
+            """)
+
+    package static let stalled = JournalMessage(
+        id: "5b0c7e52a9d84f1c8e36d2f47a91c0b3", text: "the member is stalled", subject: "A disk of the member hangs or is too slow",
+        explanation: """
+            The member cannot keep up: @COVEY_ERROR@. Its clients wait, and its /readyz fails. The other members go on without it
+            if they are a majority. Check for disk errors in the kernel's log, and for other processes that use the disk. The
+            member recovers by itself when the disk does. Otherwise replace it: covey member replace.
+            """)
+
+    package static let handingOver = JournalMessage(
+        id: "c41f9a8d63e24b75b0a7e5d19c2f6e84", text: "handing over the leadership", subject: "The leader cannot make progress",
+        explanation: """
+            The leader asks a faster member to take over: @COVEY_ERROR@. Clients of the other members are served again within
+            seconds. Find the cause on this host, because the cluster now depends on the others.
             """)
 
     package static let membershipChanged = JournalMessage(
@@ -171,6 +185,7 @@ package struct JournalMessage: Sendable {
     package static let all: [JournalMessage] = [
         .ready, .electedLeader, .lostLeader, .fatalFailure, .startFailed, .foreignData, .fenced, .unfenced, .invalidConfiguration,
         .memberRemoved, .hashMismatch, .alarmRaised, .slowSync, .membershipChanged, .peerInactive, .peerActive, .stopSignal,
+        .stalled, .handingOver,
     ]
 
     /// The contents of the systemd journal catalog file, from which `journalctl -x` takes its explanations.

@@ -3,6 +3,10 @@ package struct CoveyMetrics: Sendable {
     package let loopIterationDurationSeconds: Histogram
     package let refusedWritesTotal: LabelledMetric<Counter>
     package let refusedAppendsTotal: Counter
+    package let droppedForwardedWritesTotal: Counter
+    package let handoversTotal: LabelledMetric<Counter>
+    package let stalled: Gauge
+    package let catchingUp: Gauge
     package let delayedWrites: Gauge
     package let storeFileBytes: Gauge
     package let storeDefragmentedBytes: Gauge
@@ -39,6 +43,12 @@ package struct CoveyMetrics: Sendable {
             "covey_refused_writes_total", "Writes refused with 'too many requests', by overloaded component", ["reason"])
         refusedAppendsTotal = registry.counter(
             "covey_refused_appends_total", "Raft append messages dropped because too many entries were pending; the leader resends them")
+        droppedForwardedWritesTotal = registry.counter(
+            "covey_dropped_forwarded_writes_total", "Writes from other members that this member dropped; their clients get a timeout")
+        handoversTotal = registry.counters(
+            "covey_leadership_handovers_total", "Attempts to hand over the leadership because this member had stalled", ["cause"])
+        stalled = registry.gauge("covey_stalled", "Whether a disk of this member hangs, or is too slow for it to lead")
+        catchingUp = registry.gauge("covey_catching_up", "Whether this member lacks entries that the leader has committed")
         delayedWrites = registry.gauge("covey_delayed_writes", "Writes that wait for admission because the member is overloaded")
         storeFileBytes = registry.gauge(
             "covey_store_file_bytes", "Disk space of the store; the quota and etcd's size metrics count values before compression")

@@ -3,6 +3,7 @@
 //     a member      two streams that it opened (writers), two that we opened (readers), POSTs, one snapshot
 //     a remote      POSTs only: a server that contacted us before we knew it as a member, and needs responses
 
+import Compatibility
 import Linux
 import Primitives
 import Raft
@@ -30,6 +31,9 @@ final class Peer {
     private var refusals: [HTTPOrigin]?
     /// Since when the member has been connected, in monotonic nanoseconds; nil when it is not.
     private(set) var activeSince: UInt64?
+    /// What the member's last request for a stream said about it.
+    var etcdVersion: ClusterVersion?
+    var acceptsCompressedSnapshots = false
 
     init(_ id: MemberID, urls: [String], isRemote: Bool, _ transport: PeerTransport) {
         invariant(id != transport.identity.member, "a member is its own peer")
@@ -67,6 +71,9 @@ final class Peer {
     }
 
     // MARK: Sending
+
+    /// The bytes that wait on the channel which the next append would take.
+    var queuedBytes: Int { (appendWriter ?? messageWriter)?.queuedBytes ?? pipeline.queuedBytes }
 
     func send(_ message: Message) {
         invariant(message.kind != .snapshot, "snapshots are sent with sendSnapshot")

@@ -16,6 +16,8 @@ struct PeerHeaders {
         static let urls = "X-Peerurls"
         /// Covey only: the reader of a stream offers `entryEncoding`, and the writer repeats it if it will use it.
         static let entryEncoding = "X-Covey-Entry-Encoding"
+        /// Covey only: the reader of a stream offers `snapshotEncoding`, and the sender of a snapshot repeats it if it uses it.
+        static let snapshotEncoding = "X-Covey-Snapshot-Encoding"
         /// Covey only: where each bucket is in the snapshot image that follows, encoded by `BoltBucketPageRange.text`.
         static let trees = "X-Covey-Image-Trees"
         /// Covey only: the size of that image, for progress reports.
@@ -24,6 +26,8 @@ struct PeerHeaders {
 
     /// The format of `EntryCompressor`.
     static let entryEncoding = "zstd"
+    /// The database follows the message as a sequence of zstd frames.
+    static let snapshotEncoding = "zstd"
 
     /// The oldest version that may be in one cluster with this server. A member that sends no version is older than that.
     static let minimumVersion = ClusterVersion(3, 0)
@@ -84,6 +88,11 @@ struct PeerHeaders {
     static func streamVersion(_ fields: HTTPFields) -> ClusterVersion? {
         guard let version = version(fields[Name.version]), version >= ClusterVersion(2, 1) else { return nil }
         return version
+    }
+
+    /// The version of the member that requests a stream, unless it is known to run Covey.
+    static func etcdVersion(ofStreamReader request: HTTPRequest) -> ClusterVersion? {
+        request.header("x-covey-entry-encoding") == nil ? version(request.header("x-server-version")) : nil
     }
 
     /// The sender of a request and the URLs at which it can be reached; nil when the headers are missing or invalid.

@@ -20,6 +20,8 @@ final class PeerPipeline {
 
     init(_ peer: Peer) { self.peer = peer }
 
+    var queuedBytes: Int { (0..<queue.count).reduce(0) { $0 + queue[$1].entries.reduce(0) { $0 + $1.weight } } }
+
     /// Queues a message. Returns false if it was dropped, because the queue is full or the pipeline has stopped.
     func send(_ message: Message) -> Bool {
         guard !isStopped, queue.count < PeerPipeline.queueMax else { return false }

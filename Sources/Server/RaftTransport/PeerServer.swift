@@ -100,7 +100,7 @@ extension PeerTransport {
             return nil
         }
         snapshotsSeen += 1
-        let sink: any SnapshotSink
+        var sink: any SnapshotSink
         if let store = settings.storePath, let trees = request.header("x-covey-image-trees").flatMap({ BoltBucketPageRange.parse($0) }) {
             sink = SnapshotStoreSink(
                 "\(store).incoming-\(snapshotsSeen)", trees, format: settings.storeFormat(), checks: settings.checksDatabases)
@@ -108,6 +108,9 @@ extension PeerTransport {
             sink = SnapshotFileSink("\(settings.snapshotDirectory)/tmp\(Clock.wall())-\(snapshotsSeen)", checks: settings.checksDatabases)
         }
         let expectedBytes = request.header("x-covey-image-bytes").flatMap { UInt64($0) }
+        if request.header("x-covey-snapshot-encoding") == PeerHeaders.snapshotEncoding {
+            sink = DecompressingSnapshotSink(sink, byteCount: expectedBytes ?? 0)
+        }
         let receiver = SnapshotReceiver(self, call, sink, expectedBytes: expectedBytes)
         snapshotsUnderWay[ObjectIdentifier(receiver)] = receiver
         return receiver
@@ -134,6 +137,8 @@ extension PeerTransport {
         let isCompressed = settings.compressesEntries && request.header("x-covey-entry-encoding") == PeerHeaders.entryEncoding
         let encoding = isCompressed ? [(name: PeerHeaders.Name.entryEncoding, value: PeerHeaders.entryEncoding)] : []
         server.startEndless(call, status: 200, headers: own + encoding)
+        peer.etcdVersion = PeerHeaders.etcdVersion(ofStreamReader: request)
+        peer.acceptsCompressedSnapshots = request.header("x-covey-snapshot-encoding") == PeerHeaders.snapshotEncoding
         peer.attach(kind, call, isCompressed: isCompressed)
     }
 
@@ -191,9 +196,10 @@ extension PeerTransport {
                 server.respond(call, .error(404, "member \(text) not found in cluster"), clusterHeader)
                 return nil
             }
-            return bufferBody(call, max: PeerTransport.endpointBodyBytesMax) { [self] _ in
-                dispatch(.promote(MemberID(id)), call, clusterHeader)
-            }
+            let isCheckOnly = request.query.contains { $0.name == "check-only" }
+            let page: PeerEndpoint =
+                isCheckOnly ? .checkPromotion(MemberID(id)) : .promote(MemberID(id), token: request.header("authorization"))
+            return bufferBody(call, max: PeerTransport.endpointBodyBytesMax) { [self] _ in dispatch(page, call, clusterHeader) }
         default: server.respond(call, .error(404, "404 page not found"), [])
         }
         return nil

@@ -42,7 +42,7 @@ package final class PeerTransport {
         package var skipsAddressCheck = false
         /// The source address for connections to other members; nil lets the kernel choose.
         package var ownAddress: SocketAddress?
-        /// Whether large entries are compressed on the streams to and from members that support it.
+        /// Whether large entries and snapshots are compressed, to and from members that support it.
         package var compressesEntries = true
         package var metrics: NetworkMetrics?
 
@@ -208,6 +208,14 @@ package final class PeerTransport {
 
     /// The number of streams that the member has open with us, normally two. Without any, messages go as single POSTs.
     package func streamCount(to id: MemberID) -> Int { peers[id]?.streamCount ?? 0 }
+
+    /// The bytes that wait to be sent to a member, ahead of its next append.
+    package func queuedBytes(to id: MemberID) -> Int { peers[id]?.queuedBytes ?? 0 }
+
+    /// Whether a member that has connected since the start runs this release of etcd or a later one.
+    package func hasEtcdPeer(atLeast version: ClusterVersion) -> Bool {
+        peers.values.contains { $0.etcdVersion.map { $0 >= version } ?? false }
+    }
 
     // MARK: Sending
 

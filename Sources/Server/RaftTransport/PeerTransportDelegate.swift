@@ -41,7 +41,9 @@ package enum PeerEndpoint: Equatable, Sendable {
     /// GET /downgrade/enabled: `true` or `false`, after a linearizable read.
     case downgradeEnabled
     /// POST /members/promote/ID: responds with the member list, or with status 404 or 412 and etcd's error text.
-    case promote(MemberID)
+    case promote(MemberID, token: String?)
+    /// The same with `?check-only`, which etcd ignores: responds with status 202 if the learner may be promoted, and changes nothing.
+    case checkPromotion(MemberID)
     /// GET /members/hashkv: the body is `{"revision":N}`.
     case hashKV(body: Bytes)
     /// POST /leases: a LeaseKeepAliveRequest.

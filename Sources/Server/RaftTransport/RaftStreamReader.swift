@@ -62,7 +62,10 @@ final class RaftStreamReader: HTTP1ResponseHandler {
         messages = MessageStreamDecoder()
         var fields = peer.transport.headers.outgoing
         fields.append(PeerHeaders.Name.to, "\(peer.id)")
-        if peer.transport.settings.compressesEntries { fields.append(PeerHeaders.Name.entryEncoding, PeerHeaders.entryEncoding) }
+        if peer.transport.settings.compressesEntries {
+            fields.append(PeerHeaders.Name.entryEncoding, PeerHeaders.entryEncoding)
+            fields.append(PeerHeaders.Name.snapshotEncoding, PeerHeaders.snapshotEncoding)
+        }
         var request = HTTP1ClientRequest(
             "GET", "/raft/stream/\(kind.rawValue)/\(peer.transport.identity.member)", fields: fields)
         request.usesPool = false

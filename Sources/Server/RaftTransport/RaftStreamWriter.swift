@@ -43,9 +43,11 @@ final class RaftStreamWriter: CallCancellationObserver {
         case gone
     }
 
+    var queuedBytes: Int { server.queuedBytes(call) }
+
     func send(_ message: Message) -> SendResult {
         guard server.isOpen(call) else { return .gone }
-        guard server.queuedBytes(call) < RaftStreamWriter.queueBytesMax else { return .full }
+        guard queuedBytes < RaftStreamWriter.queueBytesMax else { return .full }
         var (message, bytes) = (message, 0)
         let saved = compressor?.compress(&message) ?? 0
         server.sendChunk(call) { output in
@@ -62,7 +64,7 @@ final class RaftStreamWriter: CallCancellationObserver {
     /// Sends a keep-alive, because a peer that receives nothing for five seconds closes the stream.
     func sendLinkHeartbeat() {
         // No heartbeat is needed while messages are queued.
-        guard server.isOpen(call), server.queuedBytes(call) == 0 else { return }
+        guard server.isOpen(call), queuedBytes == 0 else { return }
         server.sendChunk(call) { output in
             switch kind {
             case .append: AppendStreamEncoder.appendLinkHeartbeat(to: &output)

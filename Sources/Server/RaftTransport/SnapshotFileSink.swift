@@ -7,7 +7,9 @@ import Primitives
 import StateMachine
 
 protocol SnapshotSink: AnyObject, Sendable {
-    func write(_ bytes: Bytes) throws(PeerFailure)
+    /// Returns how many bytes of the image these were.
+    @discardableResult
+    func write(_ bytes: Bytes) throws(PeerFailure) -> Int
     /// Called when everything has arrived. Makes the database durable.
     func finish() throws(PeerFailure)
     func remove()
@@ -29,7 +31,8 @@ final class SnapshotFileSink: SnapshotSink, @unchecked Sendable {
 
     deinit { if descriptor >= 0 { close(descriptor) } }
 
-    func write(_ bytes: Bytes) throws(PeerFailure) {
+    @discardableResult
+    func write(_ bytes: Bytes) throws(PeerFailure) -> Int {
         if descriptor < 0 { try create() }
         var done = 0
         while done < bytes.count {
@@ -42,6 +45,7 @@ final class SnapshotFileSink: SnapshotSink, @unchecked Sendable {
                 throw failed("write")
             }
         }
+        return done
     }
 
     func finish() throws(PeerFailure) {

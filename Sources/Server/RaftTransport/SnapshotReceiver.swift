@@ -127,12 +127,14 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
         transport.largestSnapshotAhead = max(transport.largestSnapshotAhead, ahead)
         onDisk({ sink throws(PeerFailure) in
             _ = Failpoint.snapshotReceive.hit()
-            try sink.write(bytes)
-        }) { [self] problem in
+            return try sink.write(bytes)
+        }) { [self] result in
             ahead -= bytes.count
-            writtenBytes += bytes.count
+            switch result {
+            case .success(let count): writtenBytes += count
+            case .failure(let problem): return refuse(500, "failed to save KV snapshot (\(problem))")
+            }
             updateGauges()
-            if let problem { return refuse(500, "failed to save KV snapshot (\(problem))") }
             if isPaused && ahead < SnapshotReceiver.aheadLow {
                 isPaused = false
                 transport.server.pauseBody(call, false)
@@ -144,9 +146,9 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
         guard !isOver else { return }
         guard let message else { return refuse(400, "failed to decode raft message (unexpected EOF)") }
         write()
-        onDisk({ sink throws(PeerFailure) in try sink.finish() }) { [self] problem in
+        onDisk({ sink throws(PeerFailure) in try sink.finish() }) { [self] result in
             if isOver { return }
-            if let problem { return refuse(500, "failed to save KV snapshot (\(problem))") }
+            if case .failure(let problem) = result { return refuse(500, "failed to save KV snapshot (\(problem))") }
             invariant(ahead == 0, "a snapshot is delivered before all of it is written")
             end()
             counters?.successes.increment()
@@ -157,18 +159,17 @@ package final class SnapshotReceiver: HTTPBodyReceiver {
     }
 
     /// Runs `work` on the disk's thread, in order, and `done` on the loop unless the transport has stopped.
-    private func onDisk(
-        _ work: @escaping @Sendable (any SnapshotSink) throws(PeerFailure) -> Void, _ done: @escaping (PeerFailure?) -> Void
+    private func onDisk<Value: Sendable>(
+        _ work: @escaping @Sendable (any SnapshotSink) throws(PeerFailure) -> Value, _ done: @escaping (Result<Value, PeerFailure>) -> Void
     ) {
         let sink = sink
         transport.disk.run(
             transport.loop,
-            { () -> PeerFailure? in
-                do throws(PeerFailure) { try work(sink) } catch { return error }
-                return nil
+            { () -> Result<Value, PeerFailure> in
+                do throws(PeerFailure) { return .success(try work(sink)) } catch { return .failure(error) }
             }
-        ) { [weak transport] problem in
-            if transport?.isStopped == false { done(problem) }
+        ) { [weak transport] result in
+            if transport?.isStopped == false { done(result) }
         }
     }
 

@@ -8,6 +8,7 @@ import Primitives
 import Raft
 import RaftWire
 import Transport
+import Zstandard
 
 final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
     static let chunkBytes = 256 << 10
@@ -23,6 +24,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
     private var database: (any SnapshotDatabaseSource)?
     private var prefix: Bytes
     private let origin: HTTPOrigin
+    private let isCompressed: Bool
     private var call: HTTP1ClientCall?
     private var chunks = Deque<Bytes>()
     private var isReading = false
@@ -38,6 +40,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
         self.peer = peer
         self.database = database
         self.origin = origin
+        isCompressed = peer.acceptsCompressedSnapshots && peer.transport.settings.compressesEntries
         remainingBytes = database.byteCount
         startedAt = peer.transport.loop.now
         lastTaken = startedAt
@@ -50,6 +53,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
         fields.append("Content-Type", "application/octet-stream")
         if let trees = database?.trees { fields.append(PeerHeaders.Name.trees, BoltBucketPageRange.text(trees)) }
         fields.append(PeerHeaders.Name.imageBytes, "\(remainingBytes)")
+        if isCompressed { fields.append(PeerHeaders.Name.snapshotEncoding, PeerHeaders.snapshotEncoding) }
         var request = HTTP1ClientRequest("POST", "/raft/snapshot", fields: fields, body: .source(self))
         request.usesPool = false
         request.inactivityTimeout = SnapshotSender.responseTimeout
@@ -100,31 +104,37 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
     private func read() {
         guard !isReading, !isComplete, !isBroken, chunks.count <= SnapshotSender.chunksAhead / 2, let database else { return }
         isReading = true
-        let count = SnapshotSender.chunksAhead / 2
-        peer.transport.scans.run(peer.transport.loop, { SnapshotSender.readChunks(database, count) }) { [weak self] in
-            self?.arrived($0)
+        peer.transport.scans.run(peer.transport.loop, { [isCompressed] in SnapshotSender.readChunks(database, compress: isCompressed) }) {
+            [weak self] in self?.arrived($0)
         }
     }
 
-    private static func readChunks(_ database: any SnapshotDatabaseSource, _ count: Int) -> Result<[Bytes], PeerFailure> {
-        var chunks: [Bytes] = []
+    /// Chunks as they are sent, and the number of bytes of the database in them.
+    private typealias Batch = (chunks: [Bytes], databaseBytes: Int)
+
+    private static func readChunks(_ database: any SnapshotDatabaseSource, compress: Bool) -> Result<Batch, PeerFailure> {
+        var batch: Batch = ([], 0)
+        let zstd = compress ? ZstandardFrameCompressor() : nil
         do {
-            while chunks.count < count, let chunk = try database.next(chunkBytes) { chunks.append(chunk) }
+            while batch.chunks.count < chunksAhead / 2, let chunk = try database.next(chunkBytes) {
+                var frame: Bytes = []
+                zstd?.compress(chunk.rawSpan, into: &frame)
+                batch.chunks.append(compress ? frame : chunk)
+                batch.databaseBytes += chunk.count
+            }
         } catch { return .failure(PeerFailure(description: "\(error)")) }
-        return .success(chunks)
+        return .success(batch)
     }
 
-    private func arrived(_ result: Result<[Bytes], PeerFailure>) {
+    private func arrived(_ result: Result<Batch, PeerFailure>) {
         invariant(isReading && chunks.count <= SnapshotSender.chunksAhead / 2, "chunks arrive that were not requested")
         isReading = false
         guard call != nil else { return }
         switch result {
         case .failure(let error): problem = "reading the database: \(error)"
-        case .success(let new):
-            for chunk in new {
-                remainingBytes -= chunk.count
-                chunks.append(chunk)
-            }
+        case .success(let (new, databaseBytes)):
+            remainingBytes -= databaseBytes
+            for chunk in new { chunks.append(chunk) }
             // The receiver would mistake a body of the wrong length for a complete database.
             if new.isEmpty {
                 isComplete = true

@@ -26,7 +26,8 @@ final class SnapshotStoreSink: SnapshotSink, @unchecked Sendable {
 
     var result: ReceivedSnapshotDatabase { .store(directory: directory) }
 
-    func write(_ bytes: Bytes) throws(PeerFailure) {
+    @discardableResult
+    func write(_ bytes: Bytes) throws(PeerFailure) -> Int {
         try mappingErrors { () throws in
             let load = try self.load ?? StoreBulkLoader(directory, format: format)
             self.load = load
@@ -39,6 +40,7 @@ final class SnapshotStoreSink: SnapshotSink, @unchecked Sendable {
             }
             if let failure { throw failure }
         }
+        return bytes.count
     }
 
     func finish() throws(PeerFailure) {

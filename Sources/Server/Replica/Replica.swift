@@ -23,6 +23,8 @@ package final class Replica: ReplicaPart {
     package let proposals: Proposals
     package let reads: Reads
     package let leases: LeaseTimers
+    package let catchUp: CatchUpTracker
+    package let stalls: StallMonitor
     package let space: SpaceQuota
     package let applier: Applier
     package let peers: Peers
@@ -31,7 +33,7 @@ package final class Replica: ReplicaPart {
 
     private let disk: any ReplicaDisk
     private let truncator: LogTruncator
-    private let catchUp: CatchUpReader
+    private let catchUpReader: CatchUpReader
     private let installer: SnapshotInstaller
     private let watermarks: AckWatermarkStore
     private let slowLog: SlowRequestLog
@@ -48,14 +50,16 @@ package final class Replica: ReplicaPart {
         wal = WALWriter(context, storage.log, syncs: storage.syncs)
         slowLog = SlowRequestLog(context, wal)
         truncator = LogTruncator(context, wal, disk, transfers, restart: storage.restart)
-        catchUp = CatchUpReader(context, storage.log)
+        catchUpReader = CatchUpReader(context, storage.log)
         storeWriter = StoreWriter(context, truncator, commits: storage.loader.commits)
         maintenance = StoreMaintenance(context, storeWriter, scheduler)
         leadership = Leadership(context)
         proposals = Proposals(context, responder, leadership, storage.log)
         reads = Reads(context, leadership, slowLog)
         leases = LeaseTimers(context, proposals, leadership)
-        space = SpaceQuota(context, proposals)
+        catchUp = CatchUpTracker(context, reads, maintenance)
+        stalls = StallMonitor(context, wal, storeWriter, proposals, catchUp)
+        space = SpaceQuota(context, proposals, reads, maintenance, catchUp)
         applier = Applier(context, proposals, responder, storeWriter, truncator, space, slowLog, scheduler)
         views = IOThreadReadViews(context, reads, applier)
         installer = SnapshotInstaller(context, storage.loader, applier, storeWriter, truncator, transfers)
@@ -67,6 +71,7 @@ package final class Replica: ReplicaPart {
         loop.observeIteration = whileRunning { [unowned self] in scheduler.iterationEnded($0) }
         state.kv.diskStalls.check = loop.makeDiskStallCheck()
         state.raftTerm = self.raft.term
+        adoptCompatibilityVersion()
         setClock()
     }
 
@@ -141,13 +146,17 @@ package final class Replica: ReplicaPart {
     private func runIteration() {
         scheduler.requestsEnded(at: setClock())
         leases.revokeExpired()
+        catchUp.update()
+        peers.updateRoom()
         drive()
+        if raft.hasFilledRoom { loop.iterateAgain() }
         if !isStopped { truncator.releaseIfSynced() }
         guard !isStopped else { return }
         invariant(!leadership.isEstablished || raft.isLeader, "a deposed leader still manages the leases")
         invariant(storeWriter.isSuspended == (applier.isInsideEntry || isInstalling), "the store writer missed a suspension or its end")
         watermarks.recordIfNeeded()
         storeWriter.submit(force: false)
+        space.raiseAlarmIfConfirmed()
         maintenance.run()
         views.publish()
         applier.catchUpWatchers()
@@ -188,7 +197,7 @@ package final class Replica: ReplicaPart {
         wal.write(ready.entries, ready.hardState)
         // A leader sends before it syncs, so that its disk works in parallel with its followers'. Raft withholds what must wait.
         if !ready.messages.isEmpty { peers.send(ready.messages) }
-        for read in ready.compactedReads { catchUp.start(read) }
+        for read in ready.compactedReads { catchUpReader.start(read) }
         if let ticket = ready.ticket { sync(ticket) }
         if isStopped { return }
         for response in ready.readStates { reads.confirm(response) }
@@ -199,7 +208,7 @@ package final class Replica: ReplicaPart {
 
     /// Syncing on this thread saves two thread switches, unless the disk is slow or there is other work to do.
     private func sync(_ ticket: WriteTicket) {
-        if wal.policy.inBackground || scheduler.hasClientWork || scheduler.backgroundReads > 0 {
+        if wal.syncsInBackground || scheduler.hasClientWork || scheduler.backgroundReads > 0 {
             return wal.sync(ticket, inBackground: true)
         }
         transport?.flush()
@@ -212,6 +221,9 @@ package final class Replica: ReplicaPart {
         setClock()
         slowLog.noteHeartbeat()
         raft.tick()
+        raft.snapshotCostBytes = store.usedBytes + settings.snapshotOverheadBytes
+        stalls.tick()
+        catchUp.tick()
         watermarks.tick()
         proposals.expire()
         reads.expire()
@@ -222,6 +234,8 @@ package final class Replica: ReplicaPart {
         after(settings.heartbeat) { [unowned self] in tick() }
     }
 
+    private func adoptCompatibilityVersion() { state.kv.omitsLeasesFromKeysOnly = compatibilityVersion.omitsLeasesFromKeysOnly }
+
     private func handle(_ event: ReplicaEvent) {
         switch event {
         case .effect(.termBegan, let entry):
@@ -229,9 +243,10 @@ package final class Replica: ReplicaPart {
             proposals.termBegan()
             // Older etcd leaders drop ReadIndex requests that arrive before the first entry of their term commits.
             reads.retry(after: 0)
-        case .effect(.alarmsChanged, _): space.logAlarms()
+        case .effect(.alarmsChanged, _): space.alarmsChanged()
         case .effect(.clusterVersionChanged(let new, let former), let entry):
             truncator.versionChanged(to: new, from: former, at: entry.index)
+            adoptCompatibilityVersion()
         case .effect(.permissionsChanged, _): views.permissions += 1
         case .membershipChanged:
             reads.membershipChanged()
@@ -239,6 +254,7 @@ package final class Replica: ReplicaPart {
         case .storeReplaced:
             views.permissions += 1
             hasNewMembers = true
+            adoptCompatibilityVersion()
         case .closed:
             state.kv.retractIndex()
             proposals.failAll()

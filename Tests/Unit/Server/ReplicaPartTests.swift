@@ -27,7 +27,8 @@ extension PutRequest: ProposableRequest { package static var requestKind: UInt32
     }
 
     private final class RecordingLog: ReplicaLog {
-        let (directory, isBacklogged, isSyncing) = ("", false, false)
+        let (directory, isSyncing) = ("", false)
+        var isBacklogged = false
         var writtenBytes = 0
         var calls: [String] = []
         var oldestAffordable: LogIndex = 0
@@ -169,6 +170,19 @@ extension PutRequest: ProposableRequest { package static var requestKind: UInt32
         append.commit = 1
         context.raft.step(append)
         #expect(proposals.shouldDrop(append))
+    }
+
+    @Test func `a forwarded write that is dropped is counted`() {
+        settings.entryBytesMax = settings.bulkBytesMin
+        begin(voters: [id, other])
+        log.isBacklogged = true
+        let entry = Entry(data: Bytes(repeating: 1, count: settings.bulkBytesMin))
+        var message = Message(.propose, to: id, from: other, entries: [entry, entry, entry])
+        proposals.delayForwarded(&message)
+        #expect(message.entries.isEmpty && context.metrics.droppedForwardedWrites == 1)
+        advance(settings.requestTimeout)
+        proposals.expire()
+        #expect(context.metrics.droppedForwardedWrites == 3)
     }
 
     @Test func `an entry is written and synced before it is applied`() {

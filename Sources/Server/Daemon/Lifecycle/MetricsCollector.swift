@@ -211,6 +211,10 @@ final class MetricsCollector {
         own.loopIterationDurationSeconds.set(member.scheduler.times.counts, sum: Double(member.scheduler.times.sum) / 1e9)
         for (backlog, count) in member.metrics.refusedWrites { advance(own.refusedWritesTotal(backlog.rawValue), to: count) }
         advance(own.refusedAppendsTotal, to: member.metrics.refusedAppends)
+        advance(own.droppedForwardedWritesTotal, to: member.metrics.droppedForwardedWrites + member.raft.droppedProposals)
+        for cause in StallCause.allCases { advance(own.handoversTotal(cause.rawValue), to: member.metrics.handovers[cause] ?? 0) }
+        own.stalled.set(member.stalls.problem != nil)
+        own.catchingUp.set(member.catchUp.stage == .behind)
         own.delayedWrites.set(member.proposals.delayedCount)
         own.storeFileBytes.set(member.store.lmdb.fileBytes)
         own.storeDefragmentedBytes.set(member.store.lmdb.defragmentedBytes)

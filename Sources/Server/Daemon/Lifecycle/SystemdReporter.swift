@@ -51,6 +51,7 @@ final class SystemdReporter {
         let role = member.raft.isLearner ? "learner" : member.raft.isLeader ? "leader" : member.hasLeader ? "follower" : "NO LEADER"
         var parts = [role]
         if member.raft.fencedAfter != nil { parts.append("FENCED: lost acknowledged data and does not vote") }
+        if let problem = member.stalls.problem { parts.append("STALLED: \(problem.explanation)") }
         if let leader = member.state.membership[member.raft.leader], !member.raft.isLeader { parts.append("leader \(leader.name)") }
         parts.append("\(member.state.membership.voters.count) voters")
         parts.append("lag \(member.raft.commitIndex - min(member.raft.commitIndex, member.state.appliedIndex))")

@@ -14,6 +14,10 @@ package struct MemberMetrics {
     package var refusedWrites: [WriteBacklogKind: UInt64] = [:]
     /// The number of appends from the leader that were dropped because of the write backlog.
     package var refusedAppends: UInt64 = 0
+    /// The number of writes from other members that were dropped before they reached Raft.
+    package var droppedForwardedWrites: UInt64 = 0
+    /// The number of attempts to hand over the leadership, by what had stalled.
+    package var handovers: [StallCause: UInt64] = [:]
     package var storeCheckedBytes: UInt64 = 0
     /// When the last full check of the store ended, in seconds since 1970; 0 if none has since startup.
     package var storeCheckedAt: UInt64 = 0
@@ -37,6 +41,20 @@ package enum WriteBacklogKind: String, CaseIterable {
         case .log: "the WAL disk cannot keep up with the writes; see etcd_disk_wal_fsync_duration_seconds"
         case .store: "the store's disk cannot keep up with the writes; see etcd_disk_backend_commit_duration_seconds"
         case .entries: "entries are committed faster than they are applied"
+        }
+    }
+}
+
+package enum StallCause: String, CaseIterable {
+    case wal, store, network
+
+    package var healthMessage: String { "covey: the member is stalled: \(explanation)" }
+
+    package var explanation: String {
+        switch self {
+        case .wal: "syncs of the WAL hang or are too slow; check the WAL's disk"
+        case .store: "commits of the store hang or are too slow; check the disk of the data directory"
+        case .network: "entries do not reach the other members in time; check this host's network"
         }
     }
 }

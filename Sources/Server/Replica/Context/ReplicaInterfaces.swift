@@ -1,6 +1,7 @@
 // What a replica needs from the outside, apart from its event loop. The server implements these protocols with files and sockets, and the
 // simulator in memory.
 
+import Compatibility
 import Formats
 import MVCC
 import Primitives
@@ -92,6 +93,8 @@ package protocol ReplicaTransport: AnyObject {
     func setPeer(_ id: MemberID, urls: [String])
     func removePeer(_ id: MemberID)
     func activeSince(_ id: MemberID) -> UInt64?
+    func queuedBytes(to id: MemberID) -> Int
+    func hasEtcdPeer(atLeast version: ClusterVersion) -> Bool
     func send(_ messages: [Message])
     func sendSnapshot(_ message: Message, database: any SnapshotDatabaseSource)
     func fetch(_ request: PeerRequest, _ done: @escaping (PeerResult) -> Void)

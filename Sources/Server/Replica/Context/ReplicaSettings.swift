@@ -53,6 +53,10 @@ package struct ReplicaSettings: Sendable {
     package var readRetryInterval: UInt64 = 500_000_000
     /// From this size of the store on, lagging followers get entries from the WAL instead of a snapshot.
     package var largeStoreBytes = 64 << 20
+    /// What a snapshot costs beyond the size of the store, in bytes of entries.
+    package var snapshotOverheadBytes = 16 << 20
+    /// Entries are sent to a member while less than this waits at its socket. That also bounds the work of one loop iteration.
+    package var peerQueueBytes = 2 << 20
     /// How long the log of a smaller store is kept after a snapshot was sent, because its receiver needs the entries that follow.
     package var transferGrace: UInt64 = 30_000_000_000
     package var repairRetryInterval: UInt64 = 2_000_000_000
@@ -66,5 +70,5 @@ package struct ReplicaSettings: Sendable {
 
 /// Defects that only the simulator plants, to prove that it finds them. Its `InjectedBug` describes them.
 package enum PlantedDefect: Sendable {
-    case readsTooEarly, renewsWithoutRead, readsInsideEntry, forgetsWatchers, usesDamagedStore
+    case readsTooEarly, renewsWithoutRead, readsInsideEntry, forgetsWatchers, usesDamagedStore, withdrawsHeldLock, leadsWhileStalled
 }

@@ -19,6 +19,7 @@ package final class PublishedReadState: Sendable {
         package var term: Term
         package var hasLeader: Bool
         package var canReadLocally: Bool
+        package var omitsLeasesFromKeysOnly: Bool
         /// Changes with every change of users and roles; nil without authentication.
         package var permissions: UInt64?
     }
@@ -82,6 +83,7 @@ package final class IOThreadReadViews: ReplicaPart {
         invariant(!kv.isWriting, "I/O threads would see part of an entry")
         let facts = PublishedReadState.ReadConditions(
             term: state.raftTerm, hasLeader: hasLeader, canReadLocally: reads.areLocal,
+            omitsLeasesFromKeysOnly: kv.omitsLeasesFromKeysOnly,
             permissions: state.auth.isEnabled ? permissions : nil)
         if kv.isIndexPublished && facts == last.facts { return }
         kv.retractIndex()

@@ -98,8 +98,10 @@ final class LogTruncator: ReplicaPart {
         invariant(file.index <= raft.commitIndex, "the snapshot at \(file.index) is not committed")
         record(file, times)
         report("saved snapshot", [("snapshot-index", "\(file.index)")])
-        // On a slow disk the record is synced with the next write.
-        if wal.policy.inBackground { return stage = .recorded(file.index, after: wal.requested) }
+        if wal.syncsInBackground {
+            stage = .recorded(file.index, after: wal.requested)
+            return raft.requestSync()
+        }
         try wal.log.sync()
         release(before: file.index)
     }

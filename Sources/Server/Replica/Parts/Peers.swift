@@ -37,6 +37,13 @@ package final class Peers: ReplicaPart, PeerTransportDelegate {
         connected = others.map(\.id)
     }
 
+    /// Tells Raft how much the connections take. Called once per loop iteration.
+    func updateRoom() {
+        guard let transport else { return }
+        let queueBytes = settings.peerQueueBytes
+        raft.updateRoom { queueBytes - transport.queuedBytes(to: $0) }
+    }
+
     func send(_ messages: consuming [Message]) {
         invariant(watermarks.fencedAfter == raft.fencedAfter, "messages are sent before the fence is durable")
         for message in messages.extract(where: { $0.kind == .snapshot }) { source.send(message) }
@@ -112,6 +119,7 @@ package final class Peers: ReplicaPart, PeerTransportDelegate {
             return entry.kind == .normal ? !state.canApply(data.rawSpan) : !state.canApplyMembershipChange(data.rawSpan)
         }
         guard message.entries.count < count else { return }
+        metrics.droppedForwardedWrites += UInt64(count - message.entries.count)
         warn(
             "dropped a forwarded proposal that cannot be applied",
             [("from", "\(message.from)"), ("entries", "\(count - message.entries.count)")])

@@ -23,6 +23,7 @@ package final class Proposals: ReplicaPart {
         var started: UInt64
         /// The only term in which the proposal is valid; 0 if it is valid in any term.
         var term: Term = 0
+        var isForwarded = false
     }
 
     private static let countMax = 50_000
@@ -119,6 +120,10 @@ package final class Proposals: ReplicaPart {
         queue.append(proposal)
     }
 
+    private func enqueue(_ write: WriteAdmission.Write) {
+        enqueue(Proposal(data: write.data, started: write.started, isForwarded: write.id == nil))
+    }
+
     /// Passes the queued proposals to Raft, as far as it accepts them.
     func offer() {
         admitWaiting()
@@ -163,8 +168,14 @@ package final class Proposals: ReplicaPart {
     func expire() {
         // Without a leader, writes time out as they do in etcd.
         let (now, waitMax) = (loop.now, hasLeader ? settings.requestTimeout / 2 : settings.requestTimeout)
-        while let write = admission.takeWaiting(if: { $0.started + waitMax <= now }) { if hasLeader { refuseWaiter(write.id) } }
-        dequeue { $0.started + settings.requestTimeout <= loop.now }
+        while let write = admission.takeWaiting(if: { $0.started + waitMax <= now }) {
+            if hasLeader || write.id == nil { refuseWaiter(write.id) }
+        }
+        dequeue { proposal in
+            let isExpired = proposal.started + settings.requestTimeout <= now
+            if isExpired, proposal.isForwarded { dropForwarded() }
+            return isExpired
+        }
         for waiter in waiters.expire(now: loop.now) { fail(waiter, leadership.timeoutReason(started: waiter.started)) }
     }
 
@@ -182,17 +193,28 @@ package final class Proposals: ReplicaPart {
 
     /// Takes the bulk writes that must wait out of a follower's message. If the leader stopped applying, no lease could be renewed.
     func delayForwarded(_ message: inout Message) {
-        let capacity = capacity
-        message.entries = message.entries.filter { $0.kind != .normal || admission.admitForwarded($0.data ?? [], capacity, now: loop.now) }
+        // During a transfer they wait here for the next leader, because Raft keeps only a few.
+        let capacity = raft.leaderTransferee == .none ? capacity : .none
+        message.entries = message.entries.filter { entry in
+            guard entry.kind == .normal, let data = entry.data else { return true }
+            guard admission.isFull(forForwardedBytes: data.count) else { return admission.admitForwarded(data, capacity, now: loop.now) }
+            dropForwarded()
+            return false
+        }
     }
+
+    /// Whether bulk writes must wait for this member's WAL or store.
+    var isBacklogged: Bool { capacity != .all }
 
     private func admitWaiting() {
         // A forwarded proposal may have been lost, so it leaves the window after an election timeout.
         admission.advanceWindow { id, since in !waiters.contains(id) || since + settings.electionTimeout <= loop.now }
         guard admission.waitingCount > 0, hasLeader else { return }
+        // Other members' writes must not wait for the disks of a former leader.
+        while !raft.isLeader, let write = admission.takeForwarded() { enqueue(write) }
         let capacity = capacity
         while queuedBytes < settings.bulkWindowBytes, let write = admission.next(capacity, now: loop.now) {
-            if write.id.map({ waiters.contains($0) }) ?? true { enqueue(Proposal(data: write.data, started: write.started)) }
+            if write.id.map({ waiters.contains($0) }) ?? true { enqueue(write) }
         }
     }
 
@@ -202,8 +224,17 @@ package final class Proposals: ReplicaPart {
     }
 
     private func refuseWaiter(_ id: UInt64?) {
-        if let id, let waiter = waiters.take(id) { refuse(waiter.reply, backlog ?? (capacity == .smallOnly ? .store : .proposals)) }
+        guard let id else { return dropForwarded() }
+        if let waiter = waiters.take(id) { refuse(waiter.reply, fullest) }
     }
+
+    /// The protocol has no message for a refusal, so the member that forwarded the write reports a timeout.
+    private func dropForwarded() {
+        metrics.droppedForwardedWrites += 1
+        warn(about: fullest)
+    }
+
+    private var fullest: WriteBacklogKind { backlog ?? (capacity == .smallOnly ? .store : .proposals) }
 
     private func refuse(_ reply: Reply, _ backlog: WriteBacklogKind) {
         metrics.refusedWrites[backlog, default: 0] += 1
@@ -218,13 +249,16 @@ package final class Proposals: ReplicaPart {
         return isBehind ? .entries : nil
     }
 
+    /// Whether this follower asks its leader to pause, which spares both the entries that `shouldDrop` would drop.
+    var wantsNoEntries: Bool { raft.waitingBytes > settings.entryBytesMax / 2 && raft.commitIndex > raft.appliedIndex }
+
     /// Whether to ignore a peer's entries for now. A follower does so only while applying can shrink its backlog: entries that are not
     /// committed may need the very entry that has arrived. The leader bounds those, by dropping forwarded proposals.
     func shouldDrop(_ message: Message) -> Bool {
         guard raft.waitingBytes > settings.entryBytesMax, !message.entries.isEmpty,
             message.kind == .propose || message.kind == .append && raft.commitIndex > raft.appliedIndex
         else { return false }
-        metrics.refusedAppends += 1
+        if message.kind == .propose { metrics.droppedForwardedWrites += UInt64(message.entries.count) } else { metrics.refusedAppends += 1 }
         warn(about: store.isBacklogged ? .store : .entries)
         return true
     }
@@ -236,7 +270,7 @@ package final class Proposals: ReplicaPart {
             [
                 ("backlog", backlog.rawValue), ("reason", backlog.explanation), ("proposals", "\(waiters.count)"),
                 ("store-bytes", "\(store.waitingBytes)"), ("entry-bytes", "\(raft.waitingBytes)"),
-                ("refused-total", "\(metrics.refusedWrites.values.reduce(0, +))"),
+                ("refused-total", "\(metrics.refusedWrites.values.reduce(0, +))"), ("dropped-total", "\(metrics.droppedForwardedWrites)"),
             ])
     }
 }

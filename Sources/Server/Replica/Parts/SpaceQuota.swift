@@ -9,17 +9,26 @@ import Telemetry
 
 package final class SpaceQuota: ReplicaPart {
     private let proposals: Proposals
+    private let reads: Reads
+    private let maintenance: StoreMaintenance
+    private let catchUp: CatchUpTracker
     private var isAlarmProposed = false
+    /// The cost of a write that did not fit, in a state that may be the cluster's past.
+    private var unconfirmedCost: Int?
+    private var isConfirming = false
 
-    init(_ context: ReplicaContext, _ proposals: Proposals) {
+    init(_ context: ReplicaContext, _ proposals: Proposals, _ reads: Reads, _ maintenance: StoreMaintenance, _ catchUp: CatchUpTracker) {
         self.proposals = proposals
+        self.reads = reads
+        self.maintenance = maintenance
+        self.catchUp = catchUp
         super.init(context)
     }
 
     /// Refuses a write that would exceed the quota. The first refusal raises the alarm.
     package func check(_ cost: Int) throws(GRPCStatus) {
         guard cost > 0, !fits(cost) else { return }
-        raiseAlarm()
+        if catchUp.stage == .current { raiseAlarm() } else { unconfirmedCost = cost }
         throw EtcdError.noSpace
     }
 
@@ -28,7 +37,22 @@ package final class SpaceQuota: ReplicaPart {
 
     /// Several writes that fit on their own may together have exceeded the quota. Only writes raise the alarm, so after it was disarmed it
     /// stays off until the next one.
-    func checkAfterWrite() { if !state.alarms.isOutOfSpace, !fits(1) { raiseAlarm() } }
+    func checkAfterWrite() { if !state.alarms.isOutOfSpace, !fits(1) { unconfirmedCost = 1 } }
+
+    /// Raises the alarm if the store is still full in the present. Any entry may be old, and its successors may have freed the space.
+    func raiseAlarmIfConfirmed() {
+        guard unconfirmedCost != nil, !isConfirming, catchUp.stage == .current else { return }
+        isConfirming = true
+        reads.linearizable { [unowned self] failure in
+            guard failure == nil else { return isConfirming = false }
+            do {
+                try maintenance.whenCompacted { [unowned self] in
+                    isConfirming = false
+                    if let cost = unconfirmedCost.take(), !fits(cost) { raiseAlarm() }
+                }
+            } catch { isConfirming = false }
+        }
+    }
 
     /// Freed pages count as free space without a defragmentation. Pages pinned by an open read do not, because the file grows by that much.
     /// They first take the room that compression has saved, so that a long backup or transfer rarely raises the alarm.
@@ -45,9 +69,11 @@ package final class SpaceQuota: ReplicaPart {
         isAlarmProposed = true
         proposals.add(
             AlarmRequest(action: .activate, memberID: own, alarm: .nospace), .body { [unowned self] _ in isAlarmProposed = false })
+        loop.iterateAgain()
     }
 
-    func logAlarms() {
+    func alarmsChanged() {
+        unconfirmedCost = nil
         for alarm in state.alarms.list() {
             journal(
                 .warn, .alarmRaised,

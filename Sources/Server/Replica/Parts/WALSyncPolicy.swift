@@ -1,6 +1,6 @@
-// Decides which thread syncs the WAL. While the disk is fast, the main thread does, which saves two thread switches. But it also serves
-// connections, so slow syncs move the work to the WAL thread, where they delay only the requests that need the disk. The work moves back
-// after many consecutive fast syncs.
+// Decides which thread syncs a sole voter's WAL. While the disk is fast, the main thread does, which saves two thread switches. But it also
+// serves connections, so slow syncs move the work to the WAL thread, where they delay only the requests that need the disk. The work moves
+// back after many consecutive fast syncs.
 
 struct WALSyncPolicy {
     /// A sync that takes longer than this counts as slow. After `slowCountMax` of them, syncing moves to the WAL thread.

@@ -25,6 +25,9 @@ package final class WALWriter: ReplicaPart {
         }
     }
 
+    /// A member with other voters never waits for the disk on its own thread, because it must notice when the disk hangs.
+    var syncsInBackground: Bool { policy.inBackground || !raft.isOnlyVoter }
+
     /// The hard state follows the entries, so that even a torn write cannot leave a commit index beyond the log.
     func write(_ entries: [Entry], _ hardState: HardState?) {
         invariant(entries.first?.index ?? .max > raft.appliedIndex, "an applied entry is overwritten")

@@ -69,11 +69,14 @@ struct WriteAdmission {
         return true
     }
 
-    /// Like `admit`, for a follower's write on the leader. If too many are waiting it is dropped, and its caller times out.
+    /// Whether a forwarded write of this size must be dropped, because too many are waiting.
+    func isFull(forForwardedBytes count: Int) -> Bool { count >= bulkBytesMin && forwarded.bytes > queueBytesMax }
+
+    /// Like `admit`, for a follower's write on the leader.
     mutating func admitForwarded(_ data: Bytes, _ capacity: Capacity, now: UInt64) -> Bool {
         let write = Write(data: data, started: now)
         guard data.count < bulkBytesMin || forwarded.writes.isEmpty && fits(write, capacity) else {
-            if forwarded.bytes <= queueBytesMax { forwarded.append(write) }
+            forwarded.append(write)
             return false
         }
         noteAdmitted(write, at: now)
@@ -94,6 +97,8 @@ struct WriteAdmission {
     mutating func takeWaiting(if isTaken: (Write) -> Bool) -> Write? {
         bulk.takeFirst(if: isTaken) ?? small.takeFirst(if: isTaken) ?? forwarded.takeFirst(if: isTaken)
     }
+
+    mutating func takeForwarded() -> Write? { forwarded.takeFirst { _ in true } }
 
     /// Frees the window of the admitted writes for which `isOver` returns true.
     mutating func advanceWindow(_ isOver: (_ id: UInt64, _ since: UInt64) -> Bool) {

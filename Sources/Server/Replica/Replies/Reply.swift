@@ -58,22 +58,24 @@ package struct Caller {
     package var requiresLeader = false
     /// The call came through the JSON gateway, where certificates do not identify a user.
     package var isGateway = false
-    /// The HTTP call of a gateway request, whose `Reply` does not carry it. Nil for gRPC calls.
+    /// The client's call on any transport. The requests that a lock makes for its caller have it too.
     package var call: ServerCall?
-    /// The `traceparent` header of a gateway call. For gRPC calls it is read from the call's metadata.
+    /// Set if the call can end early in a way that its service must know about; see `CallPipeline`.
+    package var lifetime: CallLifetime?
+    /// The `traceparent` header.
     package var traceParent: Bytes?
-    /// The user at the start of the call. A call that waits for a lock or an election can outlive its token.
-    package var user: Bytes?
+    /// Replaces the token in a call that may outlive it.
+    package var login: AuthStore.Login?
     /// The call is the server's own health check, which needs no permissions.
     package var isInternal = false
 
     package init() {}
 
-    package static let plain = Caller()
+    package static var plain: Caller { Caller() }
 
-    package static let internalCaller: Caller = {
+    package static var internalCaller: Caller {
         var caller = Caller()
         caller.isInternal = true
         return caller
-    }()
+    }
 }

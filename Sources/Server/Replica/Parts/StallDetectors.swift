@@ -1,0 +1,86 @@
+// Measure, once per tick, how long a disk or the quorum keeps a member waiting. Ticks are counted instead of time, so that a member which
+// gets no CPU does not blame its disk or its network.
+
+import Primitives
+
+/// Watches the operations of one disk, which complete in order.
+struct DiskStallDetector {
+    private let slowTicksMin: Int
+    private let idleTicksMax: Int
+    private var lastCompleted: UInt64 = 0
+    /// How long the disk has been working since it last completed something.
+    private(set) var waitingTicks = 0
+    private var lastOperationTicks = 0
+    /// The total time of the slow operations since the last fast one.
+    private var slowRunTicks = 0
+    private var idleTicks = 0
+
+    init(electionTicks: Int) {
+        slowTicksMin = max(2, electionTicks / 3)
+        idleTicksMax = 5 * electionTicks
+    }
+
+    /// The time of the current or the last operation, whichever is longer.
+    var delayTicks: Int { max(waitingTicks, lastOperationTicks) }
+
+    /// For how long every operation has been slow.
+    var stalledTicks: Int { slowRunTicks + (waitingTicks >= slowTicksMin ? waitingTicks : 0) }
+
+    /// `completed` identifies the last operation that has completed.
+    mutating func tick(completed: UInt64, isBusy: Bool) {
+        if completed != lastCompleted {
+            lastCompleted = completed
+            lastOperationTicks = exchange(&waitingTicks, with: 0)
+            slowRunTicks = lastOperationTicks >= slowTicksMin ? slowRunTicks + lastOperationTicks : 0
+            idleTicks = 0
+        } else if isBusy {
+            waitingTicks += 1
+        } else {
+            idleTicks += 1
+        }
+        guard idleTicks > idleTicksMax else { return }
+        lastOperationTicks = 0
+        slowRunTicks = 0
+    }
+}
+
+/// Watches a leader's commit index. Replication is stalled if it cannot carry one append per election timeout.
+struct CommitStallDetector {
+    /// What the leader looks like at one tick.
+    struct Sample {
+        var commitIndex: LogIndex
+        var lastIndex: LogIndex
+        /// The size of the entries that one append would carry from the commit index on.
+        var nextAppendBytes: Int
+        /// The size of the entries that were committed after `CommitStallDetector.startIndex`.
+        var committedBytes: Int
+    }
+
+    private let electionTicks: Int
+    private let appendBytes: Int
+    /// The commit index when the wait began, and the entry whose commit ends it.
+    private(set) var startIndex: LogIndex = 0
+    private var awaitedIndex: LogIndex = 0
+    private var allowedTicks = 0
+    private(set) var waitingTicks = 0
+
+    init(electionTicks: Int, appendBytes: Int) {
+        self.electionTicks = electionTicks
+        self.appendBytes = appendBytes
+    }
+
+    var isStalled: Bool { waitingTicks > allowedTicks }
+
+    mutating func tick(_ sample: Sample) {
+        guard sample.commitIndex >= awaitedIndex || sample.committedBytes >= appendBytes else { return waitingTicks += 1 }
+        startIndex = sample.commitIndex
+        awaitedIndex = sample.lastIndex
+        allowedTicks = electionTicks + electionTicks * sample.nextAppendBytes / appendBytes
+        waitingTicks = 0
+    }
+
+    mutating func reset() {
+        awaitedIndex = 0
+        waitingTicks = 0
+    }
+}
