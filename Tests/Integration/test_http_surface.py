@@ -35,7 +35,6 @@ COVEY_ONLY = re.compile(
     r"|etcd_server_healthchecks_total|etcd_debugging_server_watch_send_loop_.*|etcd_server_(range|request)_duration_seconds"
     r"|process_network_(receive|transmit)_bytes_total|etcd_network_(known_peers|disconnected_peers_total|peer_(received|sent)_failures_total"
     r"|peer_round_trip_time_seconds|snapshot_send_.*))$")
-HEALTH_LIST = 'grpc_method="List",grpc_service="grpc.health.v1.Health"'
 MUST_HAVE = """
     etcd_server_has_leader etcd_server_leader_changes_seen_total etcd_server_proposals_applied_total
     etcd_server_proposals_committed_total etcd_server_proposals_failed_total etcd_server_proposals_pending
@@ -56,7 +55,9 @@ EQUAL_VALUES = re.compile(
     r"|etcd_mvcc_hash(_rev)?_duration_seconds_count|etcd_disk_backend_(snapshot|defrag)_duration_seconds_count"
     r"|etcd_debugging_auth_revision)$")
 # Exceptions: the number of snapshot chunks differs, and etcd 3.5.1 counts some streams that clients canceled as Unavailable.
-UNEQUAL_VALUES = re.compile(r'msg_sent_total\{grpc_method="Snapshot"|handled_total\{grpc_code="(Canceled|Unavailable)"')
+# etcdctl ends a keep-alive stream and then cancels it, and either can arrive first.
+UNEQUAL_VALUES = re.compile(
+    r'msg_sent_total\{grpc_method="Snapshot"|handled_total\{grpc_code="(Canceled|Unavailable|OK",grpc_method="LeaseKeepAlive)"')
 
 # Collected rather than raised, so that one run shows all differences.
 differences = []
@@ -187,9 +188,6 @@ def compare_metrics(ours, real):
         # The number of v2 requests depends on when the members published their attributes.
         if 'version="v2"' in series:
             continue
-        # See test_health_list_is_served.
-        if HEALTH_LIST in series:
-            continue
         compare(series in our_series, "%s %s is not there" % (series, value))
         here = our_series.get(series)
         if here is None:
@@ -271,8 +269,7 @@ def test_metrics_match_etcd(env, etcd35, directory):
     expect(not differences, "\n".join(differences))
 
 
-@pytest.mark.parametrize("kind", [
-    "etcd35", pytest.param("covey", marks=pytest.mark.xfail(raises=grpc.RpcError, reason="Covey lacks grpc.health.v1.Health/List"))])
+@pytest.mark.parametrize("kind", ["etcd35", "covey"])
 def test_health_list_is_served(scenario, kind):
     node = scenario.cluster(1, kind=kind)[1]
     assert node.open().unary_unary("/grpc.health.v1.Health/List")(b"", timeout=60)

@@ -1,5 +1,4 @@
-// Builds the gRPC services of a member, and routes calls to them. The checks that apply to every call are here: learners, client
-// limits and the requirement of a leader. The JSON gateway calls the same handlers through `methods`.
+// Builds the gRPC services of a member, and connects gRPC to `CallPipeline`.
 
 import GRPC
 import Linux
@@ -17,9 +16,7 @@ package final class ClientAPI {
     package let methods: MethodTable
     package let clientVersions = ClientVersionCounter()
     package let longReads: LongReads
-    package let limiter: ClientLimiter
-    package let learners: LearnerPolicy
-    package let tracing: CallTracing
+    package let pipeline: CallPipeline
 
     // The services are owned here; their handlers in `methods` refer to them as `unowned`.
     package let kv: KVService
@@ -37,9 +34,6 @@ package final class ClientAPI {
     /// These boxes replace weak references to this object and to the member, which would slow down retain and release on every call.
     package let weakSelf = UnsafeWeakBox<ClientAPI>()
     private let weakMember = UnsafeWeakBox<Replica>()
-    /// The streams that require a leader. The server owns their handlers, and releases each one when its call ends.
-    private var leaderStreams: [GRPCOutlet] = []
-    private var leaderlessChecks = 0
 
     /// `accessLog`: nil disables the access log. `tracer`: nil disables tracing.
     package init(
@@ -53,9 +47,8 @@ package final class ClientAPI {
         let scans = Worker(name: "scans")
         methods = MethodTable(member: member, waiters: waiters)
         longReads = LongReads(member, server)
-        limiter = ClientLimiter(limits, member: member, server: server, longReads: longReads)
-        learners = LearnerPolicy(member: member)
-        tracing = CallTracing(tracer: tracer, member: member, server: server)
+        let limiter = ClientLimiter(limits, member: member, server: server, longReads: longReads)
+        pipeline = CallPipeline(member: member, server: server, methods: methods, limiter: limiter, tracer: tracer)
 
         quotas = QuotaService(member: member)
         kv = KVService(member: member, waiters: waiters, longReads: longReads, limiter: limiter, server: server, quotas: quotas)
@@ -67,8 +60,8 @@ package final class ClientAPI {
         auth = AuthService(member: member, server: server, hasher: hasher)
         changes = ChangeFeedService(member: member, scans: scans)
         let client = InProcessClient(member: member, watches: watches, methods: methods, leases: leases)
-        elections = ElectionService(member: member, server: server, client: client)
-        locks = LockService(member: member, server: server, client: client)
+        elections = ElectionService(member: member, client: client)
+        locks = LockService(member: member, client: client)
 
         weakSelf.set(to: self)
         weakMember.set(to: member)
@@ -122,81 +115,18 @@ package final class ClientAPI {
     }
 
     private func route() {
-        for (method, serve) in methods.unary.sorted(by: { $0.key < $1.key }) {
-            server.router.unary(method) { [unowned self] context, message in
-                let hasMetadata = !context.hasNoMetadata
-                clientVersions.unary(context, hasMetadata: hasMetadata)
-                let caller = !hasMetadata && !context.hasPeerName ? .plain : Caller(context)
-                let reply = tracing.tracer == nil ? .call(context.call) : tracing.traced(method, context, message)
-                if let refusal = learners.refusal(method, message) {
-                    return member.respond(reply, .failure(refusal))
-                }
-                if limiter.isEnabled, let refusal = limiter.overLimit(caller, context.call) {
-                    return member.respond(reply, .failure(refusal))
-                }
-                if caller.requiresLeader, !member.hasLeader { return member.respond(reply, .failure(EtcdError.noLeader)) }
-                serve(caller, message, reply)
+        let isTraced = pipeline.isTracing
+        for route in methods.unary.keys.sorted().map(pipeline.route) {
+            server.router.unary(route.path) { [unowned self] context, message in
+                clientVersions.unary(context, hasMetadata: !context.hasNoMetadata)
+                pipeline.call(route, Caller(context, isTraced: isTraced), message, .call(context.call))
             }
         }
-        for (method, open) in methods.streams.sorted(by: { $0.key < $1.key }) {
-            server.router.stream(method) { [unowned self] context in
+        for path in methods.streams.keys.sorted() {
+            server.router.stream(path) { [unowned self] context in
                 clientVersions.stream(context)
-                let caller = Caller(context)
-                let outlet = GRPCOutlet(server, context.call)
-                if learners.refuses(stream: method) { return RejectedStream(outlet, EtcdError.notSupportedForLearner) }
-                if limiter.isEnabled, let refusal = limiter.overLimit(caller, context.call) { return RejectedStream(outlet, refusal) }
-                if caller.requiresLeader, !member.hasLeader { return RejectedStream(outlet, EtcdError.noLeader) }
-                let stream = open(caller, outlet)
-                if caller.requiresLeader { leaderStreams.append(outlet) }
-                return tracing.tracer == nil ? stream : tracing.traced(stream, method, context, outlet)
+                return pipeline.open(path, Caller(context, isTraced: isTraced), GRPCOutlet(server, context.call))
             }
         }
-        watchLeader()
     }
-
-    // MARK: Streams that require a leader
-
-    /// Starts the periodic check that ends leader-requiring streams after three election timeouts without a leader.
-    private func watchLeader() {
-        member.loop.schedule(after: member.settings.electionTimeout) { [weakSelf] in weakSelf.owner?.checkLeader() }
-    }
-
-    private func checkLeader() {
-        guard !member.isStopped else { return }
-        leaderlessChecks = member.hasLeader ? 0 : leaderlessChecks + 1
-        leaderStreams.removeAll { server.streamHandler(of: $0.call) == nil }
-        if leaderlessChecks >= 3 {
-            let ended = leaderStreams
-            leaderStreams = []
-            for outlet in ended {
-                guard let stream = server.streamHandler(of: outlet.call) else { continue }
-                stream.cancelled()
-                outlet.finish(EtcdError.noLeader)
-            }
-        }
-        watchLeader()
-    }
-}
-
-/// A rejected stream. It ends at its first event, because the call is still being dispatched when this object is created.
-private final class RejectedStream: StreamHandler {
-    private let outlet: GRPCOutlet
-    private let status: GRPCStatus
-    private var isOver = false
-
-    init(_ outlet: GRPCOutlet, _ status: GRPCStatus) {
-        self.outlet = outlet
-        self.status = status
-    }
-
-    private func end() {
-        guard !isOver else { return }
-        isOver = true
-        outlet.finish(status)
-    }
-
-    func message(_ message: RawSpan) { end() }
-    func halfClosed() { end() }
-    func cancelled() { isOver = true }
-    func writable() {}
 }

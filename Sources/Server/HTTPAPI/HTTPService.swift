@@ -143,6 +143,8 @@ package final class HTTPService {
 
     private func collectInputs(linearizable: Bool, _ done: @escaping (HealthCheckInputs) -> Void) {
         guard linearizable else { return done(facts(nil)) }
+        // A read may succeed on a stalled member, for as long as it has applied everything, or take the whole timeout to fail.
+        if let problem = api.member.stalls.problem { return done(facts(problem.healthMessage)) }
         api.member.reads.linearizable { [unowned self] failure in done(facts(failure?.message)) }
     }
 

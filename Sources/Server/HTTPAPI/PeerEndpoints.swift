@@ -36,13 +36,11 @@ package final class PeerEndpoints {
                 let text = state.membership.downgrade.isEnabled ? "true" : "false"
                 response(PeerEndpointResponse(contentType: "text/plain", body: Bytes(text.utf8)))
             }
-        case .promote(let id):
-            cluster.promote(id) { [unowned self] result in
-                switch result {
-                case .success: response(members())
-                case .failure(let status): response(Self.promotionResponse(status))
-                }
-            }
+        case .promote(let id, let token): promote(id, token: token, response)
+        case .checkPromotion(let id):
+            guard member.raft.isLeader else { return response(Self.notLeader) }
+            do throws(GRPCStatus) { try cluster.checkPromotion(id) } catch { return response(Self.promotionResponse(error)) }
+            response(PeerEndpointResponse(202, contentType: "text/plain", body: []))
         case .hashKV(let body): hashKV(body, response)
         case .leaseKeepAlive(let body): keepAlive(body, response)
         case .leaseTimeToLive(let body): timeToLive(body, response)
@@ -53,6 +51,24 @@ package final class PeerEndpoints {
 
     private func members() -> PeerEndpointResponse {
         PeerEndpointResponse(contentType: "application/json", body: state.membership.membersJSON + [0x0a])
+    }
+
+    private func promote(_ id: MemberID, token: String?, isSettled: Bool = false, _ response: @escaping (PeerEndpointResponse) -> Void) {
+        // The token may be newer than this member's state.
+        if state.auth.isEnabled, token != nil, !isSettled {
+            return member.reads.linearizable { [unowned self] failure in
+                if let failure { response(.error(408, failure.message)) } else { promote(id, token: token, isSettled: true, response) }
+            }
+        }
+        var caller = Caller()
+        caller.token = token.map { Bytes($0.utf8) }
+        do throws(GRPCStatus) { _ = try state.requireAdmin(caller) } catch { return response(Self.promotionResponse(error)) }
+        cluster.promote(id, token: state.auth.isEnabled ? token : nil) { [unowned self] result in
+            switch result {
+            case .success: response(members())
+            case .failure(let status): response(Self.promotionResponse(status))
+            }
+        }
     }
 
     private static func promotionResponse(_ status: GRPCStatus) -> PeerEndpointResponse {

@@ -472,6 +472,34 @@ private final class Nghttp2TestClient: ClientSessionOwner {
         #expect(updates.contains { $0.stream == 3 && $0.number >= 1 << 17 })
     }
 
+    @Test(arguments: 0..<8) func `no byte is refunded twice, however its stream ends`(_ seed: UInt64) {
+        var (random, limits) = (SeededRandom(seed: seed), ServerSession.Limits())
+        limits.connectionWindow = 65_535
+        let echo = EchoSessionOwner(limits)
+        #expect(echo.feed(RawHTTP2Connection.preface + Frame(.settings).bytes))
+        var (sent, refunded) = (0, 0)
+        for stream in stride(from: 1 as UInt32, to: 400, by: 2) {
+            echo.consumes = random.chance(1, in: 2)
+            let padding = UInt8.random(in: 0...200, using: &random)
+            let data = Frame(.data, flags: Frame.padded, stream: stream, [padding] + [UInt8](repeating: 0, count: 3000))
+            let tooShort = Frame.request(stream, Frame.grpcFields + [("content-length", "4000")])
+            let head = [.call(stream), .call(stream, "/early"), tooShort].randomElement(using: &random)!
+            let bytes = [head, data, data, Frame(.reset, stream: stream, Frame.be32(8)), data].flatMap(\.bytes)
+            let cut = Int.random(in: 0...bytes.count, using: &random)
+            #expect(echo.feed(Array(bytes[..<cut])) && echo.feed(Array(bytes[cut...])), "seed \(seed)")
+            sent += 3 * data.payload.count
+            for frame in Frame.parse(echo.output()) where frame.type == 8 && frame.stream == 0 { refunded += Int(frame.number) }
+            #expect(refunded <= sent && sent - refunded < Int(limits.connectionWindow) / 2, "seed \(seed)")
+        }
+    }
+
+    @Test func `a flood of tiny DATA frames is passed on, and causes no flood of responses`() {
+        let echo = EchoSessionOwner.greeted()
+        let tiny = [Frame](repeating: Frame(.data, stream: 1, [1]), count: 100_000)
+        #expect(echo.exchange([.call(1, "/silent")] + tiny + [Frame(.data, flags: Frame.endStream, stream: 1)]).isEmpty)
+        #expect(echo.events.last == "end 1 /silent 100000")
+    }
+
     @Test func `a connection error names the last stream that was taken`() {
         let echo = EchoSessionOwner.greeted()
         let frames = echo.exchange(.call(1), .call(5), Frame(.data, stream: 0, [1]), .call(7))

@@ -38,7 +38,7 @@ final class HTTP1Exchange: HTTPResponder {
     private(set) var isOver = false
     private var observer: (any CallCancellationObserver)?
     /// The current response has no end of its own; it lasts until the client closes its side of the connection.
-    var endsWithInput = false
+    private(set) var endsWithInput = false
 
     init(_ connection: ConnectionState, _ context: ServerContext) {
         (self.connection, self.context, lastSerial) = (connection, context, connection.identity.firstSerial)
@@ -99,6 +99,13 @@ final class HTTP1Exchange: HTTPResponder {
     func endOfInput() {
         inputEnded = true
         noteEnd()
+    }
+
+    func endWithInput() {
+        endsWithInput = true
+        guard inputEnded else { return }
+        connection.closesAfterFlush = true
+        context.markDirty(connection)
     }
 
     private func noteEnd() {

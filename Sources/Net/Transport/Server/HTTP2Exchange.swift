@@ -5,6 +5,7 @@ import HTTP1
 import HTTP2
 import Linux
 import Primitives
+import Zlib
 
 /// Special route numbers for streams without a gRPC handler. Real routes are not negative.
 private let routeUnknown: Int32 = -1
@@ -121,7 +122,7 @@ final class HTTP2Exchange: ServerSessionOwner {
                 guard accepts(slot, flag: bytes[byte: at], length: length) else { return }
                 let start = at + GRPCFraming.headerSize
                 if bytes.byteCount - start >= length {
-                    deliver(slot, route, bytes.extracting(start..<start + length))
+                    deliver(slot, route, bytes.extracting(start..<start + length), isCompressed: bytes[byte: at] == 1)
                     at = start + length
                     continue
                 }
@@ -167,7 +168,7 @@ final class HTTP2Exchange: ServerSessionOwner {
             endLarge(slot)
         }
         let route = session.withStream(slot) { $0.route }
-        deliver(slot, route, whole.rawSpan.extracting(GRPCFraming.headerSize..<whole.count))
+        deliver(slot, route, whole.rawSpan.extracting(GRPCFraming.headerSize..<whole.count), isCompressed: whole[0] == 1)
         return count
     }
 
@@ -178,16 +179,18 @@ final class HTTP2Exchange: ServerSessionOwner {
 
     private func accepts(_ slot: Int, flag: UInt8, length: Int) -> Bool {
         if flag == 0 && length <= context.limits.messageBytesMax { return true }
+        let encoding = session.withStream(slot) { String(decoding: $0.encoding, as: UTF8.self) }
         let status: GRPCStatus
-        if flag == 1 {
-            let encoding = session.withStream(slot) { String(decoding: $0.encoding, as: UTF8.self) }
+        if flag == 1, encoding != "gzip" {
             status =
                 encoding.isEmpty || encoding == "identity"
                 ? EtcdError.compressedWithoutEncoding : EtcdError.unknownCompression(encoding)
-        } else if flag != 0 {
+        } else if flag > 1 {
             status = EtcdError.unexpectedPayloadFormat(flag)
-        } else {
+        } else if length > context.limits.messageBytesMax {
             status = EtcdError.messageTooLarge(length, limit: context.limits.messageBytesMax)
+        } else {
+            return true
         }
         refuse(slot, status)
         return false
@@ -204,6 +207,15 @@ final class HTTP2Exchange: ServerSessionOwner {
         let handler = session.withStream(slot) { $0.objects?.handler }
         responder.finish(call, status)
         handler?.cancelled()
+    }
+
+    @inline(__always)
+    private func deliver(_ slot: Int, _ route: Int32, _ message: RawSpan, isCompressed: Bool) {
+        guard isCompressed else { return deliver(slot, route, message) }
+        do throws(GRPCStatus) {
+            let plain = try Gzip.message(message, bytesMax: context.limits.messageBytesMax)
+            deliver(slot, route, plain.rawSpan)
+        } catch { refuse(slot, error) }
     }
 
     private func deliver(_ slot: Int, _ route: Int32, _ message: RawSpan) {

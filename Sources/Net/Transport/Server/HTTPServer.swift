@@ -342,8 +342,11 @@ package final class HTTPServer {
     /// Starts an HTTP/1.1 response that lasts until the client disconnects; see `observe`.
     package func startEndless(_ call: ServerCall, status: Int, headers: [(name: String, value: String)]) {
         http1(call)?.startChunks(call, status: status, headers: headers)
-        http1(call)?.endsWithInput = true
+        endWithInput(call)
     }
+
+    /// Cancels an HTTP/1.1 call when its client stops sending. Until it writes, a server cannot tell that from a client that has left.
+    package func endWithInput(_ call: ServerCall) { http1(call)?.endWithInput() }
 
     /// Switches an HTTP/1.1 connection to another protocol. All further input goes to `receiver`, which responds with `sendUpgraded`. The
     /// receiver is notified when the server stops (`ended`) or the connection is lost (`failed`).

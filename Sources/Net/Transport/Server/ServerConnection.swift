@@ -277,6 +277,7 @@ final class ServerConnection: SocketOwner, ManagedConnection, BufferHolder {
         guard state.closesAfterFlush && socket.waitingBytes == 0 else { return updateInterest() }
         phase = .ending
         http2?.abandonStreams()
+        http1?.abandon()
         socket.end()
     }
 

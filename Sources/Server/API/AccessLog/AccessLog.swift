@@ -81,11 +81,11 @@ package final class AccessLog: AccessRecorder {
     /// Starts a record, or returns nil if the filter matches none of the keys. `read` extracts the keys from the request. With `isEarly`
     /// the record is always started, because the keys are only known when the call completes.
     func beginRecord(
-        _ method: AccessLogMethod, _ caller: Caller, _ reply: Reply, byteCount: Int = 0, isEarly: Bool = false,
+        _ method: AccessLogMethod, _ caller: Caller, byteCount: Int = 0, isEarly: Bool = false,
         _ read: (inout AccessedKeys) -> Void = { _ in }
     ) -> AccessLogHandle? {
         guard let note = inFlight.open(isEarly: isEarly, read) else { return nil }
-        let call = reply.call ?? caller.call
+        let call = caller.call
         // The peer's identity is resolved once per connection.
         if let call, inFlight.isUnregistered(call) { inFlight.register(call, member?.responder.server?.peer(of: call)) }
         inFlight.begin(note, method, caller, call, started: loop.now, byteCount: byteCount)

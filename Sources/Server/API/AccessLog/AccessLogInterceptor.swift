@@ -35,14 +35,6 @@ struct AccessLogInterceptor {
             return (create.key.isEmpty ? [0] : create.key, create.rangeEnd)
         }
         if log.filter.writes { wrapLeases(log) }
-        // Locks and elections make internal KV calls, which are attributed to the original caller.
-        for (method, serve) in methods.unary where method.hasPrefix("/v3lockpb.") || method.hasPrefix("/v3electionpb.") {
-            methods.replace(method) { caller, message, reply in
-                var caller = caller
-                caller.call = reply.call ?? caller.call
-                serve(caller, message, reply)
-            }
-        }
     }
 
     private func wrap(
@@ -54,7 +46,7 @@ struct AccessLogInterceptor {
             // The server's internal calls are not logged.
             if caller.isInternal { return serve(caller, message, reply) }
             let byteCount = isRead ? 0 : message.byteCount
-            guard let note = log.beginRecord(method, caller, reply, byteCount: byteCount, { read(&$0, message) }) else {
+            guard let note = log.beginRecord(method, caller, byteCount: byteCount, { read(&$0, message) }) else {
                 return serve(caller, message, reply)
             }
             if case .call(let call) = reply { return serve(caller, message, .logged(call, note)) }
@@ -69,11 +61,11 @@ struct AccessLogInterceptor {
         let revoke = RPC.Lease.leaseRevoke.path
         guard let serve = methods.unary[revoke] else { unreachable("no method \(revoke)") }
         methods.replace(revoke) { caller, message, reply in
-            guard let note = log.beginRecord(.leaseRevoke, caller, reply, isEarly: true) else { return serve(caller, message, reply) }
+            guard let note = log.beginRecord(.leaseRevoke, caller, isEarly: true) else { return serve(caller, message, reply) }
             serve(caller, message, .intercepted(AccessLoggedCall(log, note, reply)))
         }
         member.leases.makeExpiryReply = {
-            log.beginRecord(.leaseExpired, .internalCaller, .discard, isEarly: true).map {
+            log.beginRecord(.leaseExpired, .internalCaller, isEarly: true).map {
                 .intercepted(AccessLoggedCall(log, $0, .discard))
             } ?? .discard
         }
@@ -88,11 +80,9 @@ struct AccessLogInterceptor {
     ) {
         guard log.filter.reads, let open = methods.streams[path] else { return }
         methods.replace(stream: path) { [member] caller, outlet in
-            var caller = caller
-            if let outlet = outlet as? GRPCOutlet { caller.call = outlet.call }
-            return AccessLoggedStream(open(caller, outlet)) { [caller] message in
+            AccessLoggedStream(open(caller, outlet)) { message in
                 guard !caller.isInternal, let range = read(message) else { return }
-                guard let note = log.beginRecord(method, caller, .discard, { $0.add(.get, range.key.rawSpan, range.end.rawSpan) }) else {
+                guard let note = log.beginRecord(method, caller, { $0.add(.get, range.key.rawSpan, range.end.rawSpan) }) else {
                     return
                 }
                 do throws(GRPCStatus) {

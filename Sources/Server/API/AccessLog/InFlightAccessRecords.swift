@@ -45,7 +45,7 @@ struct InFlightAccessRecords {
         entries[place].record = AccessLogRecord(method)
         entries[place].record.byteCount = byteCount
         entries[place].started = started
-        if caller.token != nil || caller.commonName != nil || caller.user != nil { entries[place].credentials = caller }
+        if caller.token != nil || caller.commonName != nil { entries[place].credentials = caller }
         entries[place].caller =
             caller.isInternal ? ClientIdentityCache.thisMember : call.flatMap { callers.find($0) } ?? ClientIdentityCache.unknown
         callers.beginCall(entries[place].caller)

@@ -63,10 +63,8 @@ final class AppliedIndexWaiters {
 
     /// A simple token ends with the index of the entry that created it. This member knows the token only after applying that entry.
     func hasUnappliedToken(_ caller: Caller) -> Bool {
-        guard let token = caller.token, state.auth.isEnabled, let index = SimpleTokens.index(of: token.rawSpan) else {
-            return false
-        }
-        return index > state.appliedIndex
+        guard let token = caller.token, caller.login == nil, state.auth.isEnabled else { return false }
+        return state.auth.tokens.mayBeUnapplied(token, appliedIndex: state.appliedIndex)
     }
 }
 

@@ -1,4 +1,4 @@
-// Reads a caller's credentials from a gRPC call, and resolves them to a user.
+// Reads a caller's credentials from the metadata of a call, and resolves them to a user.
 
 import GRPC
 import Linux
@@ -13,7 +13,7 @@ extension StateMachine {
     /// The identity of the caller. Throws when the credentials are unknown.
     package func identify(_ caller: Caller) throws(GRPCStatus) -> AuthIdentity {
         guard auth.isEnabled, !caller.isInternal else { return .anonymous }
-        if let user = caller.user { return AuthIdentity(user: user, authRevision: auth.revision) }
+        if let login = caller.login { return try auth.identify(login) }
         if let token = caller.token {
             guard let identity = auth.identify(token: token, clock: clock) else { throw EtcdError.invalidAuthToken }
             return identity
@@ -25,38 +25,48 @@ extension StateMachine {
     }
 
     /// Throws unless the caller is an administrator.
-    func requireAdmin(_ caller: Caller) throws(GRPCStatus) -> AuthIdentity {
+    package func requireAdmin(_ caller: Caller) throws(GRPCStatus) -> AuthIdentity {
         let identity = try identify(caller)
         try auth.checkAdmin(identity)
         return identity
     }
 
-    /// Returns the caller with its user name resolved, for a call that may outlive the caller's token.
-    func resolvingUser(_ caller: Caller) throws(GRPCStatus) -> Caller {
-        let identity = try identify(caller)
-        guard auth.isEnabled, !caller.isInternal else { return caller }
-        // Reject a JWT with an outdated auth revision now, because from here on only the user name is kept.
-        try auth.checkUser(identity)
+    /// Returns the caller with a login instead of its token, for a call that may outlive the token.
+    func loggingIn(_ caller: Caller) throws(GRPCStatus) -> Caller {
+        guard auth.isEnabled, !caller.isInternal, caller.login == nil else { return caller }
+        // This rejects a JWT with an outdated auth revision, which the login does not keep.
+        let login = try auth.login(of: try identify(caller))
         var caller = caller
-        caller.user = identity.user
+        if caller.token != nil { caller.login = login }
         return caller
     }
 }
 
 extension Caller {
-    init(_ context: CallContext) {
+    /// `metadata` returns the first value of a key.
+    @inline(__always)
+    package init(isTraced: Bool, metadata: (StaticString) -> Bytes?) {
         self.init()
-        commonName = context.peer.commonName
-        if context.hasNoMetadata { return }
-        token = (context.metadata("token") ?? context.metadata("authorization")).map(Caller.withoutBearer)
-        requiresLeader = context.metadata("hasleader") == Bytes("true".utf8)
-        isGateway = context.metadata("grpcgateway-accept") != nil
+        token = (metadata("token") ?? metadata("authorization")).map(Caller.withoutBearer)
+        requiresLeader = metadata("hasleader") == Bytes("true".utf8)
+        if isTraced { traceParent = metadata("traceparent") }
+    }
+
+    init(_ context: CallContext, isTraced: Bool = false) {
+        if context.hasNoMetadata {
+            self.init()
+        } else {
+            self.init(isTraced: isTraced, metadata: context.metadata)
+            isGateway = context.metadata("grpcgateway-accept") != nil
+        }
+        if context.hasPeerName { commonName = context.peer.commonName }
+        call = context.call
     }
 
     /// The gRPC metadata keys that this file and `ClientVersionCounter` read.
     package static let metadataRead = ["token", "authorization", "hasleader", "grpcgateway-accept", "client-api-version"]
 
-    package static func withoutBearer(_ value: Bytes) -> Bytes {
+    private static func withoutBearer(_ value: Bytes) -> Bytes {
         value.starts(with: Array("Bearer ".utf8)) ? Bytes(value.dropFirst(7)) : value
     }
 }

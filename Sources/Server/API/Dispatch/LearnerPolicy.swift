@@ -1,5 +1,4 @@
-// The calls that a learner serves, over gRPC and the JSON gateway. It refuses all others with the error that makes etcd's clients try
-// another endpoint.
+// The calls that a learner serves. It refuses all others with the error that makes etcd's clients try another endpoint.
 
 import GRPC
 import Primitives
@@ -7,11 +6,11 @@ import Protobuf
 import Replica
 import StateMachine
 
-package struct LearnerPolicy {
+struct LearnerPolicy {
     let member: Replica
 
     /// Whether this member refuses to open a stream.
-    package func refuses(stream method: String) -> Bool {
+    func refuses(stream method: String) -> Bool {
         guard member.raft.isLearner else { return false }
         switch method {
         case "/etcdserverpb.Maintenance/Snapshot": return false
@@ -21,7 +20,7 @@ package struct LearnerPolicy {
     }
 
     /// The error with which this member refuses a unary call, or nil.
-    package func refusal(_ method: String, _ message: RawSpan) -> GRPCStatus? {
+    func refusal(_ method: String, _ message: RawSpan) -> GRPCStatus? {
         guard member.raft.isLearner else { return nil }
         do throws(GRPCStatus) { return try serves(method, message) ? nil : EtcdError.notSupportedForLearner } catch { return error }
     }

@@ -1,4 +1,4 @@
-// The RPC handlers by method path, shared by gRPC and the JSON gateway. A unary handler is a function of (caller, message, reply);
+// The RPC handlers by method path. Clients reach them through `CallPipeline`. A unary handler is a function of (caller, message, reply);
 // a streaming method creates a `StreamHandler` for each call.
 
 import GRPC
@@ -18,6 +18,8 @@ package final class MethodTable {
     private let waiters: AppliedIndexWaiters
     package private(set) var unary: [String: UnaryHandler] = [:]
     package private(set) var streams: [String: StreamFactory] = [:]
+    /// The unary methods that wait for other clients. Their callers always have a `CallLifetime`.
+    var waiting: Set<String> = []
 
     init(member: Replica, waiters: AppliedIndexWaiters) {
         self.member = member

@@ -34,9 +34,7 @@ extension StreamOutlet {
 final class GRPCOutlet: StreamOutlet {
     // Unowned: it owns the call's handler, which owns this outlet.
     private unowned let server: HTTPServer
-    let call: ServerCall
-    /// Observes the status with which the server ends the stream.
-    var ended: ((GRPCStatus) -> Void)?
+    private let call: ServerCall
 
     init(_ server: HTTPServer, _ call: ServerCall) {
         self.server = server
@@ -46,11 +44,7 @@ final class GRPCOutlet: StreamOutlet {
     func send(_ encode: (inout Bytes) -> Void) -> Int? { server.send(call, encode) }
     func begin(rest: Int, _ encode: (inout Bytes) -> Void) { server.beginMessage(call, rest: rest, encode) }
     func sendRemainder(_ part: RawSpan) { server.sendRemainder(call, part) }
-    func finish(_ status: GRPCStatus) {
-        ended?(status)
-        server.finish(call, status)
-    }
-
+    func finish(_ status: GRPCStatus) { server.finish(call, status) }
     func notifyWritable() { server.notifyWritable(call) }
     var connection: Int32 { call.connection }
     var queuedBytes: Int { server.queuedBytes(call) }

@@ -97,7 +97,7 @@ final class IOThreadReadService: IOThreadRequestHandler {
         guard let request = try? RangeRequestView(decoding: message), (try? RequestChecks.range(request)) != nil else {
             return .forward
         }
-        let options = RangeOptions(request)
+        var options = RangeOptions(request)
         if options.visitsAll { return .forward }
         let start = times.begin()
         var (result, revision, term): (RangeResult?, Int64, Term) = (nil, 0, 0)
@@ -113,6 +113,7 @@ final class IOThreadReadService: IOThreadRequestHandler {
                 guard let opened = shown.store.viewUnlessGrowing() else { return .forward }
                 view = (shown.number, opened)
             }
+            options.omitLeases(if: shown.facts.omitsLeasesFromKeysOnly)
             result = shown.keys.find(request.key, request.rangeEnd, options, into: &pairs)
             (revision, term) = (shown.keys.revision, shown.facts.term)
             return .responded

@@ -9,7 +9,7 @@ import Replica
 import StateMachine
 import Transport
 
-package final class ClientLimiter {
+final class ClientLimiter {
     private let member: Replica
     private let server: HTTPServer
     private let longReads: LongReads
@@ -26,14 +26,14 @@ package final class ClientLimiter {
     }
 
     /// Charges the call to its client, and returns an error if a rate limit is exceeded. The cluster's own hosts are exempt.
-    package func overLimit(_ caller: Caller, _ call: ServerCall) -> GRPCStatus? {
-        guard limits != nil, let peer = server.peer(of: call), !peer.isHost else { return nil }
+    func overLimit(_ caller: Caller) -> GRPCStatus? {
+        guard limits != nil, let call = caller.call, let peer = server.peer(of: call), !peer.isHost else { return nil }
         let user = member.state.auth.isEnabled && caller.token != nil ? (try? member.state.identify(caller))?.user : nil
         let client = user.map { String(decoding: $0, as: UTF8.self) } ?? peer.commonName ?? peer.host
         return limits?.charge(client, bytes: server.takeTransferred(of: call), now: member.loop.now)
     }
 
-    /// `admitLargeRead` for a call through the JSON gateway. Internal reads are not limited.
+    /// The server's own reads are not limited.
     func admitLargeRead(_ caller: Caller) throws(GRPCStatus) {
         if let call = caller.call { try admitLargeRead(from: call.connection) }
     }

@@ -1,6 +1,7 @@
 // Users, roles, and logging in. bcrypt takes tens of milliseconds by design, so passwords are hashed and compared on a thread of
 // their own (`PasswordQueue`).
 
+import Compatibility
 import Crypto
 import GRPC
 import Linux
@@ -134,6 +135,7 @@ final class AuthService {
             }
             var random = SystemRandomNumberGenerator()
             let prefix = SimpleTokens.makePrefix(using: &random)
+            state.auth.tokens.issuesPreviousIndex = member.transport?.hasEtcdPeer(atLeast: .firstWithPreviousIndexTokens) ?? false
             member.proposals.add(InternalAuthenticateRequest(name: request.name, simpleToken: prefix), reply)
         }
     }

@@ -111,35 +111,41 @@ package final class ClusterService {
         }
     }
 
-    /// Only the leader knows a learner's progress, so other members forward the promotion to it. An etcd leader authorizes the caller
-    /// again, and needs `token` for that.
-    package func promote(_ id: MemberID, token: String? = nil, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
-        guard member.raft.isLeader else {
-            let locally = { [unowned self] in promote(id, done) }
-            return forwarder.forward("/members/promote/\(id.rawValue)", body: [], token: token, ifElected: locally) { response in
-                switch response {
-                case .success(let response) where response.status == 200: done(.success(response.body))
-                case .success(let response): done(.failure(Self.promotionFailure(response)))
-                case .failure(let status): done(.failure(status))
-                }
+    /// Only the leader knows a learner's progress, so other members forward the promotion to it. It authorizes the caller again, and
+    /// needs `token` for that. For a caller with only a certificate, the leader just checks the learner, and this member proposes.
+    package func promote(_ id: MemberID, token: String?, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
+        guard !member.raft.isLeader else {
+            do throws(GRPCStatus) { try checkPromotion(id) } catch { return done(.failure(error)) }
+            return proposePromotion(id, done)
+        }
+        let path = "/members/promote/\(id.rawValue)" + (state.auth.isEnabled && token == nil ? "?check-only=true" : "")
+        let locally = { [unowned self] in promote(id, token: token, done) }
+        forwarder.forward(path, body: [], token: token, ifElected: locally) { [unowned self] response in
+            switch response {
+            case .success(let response) where response.status == 200: done(.success(response.body))
+            case .success(let response) where response.status == 202: proposePromotion(id, done)
+            case .success(let response): done(.failure(Self.promotionFailure(response)))
+            case .failure(let status): done(.failure(status))
             }
         }
-        do throws(GRPCStatus) {
-            let change = Membership.Change.promote(id)
-            try state.membership.check(change)
-            guard member.leadership.isInSync(id) else {
-                member.families?.server.learnerPromoteFailures("LearnerNotReady").increment()
-                throw EtcdError.learnerNotReady
-            }
-            let promoted = member.families?.server.learnerPromoteSuccesses
-            try propose(
-                change,
-                .body { result in
-                    if case .success = result { promoted?.increment() }
-                    done(result)
-                }
-            ) { [] }
-        } catch { done(.failure(error)) }
+    }
+
+    /// Throws unless this member leads, and the learner has caught up.
+    package func checkPromotion(_ id: MemberID) throws(GRPCStatus) {
+        try state.membership.check(.promote(id))
+        guard member.leadership.isInSync(id) else {
+            member.families?.server.learnerPromoteFailures("LearnerNotReady").increment()
+            throw EtcdError.learnerNotReady
+        }
+    }
+
+    private func proposePromotion(_ id: MemberID, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
+        let promoted = member.families?.server.learnerPromoteSuccesses
+        let reply = Reply.body { result in
+            if case .success = result { promoted?.increment() }
+            done(result)
+        }
+        do throws(GRPCStatus) { try propose(.promote(id), reply) { [] } } catch { done(.failure(error)) }
     }
 
     /// Converts the leader's HTTP response to the error that it stands for.

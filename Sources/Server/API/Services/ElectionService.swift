@@ -10,19 +10,21 @@ import Transport
 
 final class ElectionService {
     let member: Replica
-    let server: HTTPServer
     let client: InProcessClient
 
-    init(member: Replica, server: HTTPServer, client: InProcessClient) {
+    init(member: Replica, client: InProcessClient) {
         self.member = member
-        self.server = server
         self.client = client
     }
 
     func register(in methods: MethodTable) {
         let service = "/v3electionpb.Election/"
+        methods.waiting.insert(service + "Campaign")
         methods.add(service + "Campaign", CampaignRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
-            ElectionCampaign(self, try client.begin(caller, lease: request.lease), request, reply).start()
+            let caller = try client.begin(caller, lease: request.lease)
+            Contender.start(client, caller, name: request.name, value: request.value, lease: request.lease) { [unowned member] result in
+                member.respond(reply, result.map { CampaignResponse(header: $0.enteredHeader, leader: $0.key).encoded() })
+            }
         }
         methods.add(service + "Proclaim", ProclaimRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
             guard let leader = request.leader else { throw EtcdError.leaderFieldMissing }
@@ -46,7 +48,8 @@ final class ElectionService {
             var delete = DeleteRangeRequest()
             delete.key = leader.key
             let txn = TxnRequest(
-                compare: [ownsKey(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
+                compare: [Compare(leader.key, createdAt: leader.rev)], success: [RequestOp(request: .requestDeleteRange(delete))],
+                failure: [])
             client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { [unowned self] result in
                 member.respond(
                     reply, result.map { ResignResponse(header: $0.header).encoded() }.mapError(InProcessClient.asUnknown))
@@ -55,23 +58,15 @@ final class ElectionService {
         methods.add(stream: service + "Observe") { [unowned self] caller, outlet in ElectionObserveStream(self, caller, outlet) }
     }
 
-    func ownsKey(_ leader: LeaderKey) -> Compare {
-        var compare = Compare()
-        compare.key = leader.key
-        compare.target = .create
-        compare.result = .equal
-        compare.targetUnion = .createRevision(leader.rev)
-        return compare
-    }
-
-    func proclaim(
+    private func proclaim(
         _ leader: LeaderKey, _ value: Bytes, _ caller: Caller, _ done: @escaping (Result<ResponseHeader, GRPCStatus>) -> Void
     ) {
         var put = PutRequest()
         put.key = leader.key
         put.value = value
         put.lease = leader.lease
-        let txn = TxnRequest(compare: [ownsKey(leader)], success: [RequestOp(request: .requestPut(put))], failure: [])
+        let txn = TxnRequest(
+            compare: [Compare(leader.key, createdAt: leader.rev)], success: [RequestOp(request: .requestPut(put))], failure: [])
         client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { result in
             done(
                 result.mapError(InProcessClient.asUnknown).flatMap { response in
@@ -98,87 +93,6 @@ final class ElectionService {
     }
 }
 
-/// One candidate, from the creation of its key until it wins. If the call ends earlier, the key is deleted.
-final class ElectionCampaign: CallCancellationObserver {
-    private let election: ElectionService
-    private let caller: Caller
-    private let request: CampaignRequest
-    private let reply: Reply
-    private var position: PredecessorKeyWaiter?
-    private var leader = LeaderKey()
-    private var isOver = false
-
-    init(_ election: ElectionService, _ caller: Caller, _ request: CampaignRequest, _ reply: Reply) {
-        self.election = election
-        self.caller = caller
-        self.request = request
-        self.reply = reply
-    }
-
-    func start() {
-        if case .call(let call) = reply { election.server.observe(call, self) }
-        election.client.leaseOrNew(request.lease, caller) { [self] result in
-            switch result {
-            case .failure(let status): end(.failure(InProcessClient.asUnknown(status)))
-            case .success(let lease): enter(lease)
-            }
-        }
-    }
-
-    private func enter(_ lease: Int64) {
-        let key = InProcessClient.ownedKey(prefix: request.name, lease: lease)
-        election.client.putOwned(key, request.value, lease: lease, caller) { [self] result in
-            switch result {
-            case .failure(let status): end(.failure(InProcessClient.asUnknown(status)))
-            case .success(let (header, existing)):
-                leader = LeaderKey(
-                    name: request.name, key: key, rev: existing?.createRevision ?? header.revision, lease: lease)
-                if isOver { return withdraw() }
-                if let existing, existing.value != request.value {
-                    election.proclaim(leader, request.value, caller) { [self] result in
-                        if case .failure(let status) = result { return end(.failure(status)) }
-                        wait(header)
-                    }
-                } else {
-                    wait(header)
-                }
-            }
-        }
-    }
-
-    private func wait(_ header: ResponseHeader) {
-        if isOver { return withdraw() }
-        position = PredecessorKeyWaiter(election.client, caller, prefix: request.name + Bytes("/".utf8), revision: leader.rev) {
-            [self] failure in
-            position = nil
-            if let failure { return end(.failure(InProcessClient.asUnknown(failure))) }
-            end(.success(CampaignResponse(header: header, leader: leader).encoded()))
-        }
-    }
-
-    private func end(_ result: Result<Bytes, GRPCStatus>) {
-        guard !isOver else { return }
-        isOver = true
-        election.member.respond(reply, result)
-    }
-
-    func cancelled(_ call: ServerCall) {
-        guard !isOver else { return }
-        isOver = true
-        position?.cancel()
-        position = nil
-        if !leader.key.isEmpty { withdraw() }
-    }
-
-    private func withdraw() {
-        var delete = DeleteRangeRequest()
-        delete.key = leader.key
-        let txn = TxnRequest(
-            compare: [election.ownsKey(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
-        election.client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { _ in }
-    }
-}
-
 /// Reports the current leader, each later one, and every value they proclaim.
 final class ElectionObserveStream: StreamHandler {
     private let election: ElectionService
@@ -201,7 +115,7 @@ final class ElectionObserveStream: StreamHandler {
             return outlet.finish(EtcdError.undecodableRequest("LeaderRequest"))
         }
         prefix = request.name + Bytes("/".utf8)
-        do throws(GRPCStatus) { caller = try election.member.state.resolvingUser(caller) } catch {
+        do throws(GRPCStatus) { caller = try election.member.state.loggingIn(caller) } catch {
             isOver = true
             return outlet.finish(InProcessClient.asUnknown(error))
         }

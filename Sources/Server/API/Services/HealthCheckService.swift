@@ -16,11 +16,21 @@ package final class HealthCheckService {
         self.member = member
     }
 
+    private var status: HealthPB.HealthCheckResponse { HealthPB.HealthCheckResponse(status: isServing ? .serving : .notServing) }
+
     func register(in methods: MethodTable) {
         methods.add("/grpc.health.v1.Health/Check", HealthPB.HealthCheckRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             guard request.service.isEmpty else { throw EtcdError.unknownHealthService }
-            member.respond(reply, with: HealthPB.HealthCheckResponse(status: isServing ? .serving : .notServing))
+            member.respond(reply, with: status)
+        }
+        // The response is a map from service names to statuses. Its only key is empty, and therefore left out.
+        methods.add("/grpc.health.v1.Health/List") { [unowned self] _, _, reply in
+            var (entry, response) = (Bytes(), Bytes())
+            let value = status.encoded()
+            entry.appendWire(2, message: value.rawSpan)
+            response.appendWire(1, message: entry.rawSpan)
+            member.respond(reply, .success(response))
         }
         methods.add(stream: "/grpc.health.v1.Health/Watch") { [unowned self] _, outlet in HealthWatchStream(self, outlet) }
     }

@@ -26,7 +26,7 @@ final class InProcessClient {
     /// lease, if the caller may do so.
     func begin(_ caller: Caller, lease: Int64) throws(GRPCStatus) -> Caller {
         do throws(GRPCStatus) {
-            let caller = try state.resolvingUser(caller)
+            let caller = try state.loggingIn(caller)
             leases.renewIfPermitted(LeaseID(lease), try state.identify(caller))
             return caller
         } catch { throw Self.asUnknown(error) }
@@ -54,102 +54,12 @@ final class InProcessClient {
             })
     }
 
-    /// Creates a key attached to `lease`, unless the key exists. Election candidates and lock waiters each hold such a key.
-    func putOwned(
-        _ key: Bytes, _ value: Bytes, lease: Int64, _ caller: Caller,
-        _ done: @escaping (Result<(header: ResponseHeader, existing: KeyValue?), GRPCStatus>) -> Void
-    ) {
-        var compare = Compare()
-        compare.key = key
-        compare.target = .create
-        compare.result = .equal
-        compare.targetUnion = .createRevision(0)
-        var put = PutRequest()
-        put.key = key
-        put.value = value
-        put.lease = lease
-        var get = RangeRequest()
-        get.key = key
-        let txn = TxnRequest(
-            compare: [compare], success: [RequestOp(request: .requestPut(put))],
-            failure: [RequestOp(request: .requestRange(get))])
-        call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { result in
-            done(
-                result.map { response in
-                    var existing: KeyValue?
-                    if !response.succeeded, case .responseRange(let range)? = response.responses.first?.response {
-                        existing = range.kvs.first
-                    }
-                    return (response.header ?? ResponseHeader(), existing)
-                })
-        }
-    }
-
     /// Passes `lease` to `done`. If it is 0, grants a new lease with a TTL of 60 seconds instead.
     func leaseOrNew(_ lease: Int64, _ caller: Caller, _ done: @escaping (Result<Int64, GRPCStatus>) -> Void) {
         guard lease == 0 else { return done(.success(lease)) }
         var grant = LeaseGrantRequest()
         grant.ttl = 60
         call("/etcdserverpb.Lease/LeaseGrant", grant, caller, LeaseGrantResponse.self) { done($0.map(\.id)) }
-    }
-
-    static func ownedKey(prefix: Bytes, lease: Int64) -> Bytes {
-        prefix + Bytes("/".utf8)
-            + Bytes((lease < 0 ? "-" + String(lease.magnitude, radix: 16) : String(lease, radix: 16)).utf8)
-    }
-}
-
-/// Waits until no key under a prefix is older than the caller's own. Elections and locks queue this way.
-final class PredecessorKeyWaiter {
-    private let client: InProcessClient
-    private let caller: Caller
-    private let prefix: Bytes
-    private let revision: Int64
-    private let done: (GRPCStatus?) -> Void
-    private var watch: DeletionWatch?
-    private var isOver = false
-
-    init(_ client: InProcessClient, _ caller: Caller, prefix: Bytes, revision: Int64, _ done: @escaping (GRPCStatus?) -> Void) {
-        self.client = client
-        self.caller = caller
-        self.prefix = prefix
-        self.revision = revision
-        self.done = done
-        waitForPredecessor()
-    }
-
-    func cancel() {
-        isOver = true
-        watch?.close()
-    }
-
-    /// Finds the newest key that is older than ours, waits until it is deleted, and repeats.
-    private func waitForPredecessor() {
-        var range = RangeRequest()
-        range.key = prefix
-        range.rangeEnd = rangeEnd(ofPrefix: prefix)
-        range.sortOrder = .descend
-        range.sortTarget = .create
-        range.maxCreateRevision = revision - 1
-        range.limit = 1
-        client.call("/etcdserverpb.KV/Range", range, caller, RangeResponse.self) { [self] result in
-            guard !isOver else { return }
-            switch result {
-            case .failure(let status): end(status)
-            case .success(let response):
-                guard let older = response.kvs.first else { return end(nil) }
-                watch = DeletionWatch(client, caller, key: older.key, from: (response.header?.revision ?? 0) + 1) { [self] in
-                    watch = nil
-                    if !isOver { waitForPredecessor() }
-                }
-            }
-        }
-    }
-
-    private func end(_ status: GRPCStatus?) {
-        guard !isOver else { return }
-        isOver = true
-        done(status)
     }
 }
 

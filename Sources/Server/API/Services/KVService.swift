@@ -224,7 +224,7 @@ package final class KVService {
                 try state.authoriseTxn(message, identity, atApply: false)
                 guard waiters.reserve(message.byteCount) else { throw EtcdError.tooManyRequests }
                 let copy = Bytes(message), compares = IncrementalCompareEvaluator(copy)
-                return member.scheduler.resume(connection: (reply.call ?? caller.call)?.connection ?? -1) { [unowned self] in
+                return member.scheduler.resume(connection: caller.call?.connection ?? -1) { [unowned self] in
                     guard compares.step(state.kv, budget: member.settings.keysPerStep) else { return true }
                     waiters.release(copy.count)
                     txn(caller, copy.rawSpan, reply, isSettled: isSettled, compares: compares)

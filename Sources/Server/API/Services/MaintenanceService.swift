@@ -108,6 +108,7 @@ package final class MaintenanceService {
             + state.alarms.list().map { alarm in
                 "memberID:\(alarm.member) alarm:\(alarm.type == .nospace ? "NOSPACE" : alarm.type == .corrupt ? "CORRUPT" : "NONE") "
             }
+        if let problem = member.stalls.problem { response.errors.append(problem.healthMessage) }
         response.dbSizeQuota = Int64(member.settings.quotaBytes ?? 0)
         if member.compatibilityVersion.hasStorageVersion { response.storageVersion = storageVersion ?? "" }
         var downgrade = DowngradeInfo()
@@ -129,6 +130,13 @@ package final class MaintenanceService {
     package func hash(_ revision: Int64, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void) {
         // A hash computed by a compaction remains valid for its revision, even after later compactions.
         if let remembered = state.kv.compactionHash(revision) { return done(.success(remembered)) }
+        // A hash would slow catching up down, and hold back the compactions that are replayed.
+        member.catchUp.whenNotBehind { [unowned self] failure in
+            if let failure { done(.failure(failure)) } else { beginHash(revision, done) }
+        }
+    }
+
+    private func beginHash(_ revision: Int64, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void) {
         guard hashCount < Self.hashesMax else { return done(.failure(EtcdError.tooManyRequests)) }
         let (kv, began) = (state.kv, member.loop.now)
         var job: HashKVJob

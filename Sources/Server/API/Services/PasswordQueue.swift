@@ -33,8 +33,7 @@ final class PasswordQueue {
     func run<Result: Sendable>(
         _ caller: Caller, _ reply: Reply, _ work: @escaping @Sendable () -> Result, _ done: @escaping (Result) -> Void
     ) {
-        var call = caller.call
-        if case .call(let own) = reply { call = own }
+        let call = caller.call
         let job = Job(
             call: call,
             begin: { [unowned self] in

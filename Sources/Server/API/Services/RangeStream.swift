@@ -47,7 +47,8 @@ final class RangeStream: StreamHandler, LongRead {
         do {
             let request = try RangeRequestView(decoding: message)
             try RequestChecks.range(request)
-            let options = RangeOptions(request)
+            var options = RangeOptions(request)
+            options.omitLeases(if: member.state.kv.omitsLeasesFromKeysOnly)
             if options.order != .none, options.order == .descend || options.target != .key {
                 throw GRPCStatus(.unimplemented, "RangeStream does not support custom sort orders")
             }
@@ -60,7 +61,7 @@ final class RangeStream: StreamHandler, LongRead {
             // An unauthenticated caller must not be able to trigger a ReadIndex request.
             if member.state.auth.isEnabled, try member.state.identify(caller) == .anonymous { throw EtcdError.userEmpty }
             let copy = Bytes(message)
-            member.reads.linearizable { [weak self] failure in
+            member.reads.linearizable { [weak self, options] failure in
                 guard let self, !isOver else { return }
                 if let failure { return end(failure) }
                 do { try begin(try RangeRequestView(decoding: copy.rawSpan), options) } catch { self.failed(error) }

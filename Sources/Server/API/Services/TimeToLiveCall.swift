@@ -60,7 +60,7 @@ struct TimeToLiveCall {
             response.keys = Array(keys.all)
             return send(response)
         }
-        if let call = reply.call ?? caller.call { try service.limiter.admitLargeRead(from: call.connection) }
+        try service.limiter.admitLargeRead(caller)
         response.header = service.member.state.responseHeader
         let beginning = response.encoded()
         reply.began(service.member.responder.accessLog, responseBytes: beginning.count, nil)

@@ -97,7 +97,8 @@ package final class WatchService: WatchSink {
 final class WatchStream: StreamHandler {
     private let service: WatchService
     private let member: Replica
-    private let caller: Caller
+    /// Logged in by the first watch, so that the stream stays authorized after its token expires.
+    private var caller: Caller
     private let outlet: any StreamOutlet
     private var number: WatchHub.StreamNumber
     private var tag: UInt64 = 0
@@ -107,8 +108,6 @@ final class WatchStream: StreamHandler {
     private var backlog: WatchBacklog?
     private let chunkBytes: Int
     private var progressTimer: TimerID?
-    /// The authenticated user of this stream. It is kept so that the stream stays authorized after its token expires.
-    private var user: Bytes?
 
     init(_ service: WatchService, _ caller: Caller, _ outlet: any StreamOutlet) {
         self.service = service
@@ -169,12 +168,8 @@ final class WatchStream: StreamHandler {
     private func authorise(key: Bytes, rangeEnd: Bytes) throws(GRPCStatus) {
         let auth = member.state.auth
         guard auth.isEnabled, !caller.isInternal else { return }
-        let identity =
-            if let user { AuthIdentity(user: user, authRevision: auth.revision) } else { try member.state.identify(caller) }
-        // Reject a JWT with an outdated auth revision now, because from here on only the user name is kept.
-        try auth.checkUser(identity)
-        user = identity.user
-        try auth.check(identity, .read, key: key, rangeEnd: rangeEnd)
+        caller = try member.state.loggingIn(caller)
+        try auth.check(try member.state.identify(caller), .read, key: key, rangeEnd: rangeEnd)
     }
 
     func checkPermissions() {

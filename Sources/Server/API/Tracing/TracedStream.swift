@@ -5,7 +5,7 @@ import Linux
 import Primitives
 import Transport
 
-package final class TracedStream: StreamHandler {
+final class TracedStream: StreamHandler {
     private let stream: any StreamHandler
     private let method: String
     private let tracer: Tracer
@@ -26,9 +26,9 @@ package final class TracedStream: StreamHandler {
     }
 
     /// Records the status with which the server ended the stream.
-    package func ended(_ status: GRPCStatus) { self.status = status }
+    func ended(_ status: GRPCStatus) { self.status = status }
 
-    package func message(_ message: RawSpan) {
+    func message(_ message: RawSpan) {
         let start = Linux.Clock.monotonic()
         let work = TracedOperation(method, message)
         stream.message(message)
@@ -38,12 +38,12 @@ package final class TracedStream: StreamHandler {
         tracer.finish(part)
     }
 
-    package func halfClosed() { stream.halfClosed() }
+    func halfClosed() { stream.halfClosed() }
 
-    package func cancelled() {
+    func cancelled() {
         status = GRPCStatus(.cancelled)
         stream.cancelled()
     }
 
-    package func writable() { stream.writable() }
+    func writable() { stream.writable() }
 }

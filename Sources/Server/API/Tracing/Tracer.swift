@@ -34,10 +34,6 @@ package final class Tracer {
     }
 
     /// Starts the span of a call. Returns nil if the call is not sampled.
-    func begin(_ method: String, _ context: CallContext, at start: UInt64) -> TraceSpan? {
-        begin(method, within: context.metadata("traceparent"), context.peer, at: start)
-    }
-
     /// `header`: the caller's `traceparent` header, if any.
     func begin(_ method: String, within header: Bytes?, _ peer: @autoclosure () -> PeerIdentity?, at start: UInt64) -> TraceSpan? {
         let caller = header.flatMap(TraceContext.init)

@@ -12,7 +12,7 @@ import Replica
 import StateMachine
 import Transport
 
-final class GatewayChunkedResponse: LongRead, CallCancellationObserver {
+final class GatewayChunkedResponse: LongRead {
     /// Sends a chunk of the JSON text. Returns false if the client has disconnected.
     typealias ChunkSender = (_ text: Bytes, _ isLast: Bool) -> Bool
 
@@ -25,7 +25,7 @@ final class GatewayChunkedResponse: LongRead, CallCancellationObserver {
     private unowned let api: ClientAPI
     private let call: ServerCall
     private let callMetrics: GatewayCallMetrics
-    private let deadline: UInt64
+    private let lifetime: CallLifetime
     private let send: ChunkSender
     private var json: StreamingProtobufToJSON
     /// Nil once the response is complete.
@@ -35,17 +35,13 @@ final class GatewayChunkedResponse: LongRead, CallCancellationObserver {
     private var chunk: Bytes = []
     private var converted = 0
 
-    init(
-        _ api: ClientAPI, _ call: ServerCall, _ descriptor: MessageDescriptor, _ rest: ResponseCursor, _ count: GatewayCallMetrics,
-        until deadline: UInt64,
-        _ send: @escaping ChunkSender
-    ) {
+    init(_ api: ClientAPI, _ call: GatewayCall, _ rest: ResponseCursor, _ count: GatewayCallMetrics, _ send: @escaping ChunkSender) {
         self.api = api
-        self.call = call
+        self.call = call.serverCall
         self.callMetrics = count
-        self.deadline = deadline
+        lifetime = call.lifetime
         self.send = send
-        json = StreamingProtobufToJSON(descriptor)
+        json = StreamingProtobufToJSON(call.method.response)
         isMeasured = !rest.hasInnerLengths
         chunks = ChunkReader(api.longReads, rest, for: self)
     }
@@ -56,13 +52,12 @@ final class GatewayChunkedResponse: LongRead, CallCancellationObserver {
 
     func start(_ beginning: Bytes) {
         chunk = beginning
-        api.server.observe(call, self)
+        lifetime.whenCancelled { [self] in _ = fail($0.code) }
         api.longReads.begin(self)
     }
 
     func runStep() -> Bool {
         guard let chunks else { return false }
-        if Linux.Clock.monotonic() > deadline { return fail(.deadlineExceeded) }
         if queuedBytes > GatewayChunkedResponse.queuedMax {
             api.member.loop.schedule(after: GatewayChunkedResponse.pollInterval) { [weak self] in
                 if let self, self.chunks != nil { api.longReads.resume(self) }
@@ -97,12 +92,12 @@ final class GatewayChunkedResponse: LongRead, CallCancellationObserver {
     }
 
     func abort() { _ = fail(.unavailable) }
-    func cancelled(_ call: ServerCall) { end(.cancelled) }
 
     private func end(_ code: GRPCCode) {
         guard chunks != nil else { return }
         // Releasing the reader unpins its revision, so that compaction can proceed.
         chunks = nil
+        lifetime.finish()
         callMetrics.ended(code)
         api.longReads.end(self)
     }

@@ -66,14 +66,15 @@ struct GatewayCallMetrics {
     func ended(_ code: GRPCCode) { if let route { server.countLocalEnd(route, serial: serial, code) } }
 }
 
-final class GatewayStream: StreamOutlet, CallCancellationObserver {
+final class GatewayStream: StreamOutlet {
     private let api: ClientAPI
     private let method: MethodDescriptor
     private let call: ServerCall
+    private let caller: Caller
+    private let lifetime: CallLifetime
     private let gatewayVersion: GatewayVersion
     private let sink: any GatewayResponseWriter
     private var stream: (any StreamHandler)?
-    private var trace: TracedStream?
     private var callMetrics: GatewayCallMetrics?
     private var hasHead = false
     private var lastQueued = -1
@@ -81,47 +82,37 @@ final class GatewayStream: StreamOutlet, CallCancellationObserver {
     private var partial: (json: StreamingProtobufToJSON, rest: Int)?
     private var isOver = false
 
-    init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: ServerCall, _ form: GatewayVersion, sink: any GatewayResponseWriter) {
+    init(_ api: ClientAPI, _ call: GatewayCall, _ form: GatewayVersion, sink: any GatewayResponseWriter) {
         self.api = api
-        self.method = method
-        self.call = call
+        method = call.method
+        self.call = call.serverCall
+        caller = call.caller
+        lifetime = call.lifetime
         self.gatewayVersion = form
         self.sink = sink
     }
 
     /// Parses the request body and passes its messages to the service, up to the first error. Calls `failed` if no message can be parsed.
-    func start(
-        _ body: Bytes, _ reader: GatewayCodec, _ caller: Caller, _ deadline: UInt64, _ failed: @escaping (GRPCStatus) -> Void
-    ) {
-        api.server.observe(call, self)
+    func start(_ body: Bytes, _ reader: GatewayCodec, _ failed: @escaping (GRPCStatus) -> Void) {
+        func refuse(_ status: GRPCStatus) {
+            lifetime.finish()
+            failed(status)
+        }
         let isTaken = reader.read(body, as: method.request, gatewayVersion.rules, all: true) { [self] read in
-            if isOver { return }
             var messages = read.messages
-            if messages.isEmpty, let failure = read.failure { return failed(GRPCStatus(.unknown, "\(failure)")) }
+            if messages.isEmpty, let failure = read.failure { return refuse(GRPCStatus(.unknown, "\(failure)")) }
             if messages.isEmpty && !method.clientStreams { messages = [[]] }
-            open(caller, deadline)
+            open()
             for message in messages { receive(message) }
             halfClosed()
         }
-        if !isTaken { failed(GatewayCodec.queueFullError) }
+        if !isTaken { refuse(GatewayCodec.queueFullError) }
     }
 
-    func open(_ caller: Caller, _ deadline: UInt64) {
-        guard let open = api.methods.streams[method.path] else { unreachable("no service for \(method.path)") }
+    func open() {
         callMetrics = GatewayCallMetrics(api, method, call)
-        if api.learners.refuses(stream: method.path) { return finish(EtcdError.notSupportedForLearner) }
-        if let refusal = api.limiter.overLimit(caller, call) { return finish(refusal) }
-        let service = open(caller, self)
-        // The service may have finished the stream while opening it.
-        if isOver { return }
-        trace = api.tracing.traced(service, method.path, caller)
-        stream = trace ?? service
-        guard deadline > 0 && !isOver else { return }
-        api.member.loop.schedule(after: deadline) { [weak self] in
-            guard let self, !isOver else { return }
-            stream?.cancelled()
-            finish(EtcdError.contextDeadlineExceeded)
-        }
+        let opened = api.pipeline.open(method.path, caller, self)
+        if !isOver { stream = opened }
     }
 
     /// A message from the client.
@@ -175,8 +166,6 @@ final class GatewayStream: StreamOutlet, CallCancellationObserver {
     func finish(_ status: GRPCStatus) {
         guard !isOver else { return }
         isOver = true
-        trace?.ended(status)
-        trace = nil
         callMetrics?.ended(status.code)
         sendHead(status.isOK ? 200 : status.code.httpStatus())
         defer { stream = nil }
@@ -198,15 +187,4 @@ final class GatewayStream: StreamOutlet, CallCancellationObserver {
 
     var connection: Int32 { call.connection }
     var queuedBytes: Int { api.server.queuedBytes(call) }
-    func cancelled(_ call: ServerCall) { abandon() }
-
-    /// Cancels the stream because the client is gone.
-    func abandon() {
-        guard !isOver else { return }
-        isOver = true
-        callMetrics?.ended(.cancelled)
-        stream?.cancelled()
-        stream = nil
-        trace = nil
-    }
 }

@@ -20,10 +20,7 @@ import Transport
 final class GatewayWebSocket: HTTPBodyReceiver, GatewayResponseWriter {
     private let gateway: JSONGateway
     private let api: ClientAPI
-    private let call: ServerCall
-    private let caller: Caller
-    private let deadline: UInt64
-    private let method: MethodDescriptor
+    private let request: GatewayCall
     private let isStream: Bool
     private var parser: WebSocketParser
     private var stream: GatewayStream?
@@ -34,19 +31,16 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewayResponseWriter {
     /// The number of messages being parsed on the background thread. Later messages must not overtake them.
     private var beingRead = 0
 
-    private init(
-        _ gateway: JSONGateway, _ api: ClientAPI, _ call: ServerCall, _ caller: Caller, _ deadline: UInt64, _ method: MethodDescriptor,
-        isStream: Bool
-    ) {
+    private init(_ gateway: JSONGateway, _ api: ClientAPI, _ request: GatewayCall, isStream: Bool) {
         self.gateway = gateway
         self.api = api
-        self.call = call
-        self.caller = caller
-        self.deadline = deadline
-        self.method = method
+        self.request = request
         self.isStream = isStream
         parser = WebSocketParser(messageBytesMax: api.server.limits.bodyBytesMax)
     }
+
+    private var call: ServerCall { request.serverCall }
+    private var method: MethodDescriptor { request.method }
 
     // MARK: The handshake
 
@@ -103,12 +97,8 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewayResponseWriter {
     }
 
     /// Completes the handshake and takes over the connection. `refusal` must have returned nil for `request`.
-    static func open(
-        _ gateway: JSONGateway, _ api: ClientAPI, _ request: HTTPRequest, _ call: ServerCall, _ caller: Caller, _ deadline: UInt64,
-        _ method: MethodDescriptor, isStream: Bool
-    ) {
-        let socket = GatewayWebSocket(gateway, api, call, caller, deadline, method, isStream: isStream)
-        api.server.upgrade(call, headers: upgrade(request), socket)
+    static func open(_ gateway: JSONGateway, _ api: ClientAPI, _ request: HTTPRequest, _ call: GatewayCall, isStream: Bool) {
+        api.server.upgrade(call.serverCall, headers: upgrade(request), GatewayWebSocket(gateway, api, call, isStream: isStream))
     }
 
     /// Upgrades a request for an unknown path, sends "Not Found" over the WebSocket and closes it, as etcd does.
@@ -155,7 +145,7 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewayResponseWriter {
             // A unary method takes a single request. Further messages are ignored.
             if hasReceivedRequest { return }
             hasReceivedRequest = true
-            gateway.unary(message, method, caller, call, deadline) { [weak self] text, isLast in
+            gateway.unary(message, request) { [weak self] text, isLast in
                 guard let self, part(text, isLast: isLast) != nil else { return false }
                 if isLast { close(1000, "") }
                 return true
@@ -178,16 +168,16 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewayResponseWriter {
     }
 
     private func refuse(_ failure: JSONError) {
-        if let stream { return stream.finish(GRPCStatus(.invalidArgument, "\(failure)")) }
+        if stream != nil { return request.lifetime.cancel(GRPCStatus(.invalidArgument, "\(failure)")) }
         _ = line(gateway.gatewayVersion.error(GRPCStatus(.unknown, "\(failure)")).body)
         close(1000, "")
     }
 
     private func dispatch(_ message: Bytes) {
         if stream == nil {
-            let stream = GatewayStream(api, method, call, gateway.gatewayVersion, sink: self)
+            let stream = GatewayStream(api, request, gateway.gatewayVersion, sink: self)
             self.stream = stream
-            stream.open(caller, deadline)
+            stream.open()
         }
         // A method whose client does not stream takes only the first message.
         if hasReceivedRequest && !method.clientStreams { return }
@@ -219,10 +209,7 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewayResponseWriter {
 
     private func close(_ code: UInt16, _ reason: String) {
         guard !isOver else { return }
-        isOver = true
-        let stream = stream
-        self.stream = nil
-        stream?.abandon()
+        failed()
         var bytes: Bytes = []
         WebSocket.appendClose(code, reason, to: &bytes)
         _ = api.server.sendUpgraded(call, bytes)
@@ -236,10 +223,8 @@ final class GatewayWebSocket: HTTPBodyReceiver, GatewayResponseWriter {
 
     /// Called when the connection is gone.
     func failed() {
-        guard !isOver else { return }
         isOver = true
-        let stream = stream
-        self.stream = nil
-        stream?.abandon()
+        request.lifetime.cancel(EtcdError.contextCanceled)
+        stream = nil
     }
 }

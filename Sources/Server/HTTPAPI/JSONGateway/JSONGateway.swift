@@ -1,11 +1,10 @@
-// The JSON gateway. It converts a JSON request to the protobuf message of a gRPC method, calls the same handler as gRPC does, and converts
+// The JSON gateway. It converts a JSON request to the protobuf message of a gRPC method, passes it to `CallPipeline`, and converts
 // the response to JSON. Message descriptors drive the conversion; no code here knows a particular method.
 
 import API
 import GRPC
 import HTTP1
 import JSON
-import Linux
 import Primitives
 import Protobuf
 import Replica
@@ -67,100 +66,73 @@ package final class JSONGateway {
                     "CommonName of client sending a request against gateway will be ignored and not used as expected\n"),
                 common)
         }
-        var deadline: UInt64 = 0
-        if let timeout = request.header("grpc-timeout") {
-            guard let nanoseconds = GRPCTimeout.parse(Array(timeout.utf8)) else {
-                return fail(call, GRPCTimeout.malformedAtGateway(timeout), common)
+        var timeout: UInt64?
+        if let text = request.header("grpc-timeout") {
+            guard let nanoseconds = GRPCTimeout.parse(Array(text.utf8)) else {
+                return fail(call, GRPCTimeout.malformedAtGateway(text), common)
             }
-            deadline = UInt64(nanoseconds)
+            if nanoseconds > 0 { timeout = UInt64(nanoseconds) }
         }
-        if isSocket {
-            var caller = Caller(GatewayWebSocket.withToken(request))
-            caller.call = call
-            return GatewayWebSocket.open(self, api, request, call, caller, deadline, method, isStream: route.kind == .stream)
-        }
-        var caller = Caller(request)
-        caller.call = call
+        let caller = Caller(isSocket ? GatewayWebSocket.withToken(request) : request)
+        let gatewayCall = GatewayCall(method, call, caller, api.pipeline.makeLifetime(of: call, timeout: timeout))
+        if isSocket { return GatewayWebSocket.open(self, api, request, gatewayCall, isStream: route.kind == .stream) }
         switch route.kind {
         case .unary:
-            unary(request.body, method, caller, call, deadline, large: chunks(call, common)) { [unowned self] status, headers, body in
+            unary(request.body, gatewayCall, large: chunks(call, common)) { [unowned self] status, headers, body in
                 server.respond(call, status: status, headers: common + headers, body: body)
             }
         case .stream:
-            let sink = GatewayHTTPResponseWriter(server, call, common)
-            let stream = GatewayStream(api, method, call, gatewayVersion, sink: sink)
-            stream.start(request.body, codec, caller, deadline) { [unowned self] failure in
+            let stream = GatewayStream(api, gatewayCall, gatewayVersion, sink: GatewayHTTPResponseWriter(server, call, common))
+            stream.start(request.body, codec) { [unowned self] failure in
                 let (headers, body) = gatewayVersion.error(failure)
                 server.respond(call, status: 500, headers: common + headers, body: body)
             }
         }
     }
 
-    /// Calls a unary method. `response` receives the status, headers and body once, or never if the client has disconnected. A large
-    /// response goes to `large` instead.
+    /// Calls a unary method. `response` receives the status, headers and body once. A large response goes to `large` instead.
     func unary(
-        _ body: Bytes, _ method: MethodDescriptor, _ caller: Caller, _ call: ServerCall, _ deadline: UInt64,
-        large: @escaping GatewayChunkedResponse.ChunkSender,
+        _ body: Bytes, _ call: GatewayCall, large: @escaping GatewayChunkedResponse.ChunkSender,
         _ response: @escaping (Int, [(name: String, value: String)], Bytes) -> Void
     ) {
-        func fail(_ status: GRPCStatus) { self.fail(status, response) }
-        let isTaken = codec.read(body, as: method.request, gatewayVersion.rules, all: false) { [weak self] read in
-            if let failure = read.failure { return fail(GRPCStatus(.invalidArgument, "\(failure)")) }
-            guard let self, let message = read.messages.first, server.isOpen(call) else { return }
-            guard message.count <= server.limits.messageBytesMax else {
-                return fail(EtcdError.messageTooLarge(message.count, limit: server.limits.messageBytesMax))
-            }
-            invoke(message, method, caller, call, deadline, large, response)
+        func refuse(_ status: GRPCStatus) {
+            call.lifetime.finish()
+            fail(status, response)
         }
-        if !isTaken { fail(GatewayCodec.queueFullError) }
+        let isTaken = codec.read(body, as: call.method.request, gatewayVersion.rules, all: false) { [weak self] read in
+            if let failure = read.failure { return refuse(GRPCStatus(.invalidArgument, "\(failure)")) }
+            if let message = read.messages.first { self?.invoke(message, call, large, response) }
+        }
+        if !isTaken { refuse(GatewayCodec.queueFullError) }
     }
 
     private func invoke(
-        _ message: Bytes, _ method: MethodDescriptor, _ caller: Caller, _ call: ServerCall, _ deadline: UInt64,
-        _ large: @escaping GatewayChunkedResponse.ChunkSender,
+        _ message: Bytes, _ call: GatewayCall, _ large: @escaping GatewayChunkedResponse.ChunkSender,
         _ response: @escaping (Int, [(name: String, value: String)], Bytes) -> Void
     ) {
-        func fail(_ status: GRPCStatus) { self.fail(status, response) }
-        guard let serve = api.methods.unary[method.path] else { unreachable("no service for \(method.path)") }
-        if let refusal = api.learners.refusal(method.path, message.rawSpan) ?? api.limiter.overLimit(caller, call) { return fail(refusal) }
-        let started = Linux.Clock.monotonic()
-        let pending = PendingResponse()
-        let count = GatewayCallMetrics(api, method, call)
+        let count = GatewayCallMetrics(api, call.method, call.serverCall)
         count.received(message.count)
-        if deadline > 0 {
-            pending.timer = api.member.loop.schedule(after: deadline) { [weak self] in
-                guard self != nil, !pending.isDone else { return }
-                pending.isDone = true
-                count.ended(.deadlineExceeded)
-                fail(EtcdError.contextDeadlineExceeded)
-            }
-        }
-        let takeResponse = { [weak self] (result: Result<Bytes, GRPCStatus>) in
-            guard let self, !pending.isDone else { return }
-            pending.isDone = true
-            if let timer = pending.timer { api.member.loop.cancel(timer) }
-            if deadline > 0, Linux.Clock.monotonic() - started > deadline {
-                count.ended(.deadlineExceeded)
-                return fail(EtcdError.contextDeadlineExceeded)
-            }
+        var isChunked = false
+        let respond = { [weak self] (result: Result<Bytes, GRPCStatus>) in
             switch result {
             case .failure(let status):
                 count.ended(status.code)
-                fail(status)
+                self?.fail(status, response)
             case .success(let message):
                 count.sent(message.count)
                 count.ended(.ok)
-                codec.write(message, as: method.response) { response(200, JSONGateway.successHeaders, $0) }
+                self?.codec.write(message, as: call.method.response) { response(200, JSONGateway.successHeaders, $0) }
             }
         }
-        let taker = ChunkedReply(takeResponse) { [weak self] beginning, rest in
-            guard let self, !pending.isDone else { return }
-            pending.isDone = true
-            if let timer = pending.timer { api.member.loop.cancel(timer) }
-            GatewayChunkedResponse(api, call, method.response, rest, count, until: deadline > 0 ? started + deadline : .max, large).start(
-                beginning)
+        call.lifetime.whenCancelled { if !isChunked { respond(.failure($0)) } }
+        let reply = ChunkedReply {
+            if call.lifetime.finish() { respond($0) }
+        } rest: { [weak self] beginning, rest in
+            guard let self, call.lifetime.isOpen else { return }
+            isChunked = true
+            GatewayChunkedResponse(api, call, rest, count, large).start(beginning)
         }
-        serve(caller, message.rawSpan, api.tracing.traced(method.path, caller, message.rawSpan, .chunks(taker)))
+        api.pipeline.call(call.method.path, call.caller, message.rawSpan, .chunks(reply))
     }
 
     /// Returns a function that sends text as the chunks of an HTTP response.
@@ -178,11 +150,6 @@ package final class JSONGateway {
     private static let successHeaders = [
         (name: "Content-Type", value: "application/json"), (name: "Grpc-Metadata-Content-Type", value: "application/grpc"),
     ]
-
-    private final class PendingResponse {
-        var isDone = false
-        var timer: TimerID?
-    }
 
     static func json(_ message: Bytes, _ descriptor: MessageDescriptor) -> Bytes {
         var writer = JSONWriter(escapesHTML: true)
@@ -207,14 +174,31 @@ package final class JSONGateway {
     }
 }
 
+/// One request to the gateway, over HTTP or a WebSocket.
+struct GatewayCall {
+    let method: MethodDescriptor
+    let serverCall: ServerCall
+    let lifetime: CallLifetime
+    private(set) var caller: Caller
+
+    init(_ method: MethodDescriptor, _ call: ServerCall, _ caller: Caller, _ lifetime: CallLifetime) {
+        self.method = method
+        serverCall = call
+        self.lifetime = lifetime
+        self.caller = caller
+        self.caller.call = call
+        self.caller.lifetime = lifetime
+    }
+}
+
 extension Caller {
-    /// The caller of a request through the gateway.
+    /// The caller of a request through the gateway. Metadata has a prefix there, which two standard headers do not need.
     init(_ request: HTTPRequest) {
-        self.init()
+        self.init(isTraced: true) { key in
+            let name = key.description
+            let isStandard = name == "authorization" || name == Tracer.header
+            return ((isStandard ? request.header(name) : nil) ?? request.header("grpc-metadata-" + name)).map { Bytes($0.utf8) }
+        }
         isGateway = true
-        let token = request.header("grpc-metadata-token") ?? request.header("authorization")
-        self.token = token.map { Caller.withoutBearer(Bytes($0.utf8)) }
-        requiresLeader = request.header("grpc-metadata-hasleader") == "true"
-        traceParent = request.header(Tracer.header).map { Bytes($0.utf8) }
     }
 }

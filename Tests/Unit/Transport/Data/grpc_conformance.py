@@ -70,9 +70,10 @@ def case_too_large():
 
 def case_compressed():
     with channel() as ch:
-        code, text = error_of(lambda: unary(ch, "Unary", b"x" * 1000, compression=grpc.Compression.Gzip))
+        expect(unary(ch, "Unary", b"x" * 1000, compression=grpc.Compression.Gzip) == b"x" * 1000, "gzip")
+        code, text = error_of(lambda: unary(ch, "Unary", b"x" * 1000, compression=grpc.Compression.Deflate))
         expect(code == grpc.StatusCode.UNIMPLEMENTED, code)
-        expect(text == 'grpc: Decompressor is not installed for grpc-encoding "gzip"', text)
+        expect(text == 'grpc: Decompressor is not installed for grpc-encoding "deflate"', text)
 
 
 def case_status():

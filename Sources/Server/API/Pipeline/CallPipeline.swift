@@ -1,0 +1,193 @@
+// The one way from a client to a service, over gRPC, JSON or a WebSocket (docs/adr/0045-one-call-pipeline.md).
+//
+//     transport -> deadline -> tracing -> size -> learner -> client limits -> hasleader -> service
+//        '------------------------ CallLifetime: cancellation --------------------------------^
+
+import GRPC
+import Linux
+import Primitives
+import Replica
+import Transport
+
+package final class CallPipeline {
+    /// A unary method, looked up once because the lookup costs as much as a small call.
+    struct UnaryRoute {
+        let path: String
+        let serve: MethodTable.UnaryHandler
+        let isWaiting: Bool
+    }
+
+    /// Weak, because a service that refuses a unary call does not finish its lifetime.
+    private struct WeakLifetime { weak var value: CallLifetime? }
+
+    /// After this many election timeouts without a leader, the calls that require one end.
+    private static let leaderlessChecksMax = 3
+
+    private let member: Replica
+    private let server: HTTPServer
+    private let methods: MethodTable
+    private let learners: LearnerPolicy
+    private let limiter: ClientLimiter
+    private let tracing: CallTracing
+    private var requiringLeader: [WeakLifetime] = []
+    private var leaderlessChecks = 0
+    private let weakSelf = UnsafeWeakBox<CallPipeline>()
+
+    init(member: Replica, server: HTTPServer, methods: MethodTable, limiter: ClientLimiter, tracer: Tracer?) {
+        self.member = member
+        self.server = server
+        self.methods = methods
+        self.limiter = limiter
+        learners = LearnerPolicy(member: member)
+        tracing = CallTracing(tracer: tracer, member: member, server: server)
+        weakSelf.set(to: self)
+        scheduleLeaderCheck()
+    }
+
+    deinit { weakSelf.clear() }
+
+    package var isTracing: Bool { tracing.tracer != nil }
+
+    /// Returns a lifetime that ends when the client of `call` leaves, or after `timeout`.
+    package func makeLifetime(of call: ServerCall?, timeout: UInt64? = nil) -> CallLifetime {
+        let lifetime = CallLifetime(member.loop, timeout: timeout)
+        if let call { server.observe(call, lifetime) }
+        return lifetime
+    }
+
+    // MARK: Unary calls
+
+    func route(_ path: String) -> UnaryRoute {
+        guard let serve = methods.unary[path] else { unreachable("no service for \(path)") }
+        return UnaryRoute(path: path, serve: serve, isWaiting: methods.waiting.contains(path))
+    }
+
+    /// If the caller's lifetime is cancelled, `reply` may or may not get a result.
+    package func call(_ path: String, _ caller: Caller, _ message: RawSpan, _ reply: Reply) { call(route(path), caller, message, reply) }
+
+    @inline(__always)
+    func call(_ route: UnaryRoute, _ caller: Caller, _ message: RawSpan, _ reply: Reply) {
+        if let lifetime = caller.lifetime {
+            lifetime.checkDeadline()
+            guard lifetime.isOpen else { return }
+        }
+        let reply = isTracing ? tracing.traced(route.path, caller, message, reply) : reply
+        if let refusal = refusal(ofSize: message.byteCount) ?? learners.refusal(route.path, message) ?? refusal(of: caller) {
+            return member.respond(reply, .failure(refusal))
+        }
+        guard route.isWaiting else { return route.serve(caller, message, reply) }
+        var caller = caller
+        caller.lifetime = beginLongCall(caller)
+        route.serve(caller, message, reply)
+    }
+
+    // MARK: Streams
+
+    /// A refused stream is finished before this returns.
+    package func open(_ path: String, _ caller: Caller, _ outlet: any StreamOutlet) -> any StreamHandler {
+        guard let open = methods.streams[path] else { unreachable("no service for \(path)") }
+        let lifetime = beginLongCall(caller)
+        let stream = PipelineStream(outlet, lifetime, messageBytesMax: server.limits.messageBytesMax)
+        guard lifetime.isOpen else { return stream }
+        if let refusal = learners.refuses(stream: path) ? EtcdError.notSupportedForLearner : refusal(of: caller) {
+            lifetime.cancel(refusal)
+            return stream
+        }
+        let service = open(caller, stream)
+        stream.attach(service, trace: tracing.traced(service, path, caller))
+        return stream
+    }
+
+    // MARK: Checks
+
+    @inline(__always)
+    private func refusal(ofSize bytes: Int) -> GRPCStatus? {
+        bytes > server.limits.messageBytesMax ? EtcdError.messageTooLarge(bytes, limit: server.limits.messageBytesMax) : nil
+    }
+
+    @inline(__always)
+    private func refusal(of caller: Caller) -> GRPCStatus? {
+        if limiter.isEnabled, let refusal = limiter.overLimit(caller) { return refusal }
+        return caller.requiresLeader && !member.hasLeader ? EtcdError.noLeader : nil
+    }
+
+    /// Returns the lifetime of a call that may last for as long as its client stays.
+    private func beginLongCall(_ caller: Caller) -> CallLifetime {
+        let lifetime = caller.lifetime ?? makeLifetime(of: caller.call)
+        if let call = caller.call { server.endWithInput(call) }
+        if caller.requiresLeader { requiringLeader.append(WeakLifetime(value: lifetime)) }
+        return lifetime
+    }
+
+    private func scheduleLeaderCheck() {
+        member.loop.schedule(after: member.settings.electionTimeout) { [weakSelf] in weakSelf.owner?.checkLeader() }
+    }
+
+    private func checkLeader() {
+        guard !member.isStopped else { return }
+        leaderlessChecks = member.hasLeader ? 0 : leaderlessChecks + 1
+        requiringLeader.removeAll { $0.value?.isOpen != true }
+        if leaderlessChecks >= Self.leaderlessChecksMax {
+            for lifetime in exchange(&requiringLeader, with: []) { lifetime.value?.cancel(EtcdError.noLeader) }
+        }
+        scheduleLeaderCheck()
+    }
+}
+
+/// Stands between a stream's transport and its service, so that both learn of its end, whoever causes it.
+private final class PipelineStream: StreamHandler, StreamOutlet {
+    private let outlet: any StreamOutlet
+    private let lifetime: CallLifetime
+    private let messageBytesMax: Int
+    /// The service refers to this object. The end of the stream breaks that cycle.
+    private var service: (any StreamHandler)?
+    private var trace: TracedStream?
+
+    init(_ outlet: any StreamOutlet, _ lifetime: CallLifetime, messageBytesMax: Int) {
+        self.outlet = outlet
+        self.lifetime = lifetime
+        self.messageBytesMax = messageBytesMax
+        lifetime.whenCancelled { [self] status in
+            service?.cancelled()
+            end(status)
+        }
+    }
+
+    func attach(_ service: any StreamHandler, trace: TracedStream?) {
+        // The service may have finished the stream while opening it.
+        guard lifetime.isOpen else { return }
+        self.service = trace ?? service
+        self.trace = trace
+    }
+
+    private func end(_ status: GRPCStatus) {
+        trace.take()?.ended(status)
+        service = nil
+        outlet.finish(status)
+    }
+
+    // MARK: From the transport
+
+    func message(_ message: RawSpan) {
+        guard message.byteCount <= messageBytesMax else {
+            return lifetime.cancel(EtcdError.messageTooLarge(message.byteCount, limit: messageBytesMax))
+        }
+        service?.message(message)
+    }
+
+    func halfClosed() { service?.halfClosed() }
+    func writable() { service?.writable() }
+    func cancelled() { lifetime.cancel(EtcdError.contextCanceled) }
+
+    // MARK: From the service
+
+    var connection: Int32 { outlet.connection }
+    var queuedBytes: Int { outlet.queuedBytes }
+    var chunkBytes: Int { outlet.chunkBytes }
+
+    func send(_ encode: (inout Bytes) -> Void) -> Int? { outlet.send(encode) }
+    func begin(rest: Int, _ encode: (inout Bytes) -> Void) { outlet.begin(rest: rest, encode) }
+    func sendRemainder(_ part: RawSpan) { outlet.sendRemainder(part) }
+    func notifyWritable() { outlet.notifyWritable() }
+    func finish(_ status: GRPCStatus) { if lifetime.finish() { end(status) } }
+}

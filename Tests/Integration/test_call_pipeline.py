@@ -1,0 +1,242 @@
+"""Cancellation, deadlines, credentials and `hasleader` work alike over gRPC, JSON and WebSockets (docs/adr/0045-one-call-pipeline.md)."""
+
+import base64
+import http.client
+import json
+import queue
+import threading
+
+import grpc
+import pytest
+
+from harness import cleanup
+from harness.checks import expect
+from harness.cluster import CLIENT_PORT, error_text, until
+from harness.websocket import TEXT, WebSocket
+
+LOCK, CAMPAIGN = "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"
+PATHS = {LOCK: "/v3/lock/lock", CAMPAIGN: "/v3/election/campaign"}
+HAS_LEADER = {"Grpc-Metadata-Hasleader": "true"}
+NO_LEADER = "etcdserver: no leader"
+# Keeps a paused leader in place.
+PATIENT = {"all": ["--election-timeout", "10000", "--heartbeat-interval", "100"]}
+
+each_method = pytest.mark.parametrize("method", [LOCK, CAMPAIGN], ids=["lock", "campaign"])
+
+
+def b64(text):
+    return base64.b64encode(text.encode()).decode()
+
+
+def new_lease(node):
+    return node.call("Lease/LeaseGrant", TTL=3600).ID
+
+
+def start_call(node, method, lease, **options):
+    """Returns the future of a Lock or Campaign."""
+    request, response = node.cluster.env.methods[method]
+    call = node.open().unary_unary(method, request_serializer=request.SerializeToString, response_deserializer=response.FromString)
+    return call.future(request(name=b"name", lease=lease), **options)
+
+
+def queued(node):
+    """The leases whose keys wait under the name, oldest first."""
+    return [pair.lease for pair in node.call("KV/Range", key=b"name/", range_end=b"name0", sort_target=2, sort_order=1).kvs]
+
+
+def post(node, path, body, headers=()):
+    """Sends a request, and returns its connection."""
+    connection = http.client.HTTPConnection(node.host, CLIENT_PORT, timeout=120)
+    cleanup.defer(connection.close)
+    connection.request("POST", path, json.dumps(body), dict(headers))
+    return connection
+
+
+def expect_failure(future, code):
+    expect(future.exception() is not None and future.code() == code, "the call ended with %s" % future.code())
+
+
+def calls_started(node, method):
+    line = 'grpc_server_started_total{grpc_method="%s",' % method.rsplit("/", 1)[1]
+    return next(float(row.split()[-1]) for row in node.http("/metrics")[1].splitlines() if row.startswith(line))
+
+
+# Locks and elections
+
+
+@each_method
+def test_a_cancelled_call_does_not_release_the_lock_of_its_retry(scenario, method):
+    c = scenario.cluster(3, flags=PATIENT)
+    leader, (first, second) = c.leader(), c.followers()
+    holder, other = new_lease(first), new_lease(first)
+    leader.pause()
+    cancelled = start_call(first, method, holder)
+    until("the call has arrived", lambda: calls_started(first, method) == 1)
+    cancelled.cancel()
+    retries = [start_call(node, method, holder) for node in (first, second)]
+    until("the retries have arrived", lambda: calls_started(first, method) == 2 and calls_started(second, method) == 1)
+    leader.resume()
+    for retry in retries:
+        retry.result()
+
+    contender = start_call(first, method, other)
+    until("the other client has queued", lambda: other in queued(first))
+    expect(queued(first) == [holder, other] and not contender.done(), "two clients hold the lock")
+
+
+@each_method
+def test_a_waiting_retry_outlives_the_cancellation_of_its_first_call(scenario, method):
+    c = scenario.cluster(2)
+    holder, waiter = new_lease(c[1]), new_lease(c[1])
+    c[1].call(method, name=b"name", lease=holder)
+    first = start_call(c[1], method, waiter)
+    until("the first call has queued", lambda: queued(c[1]) == [holder, waiter])
+    applied = c[2].put("barrier", "") and c[2].status().raftAppliedIndex
+    retry = start_call(c[2], method, waiter)
+    until("the retry has found the key", lambda: c[2].status().raftAppliedIndex > applied)
+    first.cancel()
+    c[1].call("Lease/LeaseRevoke", ID=holder)
+    retry.result()
+    # A withdrawal of the first call would precede this write.
+    c[1].put("barrier", "")
+    expect(queued(c[1]) == [waiter], "the retry holds the lock")
+
+
+def leave_by_grpc_cancellation(node, method, lease):
+    return start_call(node, method, lease).cancel
+
+
+def leave_by_grpc_deadline(node, method, lease):
+    future = start_call(node, method, lease, timeout=2)
+    return lambda: expect_failure(future, grpc.StatusCode.DEADLINE_EXCEEDED)
+
+
+def leave_by_json_disconnect(node, method, lease):
+    return post(node, PATHS[method], {"name": b64("name"), "lease": lease}).close
+
+
+def leave_by_json_deadline(node, method, lease):
+    connection = post(node, PATHS[method], {"name": b64("name"), "lease": lease}, {"Grpc-Timeout": "2S"})
+    return lambda: expect(connection.getresponse().status == 504, "the call has timed out")
+
+
+def leave_by_websocket_close(node, method, lease):
+    socket = WebSocket(CLIENT_PORT, PATHS[method], host=node.host)
+    socket.send(TEXT, json.dumps({"name": b64("name"), "lease": lease}))
+    return socket.close
+
+
+@each_method
+@pytest.mark.parametrize("begin", [
+    leave_by_grpc_cancellation, leave_by_grpc_deadline, leave_by_json_disconnect, leave_by_json_deadline, leave_by_websocket_close])
+def test_a_waiter_that_gives_up_leaves_the_queue(scenario, method, begin):
+    node = scenario.cluster(1)[1]
+    holder, waiter = new_lease(node), new_lease(node)
+    revision = node.call(method, name=b"name", lease=holder).header.revision
+    leave = begin(node, method, waiter)
+    until("the waiter has queued", lambda: node.status().header.revision > revision)
+    leave()
+    until("the waiter has left", lambda: queued(node) == [holder])
+
+
+def test_a_contended_lock_has_the_revision_of_the_last_holders_writes(scenario):
+    node = scenario.cluster(1)[1]
+    held = node.call(LOCK, name=b"name", lease=new_lease(node))
+    waiter = start_call(node, LOCK, new_lease(node))
+    until("the waiter has queued", lambda: len(queued(node)) == 2)
+    node.put("guarded", "1")
+    released = node.call("/v3lockpb.Lock/Unlock", key=held.key).header.revision
+    expect(waiter.result().header.revision == released, "the lock has revision %d" % waiter.result().header.revision)
+
+
+@each_method
+def test_a_waiter_whose_lease_ends_gets_an_error(scenario, method):
+    node = scenario.cluster(1)[1]
+    holder, lease = new_lease(node), new_lease(node)
+    node.call(method, name=b"name", lease=holder)
+    waiter = start_call(node, method, lease)
+    until("the waiter has queued", lambda: queued(node) == [holder, lease])
+    node.call("Lease/LeaseRevoke", ID=lease)
+    expect(waiter.exception() and error_text(waiter) == "UNKNOWN mutex: session is expired", "the waiter did not fail")
+
+
+# hasleader
+
+
+def test_calls_that_require_a_leader_end_without_one(scenario):
+    c = scenario.cluster(2)
+    node, watch = c[1], {"create_request": {"key": b64("key")}}
+    holder, lease = new_lease(node), new_lease(node)
+    node.call(LOCK, name=b"name", lease=holder)
+    waiter = start_call(node, LOCK, lease, metadata=[("hasleader", "true")])
+    until("the waiter has queued", lambda: queued(node) == [holder, lease])
+    over_json = post(node, "/v3/watch", watch, HAS_LEADER).getresponse()
+    expect(json.loads(over_json.readline())["result"]["created"], "the watch over JSON exists")
+    socket = WebSocket(CLIENT_PORT, "/v3/watch", "Grpc-Metadata-Hasleader: true", host=node.host)
+    socket.send(TEXT, json.dumps(watch))
+    expect(socket.expect_json()["result"]["created"], "the watch over a WebSocket exists")
+
+    c[2].pause()
+    expect(NO_LEADER in over_json.read().decode(), "the watch over JSON has ended")
+    expect(NO_LEADER in json.dumps(socket.expect_json()), "the watch over a WebSocket has ended")
+    expect(waiter.exception() and waiter.details() == NO_LEADER, "the lock has ended")
+
+    for path, body in (("/v3/watch", watch), ("/v3/kv/range", {"key": b64("key"), "serializable": True})):
+        response = post(node, path, body, HAS_LEADER).getresponse()
+        expect(response.status == 503 and NO_LEADER in response.read().decode(), "%s is not refused" % path)
+    never = threading.Event()
+    cleanup.defer(never.set)
+    silent = node.stream("Watch/Watch", iter(never.wait, True), metadata=[("hasleader", "true")], seconds=60)
+    expect(silent.details() == NO_LEADER, "a stream without a message got %s" % silent.details())
+
+    c[2].resume()
+    until("the waiter has left", lambda: queued(node) == [holder])
+
+
+# Credentials
+
+
+def change_password(node, root):
+    node.call("Auth/UserChangePassword", name="user", password="another", metadata=root)
+
+
+def reuse_name(node, root):
+    node.call("Auth/UserDelete", name="user", metadata=root)
+    node.call("Auth/UserAdd", name="user", password="secret", metadata=root)
+    node.call("Auth/UserGrantRole", user="user", role="root", metadata=root)
+
+
+@pytest.mark.parametrize("change", [change_password, reuse_name])
+def test_an_open_stream_loses_access_with_its_password(scenario, change):
+    node = scenario.cluster(1, flags={"all": ["--bcrypt-cost=4"]})[1]
+    for name in ("root", "user"):
+        node.call("Auth/UserAdd", name=name, password="secret")
+        node.call("Auth/UserGrantRole", user=name, role="root")
+    node.call("Auth/AuthEnable")
+    root, user = ([("token", node.call("Auth/Authenticate", name=name, password="secret").token)] for name in ("root", "user"))
+    requests, create = queue.Queue(), node.type("Watch/Watch")(create_request=dict(key=b"key", start_revision=1))
+    cleanup.defer(requests.put, None)
+    responses = node.stream("Watch/Watch", iter(requests.get, None), metadata=user, seconds=60)
+    requests.put(create)
+    expect(not next(responses).canceled, "the first watch is accepted")
+
+    change(node, root)
+    node.put("key", "secret", metadata=root)
+    expect(next(responses).canceled, "the first watch has ended")
+    requests.put(create)
+    expect(next(responses).canceled, "a new watch is refused")
+
+
+# Compression
+
+
+@pytest.mark.parametrize("kind", ["covey", "etcd35"])
+def test_gzip_requests_are_served_up_to_the_size_limit(scenario, kind):
+    node = scenario.cluster(1, kind=kind)[1]
+    request = node.type("KV/Put")
+    put = node.open().unary_unary("/etcdserverpb.KV/Put", request_serializer=request.SerializeToString)
+    for value in (b"x" * 100, scenario.random.randbytes(300_000) + bytes(700_000)):
+        put(request(key=b"key", value=value), compression=grpc.Compression.Gzip, timeout=60)
+        expect(node.get("key") == value, "the value was stored")
+    too_large = put.future(request(key=b"key", value=bytes(50 << 20)), compression=grpc.Compression.Gzip)
+    expect_failure(too_large, grpc.StatusCode.RESOURCE_EXHAUSTED)
