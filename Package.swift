@@ -252,7 +252,7 @@ let package = Package(
             "covey-sim", "Tests/Simulation",
             [
                 "API", "Compatibility", "Formats", "GRPC", "HTTPAPI", "Linux", "MVCC", "Primitives", "Protobuf", "Raft", "RaftTransport",
-                "Replica", "StateMachine", "Transport",
+                "Replica", "StateMachine", "Telemetry", "Transport",
             ]),
         .executableTarget(
             name: "covey-opsim",

@@ -28,6 +28,8 @@ struct ApplyHistory {
     /// Whether an encoded request has changed a key.
     func hasChanged(_ request: Bytes) -> Bool { changedBy.contains(request) }
 
+    func exists(_ key: Bytes) -> Bool { current[key] != nil }
+
     // MARK: - Entries
 
     /// Records or verifies the effect of an entry. Returns true if no member has applied it before.

@@ -11,6 +11,7 @@ extension SimulatedCluster {
 
     func injectFault() {
         if plan.stalls, random.chance(1, in: 6) { return stallLink() }
+        if plan.bottlenecks, random.chance(1, in: 5) { return addBottleneck(someHost()) }
         if plan.triggers, random.chance(1, in: 3) { return armTrigger() }
         if plan.crashes, random.chance(1, in: 12) { return call(someHost().id) { $0.shutDown() } }
         switch Int.random(in: 0..<(plan.diskRollbacks ? 16 : 13), using: &random) {
@@ -57,6 +58,15 @@ extension SimulatedCluster {
         let (from, to, end) = (someHost().id, someHost().id, now + stallDuration())
         note("stall \(from) -> \(to) until \(end)")
         network.stall(from: from, to: to, until: end)
+    }
+
+    private func addBottleneck(_ host: SimulatedHost) {
+        let end = now + stallDuration()
+        switch draw(0...2) {
+        case 0: host.walDisk.hungUntil = end
+        case 1: host.storeDisk.hungUntil = end
+        default: network.throttle(host.id, bytesPerSecond: draw(2_000...50_000))
+        }
     }
 
     /// Faults at random times rarely hit the short window in which a protocol step is half done.

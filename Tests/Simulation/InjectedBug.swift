@@ -46,6 +46,10 @@ enum InjectedBug: String, CaseIterable {
     case readsInsideEntry = "reads-inside-entry"
     /// A member that cannot reach its peers gives up the repair, and uses its damaged store.
     case usesDamagedStore = "uses-damaged-store"
+    /// A cancelled Lock or Campaign deletes its key, even if a retry holds the lock through it.
+    case withdrawsHeldLock = "withdraws-held-lock"
+    /// A leader whose disk or link has stalled stays the leader.
+    case leadsWhileStalled = "leads-while-stalled"
 
     var inReplica: PlantedDefect? {
         switch self {
@@ -54,6 +58,8 @@ enum InjectedBug: String, CaseIterable {
         case .readsInsideEntry: .readsInsideEntry
         case .forgetsWatchers: .forgetsWatchers
         case .usesDamagedStore: .usesDamagedStore
+        case .withdrawsHeldLock: .withdrawsHeldLock
+        case .leadsWhileStalled: .leadsWhileStalled
         default: nil
         }
     }

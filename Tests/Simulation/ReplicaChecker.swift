@@ -7,6 +7,7 @@ import Primitives
 import Raft
 import Replica
 import StateMachine
+import Telemetry
 
 final class ReplicaChecker {
     private let process: SimulatedProcess
@@ -34,6 +35,7 @@ final class ReplicaChecker {
         case .log(_, let message, let fields): process.log(message, fields)
         case .journal(_, let message, let fields):
             if world.isVerbose { process.log("\(message)", fields) }
+            if message.id == JournalMessage.handingOver.id { world.summary.count(.handovers) }
             if replica.raft.isLeader { world.oracle.leads(replica.raft) }
         case .halted(let reason, _): process.stopped("halts: \(reason)")
         case .leadershipEstablished:

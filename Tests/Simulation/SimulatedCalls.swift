@@ -1,4 +1,4 @@
-// Calls from simulated clients. They enter the gRPC services where the JSON gateway does.
+// Calls from simulated clients. They enter the call pipeline, as those of every transport do.
 
 import API
 import GRPC
@@ -18,7 +18,6 @@ extension SimulatedProcess {
     func call(
         _ method: MethodDescriptor, _ request: Bytes, as caller: Caller = caller(), _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void
     ) {
-        guard let serve = api?.methods.unary[method.path] else { world.fail("\(host.id) does not serve \(method.path)") }
         var hasResponded = false
         let reply = Reply.body { [self] result in
             guard isAlive, let replica else { return }
@@ -29,7 +28,7 @@ extension SimulatedProcess {
             }
             done(result)
         }
-        serve(caller, request.rawSpan, reply)
+        api!.pipeline.call(method.path, caller, request.rawSpan, reply)
     }
 
     func call(_ method: MethodDescriptor, _ request: some WireMessage, as caller: Caller = caller()) {
@@ -38,6 +37,30 @@ extension SimulatedProcess {
 
     func call<Response: WireMessage>(_ method: MethodDescriptor, _ request: some WireMessage, onSuccess: @escaping (Response) -> Void) {
         call(method, request.encoded()) { if case .success(let bytes) = $0 { onSuccess(decode(bytes)) } }
+    }
+}
+
+extension SimulatedCluster {
+    /// Calls a member like a client with a deadline. `done` is called once; the member learns of a timeout a little later than the client.
+    func call<Response: WireMessage>(
+        _ id: MemberID, _ method: MethodDescriptor, _ request: some WireMessage, timeout: Microseconds,
+        _ done: @escaping (Result<Response, GRPCStatus>) -> Void
+    ) {
+        var pending: Optional = done
+        var cancel = {}
+        call(id) { [self] server in
+            var caller = SimulatedProcess.caller()
+            let lifetime = server.api!.pipeline.makeLifetime(of: nil)
+            caller.lifetime = lifetime
+            cancel = { server.input { lifetime.cancel(EtcdError.contextDeadlineExceeded) } }
+            server.call(method, request.encoded(), as: caller) { pending.take()?($0.map(decode)) }
+            if pending == nil { schedule(at: now + draw(0...plan.delayMax), cancel) }
+        }
+        schedule(at: now + timeout) { [self] in
+            guard let done = pending.take() else { return }
+            schedule(at: now + draw(0...plan.delayMax), cancel)
+            done(.failure(EtcdError.contextDeadlineExceeded))
+        }
     }
 }
 
@@ -54,14 +77,16 @@ final class SimulatedStream: StreamOutlet {
     private let receive: (SimulatedStream, Bytes) -> Void
     private var message: Bytes = []
     private var missingBytes = 0
+    private var isFinished = false
 
     init<Response: WireMessage>(
         _ process: SimulatedProcess, _ method: MethodDescriptor, _ receive: @escaping (SimulatedStream, Response) -> Void
     ) {
         (self.process, connection) = (process, Int32(process.world.draw(0...3)))
         self.receive = { receive($0, decode($1)) }
-        handler = process.api!.methods.streams[method.path]!(SimulatedProcess.caller(), self)
         process.streams.append(self)
+        let opened = process.api!.pipeline.open(method.path, SimulatedProcess.caller(), self)
+        if !isFinished { handler = opened }
     }
 
     var isOpen: Bool { handler != nil && process.isAlive }
@@ -82,6 +107,7 @@ final class SimulatedStream: StreamOutlet {
     var chunkBytes: Int { process.world.plan.chunkWeight }
 
     func finish(_ status: GRPCStatus) {
+        isFinished = true
         handler = nil
         process.streams.removeAll { $0 === self }
     }

@@ -23,6 +23,7 @@ final class SimulatedCluster {
     var network: SimulatedNetwork
     private(set) var hosts: [SimulatedHost] = []
     var clients: SimulatedClients
+    private(set) var lockClients: [LockClient] = []
     var history = ApplyHistory()
     var leases = LeaseChecker()
     var watchers = SimulatedWatcher.all
@@ -55,7 +56,7 @@ final class SimulatedCluster {
     struct Summary {
         enum Kind: Int, CaseIterable {
             case events, operations, entries, leaderships, pausesInsideEntries, rangeReads, installedSnapshots, repairs, defragmentations,
-                tornWrites, catchUpReads
+                tornWrites, catchUpReads, locks, handovers
         }
 
         private(set) var counts = Kind.allCases.map { _ in 0 }
@@ -80,7 +81,7 @@ final class SimulatedCluster {
         summary.count(.leaderships, oracle.terms)
         for host in hosts { host.crash() }
         for process in deadProcesses { process.free() }
-        (queue, hosts, watchers, deadProcesses) = (EventQueue(), [], [], [])
+        (queue, hosts, watchers, lockClients, deadProcesses) = (EventQueue(), [], [], [], [])
         return summary
     }
 
@@ -95,7 +96,13 @@ final class SimulatedCluster {
         for client in 0..<plan.clients { beginOperation(client) }
         repeating(plan.backgroundRequestEvery / 2...plan.backgroundRequestEvery * 2, runBackgroundRequest)
         for watcher in watchers.indices { repeating(20_000...200_000) { self.stepWatcher(watcher) } }
-        repeating(plan.faultEvery / 2...plan.faultEvery * 2) { if self.isFaulty { self.injectFault() } }
+        lockClients = (0..<plan.lockClients).map { _ in LockClient(self) }
+        for client in lockClients { client.beginTurn() }
+        if let sickness = plan.sickness {
+            SicknessChecker(self, sickness).start()
+        } else {
+            repeating(plan.faultEvery / 2...plan.faultEvery * 2) { if self.isFaulty { self.injectFault() } }
+        }
         if plan.membership { repeating(50_000...400_000, operate) }
         schedule(at: plan.faultTime, heal)
     }
@@ -111,7 +118,9 @@ final class SimulatedCluster {
         (settings.batchInterval, settings.batchLimit) = (UInt64(plan.batchEvery) * 1_000, 100)
         (settings.incrementalKeysMin, settings.keysPerStep) = (random.chance(1, in: 4) ? 2_000 : draw(1...4), draw(1...5))
         (settings.chunkWeight, settings.entryBytesMax) = (plan.chunkWeight, plan.entryBytesMax)
-        if random.chance(1, in: 3) {
+        if plan.sickness != nil {
+            (settings.bulkBytesMin, settings.bulkWindowBytes, settings.bulkStoreBytesMax) = (500, 6_000, 30_000)
+        } else if random.chance(1, in: 3) {
             (settings.bulkBytesMin, settings.bulkWindowBytes, settings.bulkStoreBytesMax) = (
                 draw(30...80), draw(200...2_000), draw(3...8) * 1_000
             )
@@ -119,6 +128,8 @@ final class SimulatedCluster {
         settings.watchOverflowBytes = Int(id.rawValue % 3) * 2_000
         settings.isReadReplica = true
         settings.largeStoreBytes = plan.largeStoreBytes
+        settings.peerQueueBytes = plan.peerQueueBytes
+        settings.snapshotOverheadBytes = plan.snapshotOverheadBytes
         settings.plantedDefect = breakage?.inReplica
         settings.raft.preVote = plan.mixedPreVote ? random.chance(1, in: 2) : plan.preVote
         (settings.raft.appendBytesMax, settings.raft.applyBytesMax) = (plan.appendBytesMax, plan.applyBytesMax)
@@ -180,6 +191,8 @@ final class SimulatedCluster {
         network.isFaulty = false
         for host in hosts {
             (host.isDiskSlow, host.isOverQuota) = (false, false)
+            host.walDisk = DiskCondition()
+            host.storeDisk = DiskCondition()
             host.pausedUntil = 0
             host.peerInputPausedUntil = 0
             host.start()
@@ -199,6 +212,7 @@ final class SimulatedCluster {
         if clients.finalCompleted.contains(where: { $0 < 3 }) {
             return "operations of each client after healing: \(clients.finalCompleted)"
         }
+        if let granted = lockClients.map(\.grantedAt).max(), granted <= plan.faultTime { return "nobody gets the lock" }
         if target == 0 { (target, targetRevision) = (oracle.commitIndex, history.changes.last?.pair.modRevision ?? 0) }
         if let member = leader.raft.confState.members.first(where: { host($0).applied < target }) {
             return "\(member) has applied \(host(member).applied) of \(target)"

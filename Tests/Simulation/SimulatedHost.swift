@@ -6,6 +6,12 @@ import Raft
 import Replica
 import StateMachine
 
+/// What one disk adds to the time of each write.
+struct DiskCondition {
+    var delay: Microseconds = 0
+    var hungUntil: Microseconds = 0
+}
+
 final class SimulatedHost {
     let id: MemberID
     let record: MemberRecord
@@ -23,6 +29,8 @@ final class SimulatedHost {
     /// in any order.
     var peerInputPausedUntil: Microseconds = 0
     var isDiskSlow = false
+    var walDisk = DiskCondition()
+    var storeDisk = DiskCondition()
     var isOverQuota = false
     /// Its removal was requested, and may take effect at any time.
     var mayBeRemoved = false

@@ -1,5 +1,5 @@
 // The simulated network between members. Each direction of each pair can be cut or stalled, and messages can be delayed, lost or
-// duplicated.
+// duplicated. A host's links can have little bandwidth.
 
 import Primitives
 import Raft
@@ -8,6 +8,9 @@ struct SimulatedNetwork {
     private var cut: Set<Link> = []
     /// When each stalled link delivers its next message.
     private var stalledUntil: [Link: Microseconds] = [:]
+    private var bandwidths: [MemberID: Int] = [:]
+    /// When each throttled link has carried what it was given.
+    private var busyUntil: [Link: Microseconds] = [:]
     private var random: SeededRandom
     var isFaulty = true
 
@@ -28,7 +31,28 @@ struct SimulatedNetwork {
 
     func isCut(from: MemberID, to: MemberID) -> Bool { cut.contains(Link(from: from, to: to)) }
 
-    mutating func heal() { cut = [] }
+    mutating func heal() {
+        cut = []
+        bandwidths = [:]
+        busyUntil = [:]
+    }
+
+    mutating func throttle(_ host: MemberID, bytesPerSecond: Int) { bandwidths[host] = bytesPerSecond }
+
+    private func bandwidth(of link: Link) -> Int? {
+        bandwidths.isEmpty ? nil : [bandwidths[link.from], bandwidths[link.to]].compactMap { $0 }.min()
+    }
+
+    /// Queues entries behind those that the link still carries, and returns when they have passed. Nil if the link is not throttled.
+    mutating func carry(_ bytes: Int, on link: Link, now: Microseconds) -> Microseconds? {
+        guard let rate = bandwidth(of: link) else { return nil }
+        busyUntil[link] = max(now, busyUntil[link] ?? 0) + 1 + bytes * 1_000_000 / rate
+        return busyUntil[link]
+    }
+
+    func queuedBytes(on link: Link, now: Microseconds) -> Int {
+        bandwidth(of: link).map { max(0, (busyUntil[link] ?? 0) - now) * $0 / 1_000_000 } ?? 0
+    }
 
     /// Like a congested TCP connection, a stalled link loses nothing and keeps the order of its messages.
     mutating func stall(from: MemberID, to: MemberID, until end: Microseconds) {
@@ -40,7 +64,8 @@ struct SimulatedNetwork {
     /// message, so that the receiver acts on old messages before it sees the newer ones.
     mutating func stallEnd(on link: Link, now: Microseconds) -> Microseconds? {
         guard isFaulty, let end = stalledUntil[link], end > now else { return nil }
-        stalledUntil[link] = end + Int.random(in: 1...1_000, using: &random)
+        // The sender gets no backpressure from a stall, so the backlog of a busy link could outlast the run.
+        stalledUntil[link] = end + (end - now > 2_000_000 ? 1 : Int.random(in: 1...1_000, using: &random))
         return end
     }
 

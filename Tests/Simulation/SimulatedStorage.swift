@@ -30,9 +30,9 @@ final class SimulatedStorage: ReplicaDisk, @unchecked Sendable {
         write(&host.disk)
     }
 
-    func duration(atMost usual: Microseconds) -> Microseconds {
+    func duration(atMost usual: Microseconds, on disk: DiskCondition) -> Microseconds {
         let isSlow = world.isFaulty && (host.isDiskSlow || world.random.chance(1, in: world.plan.slowSyncOneIn))
-        return world.draw(50...usual) + (isSlow ? world.draw(0...300_000) : 0)
+        return world.draw(50...usual) + (isSlow ? world.draw(0...300_000) : 0) + disk.delay + max(0, disk.hungUntil - process.now)
     }
 
     func losePower() {
@@ -153,6 +153,8 @@ final class SimulatedLog: ReplicaLog {
     var isSyncing: Bool { !queued.isEmpty }
     var isBacklogged: Bool { storage.world.isFaulty && queued.count > storage.world.plan.backlogMax }
 
+    private var syncDuration: Microseconds { storage.duration(atMost: storage.world.plan.syncMax, on: storage.host.walDisk) }
+
     private func begin() {
         guard open.bytes.isEmpty else { return }
         open.bytes.reserveCapacity(512)
@@ -183,7 +185,7 @@ final class SimulatedLog: ReplicaLog {
 
     func sync() throws {
         queued.append(exchange(&open, with: Flush()))
-        storage.process.spend(storage.duration(atMost: storage.world.plan.syncMax))
+        storage.process.spend(syncDuration)
         try write(queued.count)
     }
 
@@ -195,7 +197,7 @@ final class SimulatedLog: ReplicaLog {
 
     private func scheduleWrite() {
         guard let ticket = queued.last?.ticket else { return }
-        storage.process.inBackground(after: storage.duration(atMost: storage.world.plan.syncMax)) { [self] in
+        storage.process.inBackground(after: syncDuration) { [self] in
             // A sync on the replica's thread may have done the work.
             guard let last = queued.firstIndex(where: { $0.ticket == ticket }) else { return }
             do { try write(last + 1) } catch { return onSync((ticket, error)) }
@@ -306,7 +308,8 @@ final class SimulatedStore: ReplicaStore, @unchecked Sendable {
     }
 
     private func scheduleCommit() {
-        storage.process.inBackground(after: storage.duration(atMost: storage.world.plan.storeSyncMax)) { [self] in
+        storage.process.inBackground(after: storage.duration(atMost: storage.world.plan.storeSyncMax, on: storage.host.storeDisk)) {
+            [self] in
             commit(storage.world.draw(min(1, base.waitingBatches)...base.waitingBatches))
             if base.waitingBatches > 0 { scheduleCommit() }
         }

@@ -1,5 +1,6 @@
 // The peer transport of one process, on the simulated network.
 
+import Compatibility
 import Primitives
 import Raft
 import RaftTransport
@@ -12,7 +13,7 @@ final class SimulatedTransport: ReplicaTransport {
 
     init(_ process: SimulatedProcess) { (self.process, world, id) = (process, process.world, process.host.id) }
 
-    // There are no connections or buffers, and a snapshot arrives all at once.
+    // There are no connections, and a snapshot arrives all at once.
     let isReceivingSnapshot = false
     func setPeer(_ id: MemberID, urls: [String]) {}
     func removePeer(_ id: MemberID) {}
@@ -21,17 +22,32 @@ final class SimulatedTransport: ReplicaTransport {
 
     func activeSince(_ peer: MemberID) -> UInt64? { world.host(peer).isUp && !world.network.isCut(from: id, to: peer) ? 0 : nil }
 
+    func queuedBytes(to peer: MemberID) -> Int { world.network.queuedBytes(on: .init(from: id, to: peer), now: process.now) }
+
+    /// Some members then issue the other form of token.
+    func hasEtcdPeer(atLeast version: ClusterVersion) -> Bool { id.rawValue % 2 == 1 }
+
     func send(_ messages: [Message]) {
         for message in messages where process.isAlive && message.to != .none && process.peer?.isRemoved(message.to) == false {
             world.oracle.sends(message)
             world.fireTrigger(on: message)
+            // Heartbeats and votes have a connection of their own, so they do not wait behind entries.
+            let bytes = message.kind == .append || message.kind == .propose ? message.entries.reduce(0) { $0 + $1.weight } : nil
+            if message.kind == .append, !message.entries.isEmpty { checkPacing(to: message.to) }
             // Forwarded proposals are never doubled. Members use TCP, and a second copy would append the entry twice.
             for _ in 0..<(message.kind != .propose && world.isFaulty && world.random.chance(world.plan.duplicatePercent, in: 100) ? 2 : 1) {
-                world.transmit(from: process, to: message.to) { [self] in deliver(message, to: $0) { $0.received(message) } }
+                world.transmit(from: process, to: message.to, bytes: bytes) { [self] in deliver(message, to: $0) { $0.received(message) } }
             }
             guard world.network.isCut(from: id, to: message.to), world.random.chance(1, in: 4) else { continue }
             process.input { [process] in process.peer?.unreachable(message.to) }
         }
+    }
+
+    private func checkPacing(to peer: MemberID) {
+        // A read from the WAL may have started while there was room, and brings two appends.
+        let limit = world.plan.peerQueueBytes + 6 * world.plan.appendBytesMax
+        guard world.plan.sickness != nil, queuedBytes(to: peer) > limit else { return }
+        world.fail("\(id) sends entries to \(peer) behind a queue of \(queuedBytes(to: peer)) bytes")
     }
 
     private func deliver(_ message: Message, to receiver: SimulatedProcess, _ take: (any PeerTransportDelegate) -> Void) {
@@ -102,11 +118,13 @@ final class SimulatedTransport: ReplicaTransport {
 
 extension SimulatedCluster {
     /// Carries a packet over the network, and runs `receive` on the loop of whichever process runs on the target by then.
-    func transmit(from sender: SimulatedProcess, to target: MemberID, _ receive: @escaping (SimulatedProcess) -> Void) {
+    /// `bytes`: its size, if it is subject to the link's bandwidth.
+    func transmit(from sender: SimulatedProcess, to target: MemberID, bytes: Int? = nil, _ receive: @escaping (SimulatedProcess) -> Void) {
         let (link, host) = (SimulatedNetwork.Link(from: sender.host.id, to: target), host(target))
         guard sender.isAlive, let delay = network.delay(on: link, plan: plan) else { return }
         func arrive() { if let process = host.process { process.input { receive(process) } } }
-        schedule(at: sender.now + delay) { [self] in
+        let carried = bytes.flatMap { network.carry($0, on: link, now: sender.now) }
+        schedule(at: carried.map { $0 + plan.delayMax } ?? sender.now + delay) { [self] in
             let end = max(network.stallEnd(on: link, now: now) ?? 0, host.peerInputPausedUntil)
             if end > now { schedule(at: end, arrive) } else { arrive() }
         }

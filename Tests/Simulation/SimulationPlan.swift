@@ -6,6 +6,7 @@ import Raft
 struct SimulationPlan {
     var voters: Int
     var clients: Int
+    var lockClients: Int
     var faultTime: Microseconds
     /// The run goes on at least this long after the faults, which in some runs is long enough for leases to expire.
     var healedTime: Microseconds
@@ -39,8 +40,14 @@ struct SimulationPlan {
     var catchUpEntries: Int
     var largeStoreBytes: Int
     var iterationDelayMax: Microseconds
+    var peerQueueBytes: Int
+    var snapshotOverheadBytes: Int
 
     // Faults in play.
+    /// If set, this is the only fault.
+    var sickness: Sickness?
+    /// Links have little bandwidth, and the disks of the WAL and of the store hang, each on its own.
+    var bottlenecks: Bool
     var crashes: Bool
     var partitions: Bool
     var pauses: Bool
@@ -108,5 +115,40 @@ struct SimulationPlan {
         stalls = random.chance(1, in: 2)
         triggers = random.chance(1, in: 2)
         largeStoreBytes = pick([0, 3_000, .max, .max])
+        peerQueueBytes = pick([100, 2_000, 2 << 20])
+        snapshotOverheadBytes = pick([0, 16 << 20])
+        bottlenecks = random.chance(1, in: 2)
+        lockClients = pick([0, 0, 2, 3])
+        if random.chance(1, in: 8) { isolate(pick(Sickness.allCases), voters: pick([3, 3, 5])) }
+    }
+
+    /// Removes all other faults, and gives the limits the proportions that they have in production.
+    private mutating func isolate(_ sickness: Sickness, voters: Int) {
+        self.sickness = sickness
+        self.voters = voters
+        faultTime = 3_000_000
+        delayMax = min(delayMax, 2_000)
+        syncMax = min(syncMax, 2_000)
+        storeSyncMax = 1_000
+        batchEvery = tick
+        iterationDelayMax = min(iterationDelayMax, 300)
+        workerDelayMax = 200
+        backgroundRequestEvery = 50_000
+        lossPercent = 0
+        duplicatePercent = 0
+        straggleOneIn = .max
+        slowSyncOneIn = .max
+        preemptionOneIn = .max
+        backlogMax = 60
+        appendBytesMax = 1_500
+        applyBytesMax = 1 << 20
+        peerQueueBytes = 3_000
+        inflightMessagesMax = 512
+        entryBytesMax = 100_000
+        preVote = true
+        mixedPreVote = false
+        membership = false
+        writesFail = false
+        usesAuth = false
     }
 }
