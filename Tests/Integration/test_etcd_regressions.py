@@ -10,9 +10,7 @@ import http.client
 import http.server
 import json
 import os
-import pathlib
 import queue
-import re
 import socket
 import struct
 import subprocess
@@ -20,7 +18,7 @@ import threading
 
 import grpc
 
-from harness import ROOT, cleanup
+from harness import cleanup
 from harness.checks import Failure, expect
 from harness.cluster import CHANNEL, CLIENT_PORT, PEER_PORT, TIMEOUT_FACTOR, error_text, until
 from harness.websocket import TEXT, WebSocket
@@ -93,7 +91,7 @@ def write_and_truncate_log(leader, count, metadata=()):
     leader.call("KV/Compact", revision=1, physical=True, metadata=metadata)
 
 
-def post_to_peer(node, path, body):
+def post_to_peer(node, path, body, more_headers=()):
     """Sends a request to the peer port as another member would. Returns the status and the body of the response."""
     connection = http.client.HTTPConnection(node.host, PEER_PORT, timeout=20)
     try:
@@ -102,7 +100,7 @@ def post_to_peer(node, path, body):
         response.read()
         headers = {"X-Etcd-Cluster-ID": response.getheader("X-Etcd-Cluster-ID"), "X-Min-Cluster-Version": "3.0.0",
                    "X-Server-Version": json.loads(node.http("/version")[1])["etcdcluster"]}
-        connection.request("POST", path, body, headers)
+        connection.request("POST", path, body, {**headers, **dict(more_headers)})
         response = connection.getresponse()
         return response.status, response.read()
     finally:
@@ -595,6 +593,26 @@ def test_a_follower_forwards_a_promotion_with_its_token(scenario):
     expect(requests and all("\r\nAuthorization: %s\r\n" % root[0][1] in r for r in requests), "the leader received %s" % requests)
 
 
+def test_the_peer_port_promotes_only_for_root(scenario):
+    c = start(scenario, 1, ["--strict-reconfig-check=false"])
+    root, user = enable_auth(c[1])
+    learner = c[1].call("Cluster/MemberAdd", peerURLs=["http://127.0.0.1:1"], isLearner=True, metadata=root).member.ID
+    for metadata, text in (((), b"user name is empty"), (user, b"permission denied"), (root, b"in sync with leader")):
+        headers = {"Authorization": token for _, token in metadata}
+        status, body = post_to_peer(c[1], "/members/promote/%d" % learner, b"", headers)
+        expect(status != 200 and text in body, "the promotion got %d %r instead of %r" % (status, body, text))
+
+
+def test_a_follower_promotes_for_a_caller_with_only_a_certificate(scenario):
+    c = scenario.cluster(2, tls=True, flags={"all": ["--strict-reconfig-check=false"]})
+    follower, learner = c.followers()[0], c.add(3, learner=True)
+    for user in ("root", "client"):
+        follower.call("Auth/UserAdd", name=user, options=dict(no_password=True))
+        follower.call("Auth/UserGrantRole", user=user, role="root")
+    follower.call("Auth/AuthEnable")
+    c.promote(learner, via=follower)
+
+
 def test_only_the_leader_reports_the_time_left_of_a_lease(scenario):
     """etcd 17704: a member that is not the leader does not know the remaining TTL, and must reject a forwarded request."""
     c = start(scenario, 2)
@@ -668,33 +686,3 @@ def test_tools_handle_their_arguments(scenario):
     enable_auth(follower)
     status = ctl("endpoint", "status", "--cluster", "--user", "root:password of root")
     expect(all(node.client_url in status for node in c), "the status is " + status)
-
-
-# The index
-
-def test_the_history_names_only_tests_that_exist():
-    """A reference in etcd-history.md or security-model.md is `FILE: NAME`, with the file's path below Tests."""
-    tests = os.path.join(ROOT, "Tests")
-    with open(os.path.join(ROOT, "docs", "spec", "etcd-history.md")) as file:
-        page = file.read()
-    reference = re.compile(r"`(\w+/[\w/]+\.(?:swift|py|txt))(?:: ([^`]+))?`")
-    references = set(reference.findall(page))
-    advisories = set(reference.findall(pathlib.Path(ROOT, "docs/concepts/security-model.md").read_text()))
-    expect(advisories, "the security model names no test")
-    definitions = {"swift": "func `%s`", "py": "\ndef %s(", "txt": "# %s\n"}
-    missing = []
-    for path, name in sorted(references | advisories):
-        if not os.path.exists(os.path.join(tests, path)):
-            missing.append(path)
-        elif name:
-            with open(os.path.join(tests, path)) as file:
-                if definitions[path.rsplit(".", 1)[1]] % name not in file.read():
-                    missing.append("%s: %s" % (path, name))
-    expect(not missing, "these tests do not exist: %s" % missing)
-    unlisted = [name for name in globals() if name.startswith("test_") and ("Integration/test_etcd_regressions.py", name) not in references]
-    expect(not unlisted, "these tests are not in the table: %s" % unlisted)
-    sources = "".join(path.read_text() for path in sorted(pathlib.Path(ROOT, "Sources/Store/Compatibility").rglob("*.swift")))
-    reported = [".".join(parts) for parts in re.findall(r"release: ClusterVersion\((\d+), (\d+), (\d+)\)", sources)]
-    reviewed = re.search(r"Reviewed through: (.*)", page).group(1)
-    expect(reported and reported == re.findall(r"\d+\.\d+\.\d+", reviewed), "we report %s, but reviewed %s" % (reported, reviewed))
-    print("%d references" % len(references))

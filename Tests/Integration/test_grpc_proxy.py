@@ -2,6 +2,8 @@
 
 import json
 import os
+import pathlib
+import queue
 import re
 import signal
 import ssl
@@ -238,6 +240,27 @@ def test_unreachable_members(env, covey, directory, methods):
         expect(error.code() in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE), "a read fails without a member", error)
     code, text = proxy.get("/health")
     expect(code == 503 and json.loads(text)["health"] == "false", "/health without a member", text)
+    channel.close()
+    proxy.stop()
+
+
+def test_cancelled_watches_end_and_an_idle_proxy_sleeps(covey, member, directory, methods):
+    """etcd 12030 (a cancellation hung) and 19562 (a busy loop after the member had gone)."""
+    proxy = Proxy(covey, member.url, directory)
+    channel = grpc.insecure_channel(proxy.address, UNLIMITED)
+    request, response = methods["/etcdserverpb.Watch/Watch"]
+    requests = queue.Queue()
+    responses = channel.stream_stream("/etcdserverpb.Watch/Watch", request.SerializeToString, response.FromString)(
+        iter(requests.get, None), timeout=120)
+    requests.put(request(create_request=dict(key=b"a")))
+    requests.put(request(cancel_request=dict(watch_id=next(responses).watch_id)))
+    expect(next(responses).canceled, "the cancellation is confirmed")
+    member.stop()
+    requests.put(None)
+
+    def is_asleep():
+        return all(") S " in (task / "stat").read_text() for task in pathlib.Path("/proc/%d/task" % proxy.process.pid).iterdir())
+    expect(becomes_true(lambda: all(is_asleep() for _ in range(200)), proxy.process), "the proxy sleeps without a member")
     channel.close()
     proxy.stop()
 

@@ -136,11 +136,7 @@ def startup_error(command, args, env):
     return process.returncode, fatal or records[-1:] or [first]
 
 
-KNOWN_DEFECTS = {
-    "a peer URL not advertised": pytest.mark.xfail(raises=AssertionError, reason="Covey words a mismatch of peer URLs as etcd 3.5.1 did")}
-
-
-@pytest.mark.parametrize("case", [pytest.param(case, marks=KNOWN_DEFECTS.get(case, ())) for case in cases(taken=0)])
+@pytest.mark.parametrize("case", cases(taken=0))
 def test_startup_error_matches_etcd(env, etcd35, case):
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))

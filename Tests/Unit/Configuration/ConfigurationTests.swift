@@ -137,6 +137,7 @@ private func notices(_ outcome: ServerCommandLine.ParseResult) -> [ServerCommand
             "cipher suites cannot be configured when only TLS1.3 is enabled"
         ),
         (["--discovery-token", "x"], "both --discovery-token and --discovery-endpoints must be set"),
+        (["--discovery-token", "x", "--discovery-endpoints", "a:1,"], "--discovery-endpoints must not contain empty endpoints"),
         (["--compact-hash-check-time", "0s"], "--compact-hash-check-time must be >0 (set to 0s)"),
         (
             ["--warning-apply-duration=1s", "--experimental-warning-apply-duration=1s"],
@@ -234,8 +235,7 @@ private func notices(_ outcome: ServerCommandLine.ParseResult) -> [ServerCommand
             ["--initial-cluster=default=http://127.0.0.2:2380"],
             "--initial-cluster has default=http://127.0.0.2:2380 but missing from "
                 + "--initial-advertise-peer-urls=http://localhost:2380 "
-                + "(\"http://127.0.0.1:2380\"(resolved from \"http://localhost:2380\") != "
-                + "\"http://127.0.0.2:2380\"(resolved from \"http://127.0.0.2:2380\"))"
+                + "(resolved urls: \"http://127.0.0.1:2380\" != \"http://127.0.0.2:2380\")"
         ),
         (
             ["--initial-cluster=default=http://127.0.0.2:2380,default=http://127.0.0.3:2380"],
@@ -331,6 +331,7 @@ private func notices(_ outcome: ServerCommandLine.ParseResult) -> [ServerCommand
             socket-options:
               reuse-port: true
             pre-vote: no
+            self-signed-cert-validity: 7
             """
         let it = try #require(configuration(["--config-file=x.yml", "--name=ignored"], ["ETCD_NAME=also"], file: file))
         #expect(it.name == "f1" && it.dataDirectory == "/var/x")
@@ -338,7 +339,7 @@ private func notices(_ outcome: ServerCommandLine.ParseResult) -> [ServerCommand
         #expect(it.listenClientURLs.count == 2)
         #expect(it.clientTLS.certFile == "c.pem" && it.clientTLS.requiresClientCertificate)
         #expect(it.peerTLS.allowedCommonNames == ["a", "b"])
-        #expect(it.reusePort && !it.preVote)
+        #expect(it.reusePort && !it.preVote && it.selfSignedValidityYears == 7)
         #expect(it.cipherSuites == ["TLS_AES_128_GCM_SHA256"])
         #expect(configuration([], ["ETCD_CONFIG_FILE=x.yml"], file: "{\"name\": \"j\"}")?.name == "j")
     }

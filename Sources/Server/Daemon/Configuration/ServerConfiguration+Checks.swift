@@ -213,10 +213,8 @@ extension ServerConfiguration {
     private func difference(_ a: [MemberURL], _ b: [MemberURL], _ addresses: (MemberURL) -> [String]) -> String {
         func list(_ urls: [MemberURL]) -> String { "[" + urls.map { GoStrconv.quote($0.description) }.joined(separator: " ") + "]" }
         guard a.count == b.count else { return "len(\(list(a))) != len(\(list(b)))" }
-        func shown(_ url: MemberURL) -> String {
-            "\(GoStrconv.quote(addresses(url).first ?? url.description))(resolved from \(GoStrconv.quote(url.description)))"
-        }
-        for (x, y) in zip(a, b) where addresses(x) != addresses(y) { return "\(shown(x)) != \(shown(y))" }
+        func shown(_ url: MemberURL) -> String { GoStrconv.quote(addresses(url).first ?? url.description) }
+        for (x, y) in zip(a, b) where addresses(x) != addresses(y) { return "resolved urls: \(shown(x)) != \(shown(y))" }
         return "\(list(a)) != \(list(b))"
     }
 

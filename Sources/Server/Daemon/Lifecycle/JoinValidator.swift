@@ -171,8 +171,13 @@ final class JoinValidator {
         func resolved(_ urls: [String]) -> [String]? {
             var all: [String] = []
             for url in urls {
-                guard let parsed = try? URLList.parseOne(url),
-                    let addresses = try? SocketAddress.resolve(host: parsed.host, port: parsed.port), let first = addresses.first
+                guard let parsed = try? URLList.parseOne(url) else { return nil }
+                // A socket file has no host to resolve. All of them would get the same address.
+                if parsed.isUnix {
+                    all.append(url)
+                    continue
+                }
+                guard let addresses = try? SocketAddress.resolve(host: parsed.host, port: parsed.port), let first = addresses.first
                 else { return nil }
                 all.append("\(parsed.scheme)://\(first)")
             }

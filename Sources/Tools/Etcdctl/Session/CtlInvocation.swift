@@ -63,8 +63,16 @@ struct CtlInvocation: Sendable {
     private func showSettings(_ globals: [Option]) {
         let shown = globals.filter { values.option($0.name) != nil && !$0.hidden && $0.name != "cluster" }
         for option in shown.sorted(by: { $0.name < $1.name }) {
-            let isSecret = option.name == "password" && !values.text("password").isEmpty
-            console.errorLine("\(option.variable(prefix: "ETCDCTL"))=\(isSecret ? "******" : values.formatted(option.name))")
+            console.errorLine("\(option.variable(prefix: "ETCDCTL"))=\(Self.redacting(values.formatted(option.name), of: option.name))")
+        }
+    }
+
+    private static func redacting(_ value: String, of option: String) -> String {
+        let mask = "******"
+        switch option {
+        case "password", "auth-jwt-token": return value.isEmpty ? value : mask
+        case "user": return value.firstIndex(of: ":").map { value[...$0] + mask } ?? value
+        default: return value
         }
     }
 
