@@ -5,8 +5,11 @@ Half of the key ranges are empty or inverted. Tokens stay in use after their use
 """
 
 import collections
+import concurrent.futures
+import contextlib
 import http.client
 import json
+import random
 import re
 
 import grpc
@@ -33,8 +36,8 @@ JSON_PATHS = {
 class Calls:
     """Draws calls as (user, method, fields)."""
 
-    def __init__(self, random):
-        self.random, self.pick = random, random.choice
+    def __init__(self, generator):
+        self.random, self.pick = generator, generator.choice
 
     def setup(self):
         for name in ["root"] + USERS:
@@ -57,7 +60,7 @@ class Calls:
     def administration(self):
         user, role, password = self.pick(USERS), self.pick(ROLES), self.pick("112")
         return self.pick(
-            12 * [("Auth/RoleGrantPermission", dict(name=role, perm=dict(permType=self.pick([0, 1, 2, 2]), **self.range())))]
+            12 * [("Auth/RoleGrantPermission", dict(name=role, perm=dict(permType=self.pick([0, 1, 2, 2, 2, 3]), **self.range())))]
             + 12 * [("Auth/RoleRevokePermission", dict(role=role, **self.range()))]
             + 5 * [("Auth/UserGrantRole", dict(user=user, role=role)), ("Auth/UserAdd", dict(name=user, password=password))]
             + 5 * [("Auth/RoleAdd", dict(name=role))]
@@ -171,6 +174,48 @@ def test_random_calls_get_etcds_responses(scenario, etcd, version, form):
         return list(node.call("KV/Range", key=b"\0", range_end=b"\0", metadata=[("token", client.tokens["root"])]).kvs)
     for node in subject.cluster:
         expect(contents(subject, node) == contents(reference, reference.cluster[1]), "%s has diverged" % node.name)
+
+
+def test_calls_that_race_with_changes_of_users_leave_all_members_equal(scenario):
+    """Requests then reach the log with outdated auth revisions."""
+    c = scenario.cluster(kind=["covey", "etcd35", "covey"], flags={"all": ["--bcrypt-cost=4", "--election-timeout=3000"]})
+    client = GRPCClient(c)
+    for call in Calls(scenario.random).setup():
+        if call[1] == "Auth/Authenticate" and not client.tokens:
+            until("all members have enabled authentication", lambda: all(requires_token(node) for node in c))
+        client.perform(*call)
+
+    def run(seed):
+        calls = Calls(random.Random(seed))
+        for _ in range(scenario.options.operations // 100):
+            lease = calls.pick(LEASES)
+            for call in (
+                calls.next(), calls.next(), ("root", *calls.administration()), ("root", "Lease/LeaseGrant", dict(ID=lease, TTL=100_000)),
+                ("root", "KV/Put", dict(key=calls.pick(KEYS), lease=lease)), ("root", "Lease/LeaseRevoke", dict(ID=lease)),
+            ):
+                with contextlib.suppress(grpc.RpcError):
+                    client.perform(*call)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        list(pool.map(run, [scenario.random.random() for _ in range(6)]))
+
+    root = [("token", client.tokens["root"])]
+    responses = [node.call("KV/Range", key=b"\0", range_end=b"\0", metadata=root) for node in c]
+    states = [(response.header.revision, list(response.kvs)) for response in responses]
+    expect(states[0] == states[1] == states[2], "the members have diverged: %s" % states)
+
+
+def test_large_roles_have_etcds_order(scenario):
+    """Which of several permissions with one key comes first decides what a later grant replaces."""
+    clients = [GRPCClient(scenario.cluster(1, kind=kind)) for kind in ("covey", "etcd35")]
+    for role in map(str, range(scenario.options.operations // 200)):
+        keys = [b"%02d" % number for number in range(scenario.random.choice([2, 5, 12, 30]))]
+        calls = [("Auth/RoleAdd", dict(name=role))]
+        for number in range(55):
+            permission = dict(key=scenario.random.choice(keys), range_end=b"z%d" % number)
+            calls.append(("Auth/RoleGrantPermission", dict(name=role, perm=permission)))
+        for method, fields in calls + [("Auth/RoleGet", dict(role=role))]:
+            got, wanted = (client.perform(None, method, fields) for client in clients)
+            expect(got == wanted, "role %s:\n got    %s\n wanted %s" % (role, got, wanted))
 
 
 def requires_token(node):

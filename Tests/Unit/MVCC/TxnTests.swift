@@ -185,6 +185,14 @@ import Testing
         #expect(store.changes.map(\.revision) == [Revision(main: 6, sub: 0), Revision(main: 6, sub: 1)])
     }
 
+    @Test func `a deletion does not affect the other branch`() throws {
+        let delete = RequestOp(request: .requestDeleteRange(DeleteRangeRequest(key: [0x61], rangeEnd: [0])))
+        let (put, branches) = (TxnTests.put("z", ignoreValue: true), RequestOp(request: .requestTxn(TxnRequest(success: [delete]))))
+        let (valid, invalid) = (TxnRequest(success: [delete], failure: [put]).encoded(), TxnRequest(success: [branches, put]).encoded())
+        try TxnValidator.check(valid.rawSpan, operationsMax: 128)
+        #expect(throws: TxnValidationError.keyNotFound) { try TxnValidator.check(invalid.rawSpan, operationsMax: 128) }
+    }
+
     @Test func `a transaction that cannot run changes nothing`() throws {
         let store = try store()
         func fails(_ operation: RequestOp, _ error: KeyValueError) throws {

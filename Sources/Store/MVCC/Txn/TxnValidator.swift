@@ -71,9 +71,12 @@ package enum TxnValidator {
         }
 
         private mutating func note(_ delete: borrowing DeleteRangeRequestView) {
-            guard KeyIndex.isOpenEnd(delete.rangeEnd) else { return }
-            if let deletedFrom, deletedFrom.rawSpan.compare(delete.key) <= 0 { return }
-            deletedFrom = [UInt8](delete.key)
+            if KeyIndex.isOpenEnd(delete.rangeEnd) { noteDeletion(from: delete.key) }
+        }
+
+        private mutating func noteDeletion(from key: RawSpan) {
+            if let deletedFrom, deletedFrom.rawSpan.compare(key) <= 0 { return }
+            deletedFrom = [UInt8](key)
         }
 
         mutating func refusal(of request: RawSpan, _ budget: Int, depth: Int) throws(WireError) -> TxnValidationError? {
@@ -91,17 +94,20 @@ package enum TxnValidator {
             }
             if txn.success.count > 1 || txn.failure.count > 1 || depth > 1 { needsDuplicateKeyCheck = true }
             let before = facts.cost
+            var deletedInOtherBranch = deletedFrom
             var success = txn.success.makeIterator()
             while let bytes = success.next() {
                 if let refusal = try refusal(ofOperation: bytes, budget - count, depth) { return refusal }
             }
             let afterSuccess = facts.cost
             facts.cost = before
+            swap(&deletedFrom, &deletedInOtherBranch)
             var failure = txn.failure.makeIterator()
             while let bytes = failure.next() {
                 if let refusal = try refusal(ofOperation: bytes, budget - count, depth) { return refusal }
             }
             facts.cost = max(facts.cost, afterSuccess)
+            if let key = deletedInOtherBranch { noteDeletion(from: key.rawSpan) }
             return nil
         }
 

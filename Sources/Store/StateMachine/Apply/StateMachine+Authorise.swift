@@ -36,10 +36,11 @@ extension StateMachine {
     }
 
     /// Throws unless the caller has `access` to every key attached to the lease. An unknown lease, or one without keys, always passes.
+    /// So does root, even with an outdated auth revision.
     package func authoriseLeaseKeys(
         _ lease: LeaseID, _ access: AuthStore.Access, _ identity: AuthIdentity
     ) throws(GRPCStatus) {
-        guard auth.isEnabled, let keys = lessor.keys(of: lease), !keys.isEmpty else { return }
+        guard auth.isEnabled, !auth.isRoot(identity), let keys = lessor.keys(of: lease), !keys.isEmpty else { return }
         if let allowed = try auth.restriction(identity, access), !keys.areAll(in: allowed) { throw EtcdError.permissionDenied }
     }
 
@@ -62,7 +63,8 @@ extension StateMachine {
     /// With `atApply`, the cluster's rules apply. Ranges are always checked (docs/spec/apply.md#logged-ranges).
     package func authoriseTxn(_ request: RawSpan, _ identity: AuthIdentity, atApply: Bool) throws(GRPCStatus) {
         guard auth.isEnabled else { return }
-        try authoriseTxn(request, identity, isFull: !atApply || auth.rules.checksNestedTransactions)
+        let isFull = !atApply || auth.rules.checksNestedTransactions && membership.version?.checksNestedTransactions ?? true
+        try authoriseTxn(request, identity, isFull: isFull)
     }
 
     private func authoriseTxn(_ request: RawSpan, _ identity: AuthIdentity, isFull: Bool) throws(GRPCStatus) {

@@ -43,8 +43,7 @@ extension AuthStore {
         {
             permissions[at].permType = permission.permType
         } else {
-            let behind = permissions.firstIndex { $0.key.rawSpan.compare(permission.key.rawSpan) > 0 }
-            permissions.insert(permission, at: behind ?? permissions.endIndex)
+            permissions.insertInEtcdOrder(permission)
         }
         storeRole(key, permissions, into: &batch)
         clearPermissionCache()

@@ -25,7 +25,7 @@ package final class AuthStore {
         package init() {}
 
         package static let current = CompatibilityRules()
-        /// The rules of 3.4.23 and 3.5.1, for clusters that still have such members.
+        /// The rules of 3.4.23 and 3.5.1, for replaying their recorded logs. A server cannot tell patch releases from its log.
         package static let before3530: CompatibilityRules = {
             var rules = CompatibilityRules()
             rules.checksGrantedRanges = false
@@ -160,6 +160,8 @@ package final class AuthStore {
         _ = try validUser(identity)
     }
 
+    func isRoot(_ identity: AuthIdentity) -> Bool { users[identity.user]?.isRoot ?? false }
+
     /// Throws unless the user has the role root. Does not check the auth revision.
     package func checkAdmin(_ identity: AuthIdentity) throws(GRPCStatus) {
         guard isEnabled else { return }
@@ -197,8 +199,8 @@ package final class AuthStore {
         for role in user.roles {
             for permission in roles[role] ?? [] where AuthStore.grantsSomething(permission) {
                 let interval = KeyInterval(key: permission.key, rangeEnd: permission.rangeEnd)
-                if permission.permType != .write { read.append(interval) }
-                if permission.permType != .read { write.append(interval) }
+                if [.read, .readwrite].contains(permission.permType) { read.append(interval) }
+                if [.write, .readwrite].contains(permission.permType) { write.append(interval) }
             }
         }
         let merged = (
