@@ -58,7 +58,7 @@ def expect_failure(future, code):
 
 def calls_started(node, method):
     line = 'grpc_server_started_total{grpc_method="%s",' % method.rsplit("/", 1)[1]
-    return next(float(row.split()[-1]) for row in node.http("/metrics")[1].splitlines() if row.startswith(line))
+    return sum(float(row.split()[-1]) for row in node.http("/metrics")[1].splitlines() if row.startswith(line))
 
 
 # Locks and elections
@@ -225,6 +225,56 @@ def test_an_open_stream_loses_access_with_its_password(scenario, change):
     expect(next(responses).canceled, "the first watch has ended")
     requests.put(create)
     expect(next(responses).canceled, "a new watch is refused")
+
+
+def start_behind_a_login(c):
+    """Returns a follower that has missed a password change and a login, and the new token. The other members are paused."""
+    leader, follower = c.leader(), c.followers()[0]
+    leader.call("Auth/UserAdd", name="root", password="first")
+    leader.call("Auth/UserGrantRole", user="root", role="root")
+    follower.call("Auth/AuthEnable")
+    follower.stop()
+    token = leader.call("Auth/Authenticate", name="root", password="first").token
+    leader.call("Auth/UserChangePassword", name="root", password="second", metadata=[("token", token)])
+    token = leader.call("Auth/Authenticate", name="root", password="second").token
+    for node in c.running:
+        node.pause()
+    follower.start("existing")
+    until("the follower responds", lambda: follower.http("/version"))
+    return follower, token
+
+
+def test_a_long_json_request_waits_for_its_token(scenario):
+    c = scenario.cluster(3, flags={"all": PATIENT["all"] + ["--bcrypt-cost=4"]})
+    follower, token = start_behind_a_login(c)
+    connection = post(follower, "/v3/kv/put", {"key": b64("key"), "value": b64("x" * 100_000)}, {"Authorization": token})
+    for node in c:
+        node.resume()
+    expect(connection.getresponse().status == 200, "the token was refused")
+
+
+def test_a_stream_waits_for_the_password_of_its_jwt(scenario, tmp_path):
+    (tmp_path / "key").write_text("the signing key")
+    jwt = "--auth-token=jwt,sign-method=HS256,priv-key=%s/key" % tmp_path
+    c = scenario.cluster(3, flags={"all": PATIENT["all"] + ["--bcrypt-cost=4", jwt]})
+    follower, token = start_behind_a_login(c)
+    requests, metadata = queue.Queue(), [("token", token)]
+    cleanup.defer(requests.put, None)
+    requests.put(follower.type("Watch/Watch")(create_request=dict(key=b"key", start_revision=1)))
+    until("the channel has reconnected", follower.responds)
+    responses = follower.stream("Watch/Watch", iter(requests.get, None), metadata=metadata, seconds=120)
+    until("the stream has arrived", lambda: calls_started(follower, "/Watch") == 1)
+    for node in c:
+        node.resume()
+    until("the key is written", lambda: follower.put("key", "1", metadata=metadata))
+    expect(next(responses).created and next(responses).events, "the watch was cancelled")
+
+
+@pytest.mark.parametrize("version, code", [("3.5", "FAILED_PRECONDITION"), ("3.6", "INTERNAL"), ("3.7", "INTERNAL")])
+def test_a_name_that_would_crash_etcd_3_7_does_not_reach_the_log(scenario, version, code):
+    node = scenario.cluster(1, flags={"covey": ["--compatibility-version", version]})[1]
+    for method in ("RoleGet", "UserGet", "UserDelete"):
+        expect_failure(node.open().unary_unary("/etcdserverpb.Auth/" + method).future(b"\x0a\x04caf\xe9"), grpc.StatusCode[code])
 
 
 # Compression

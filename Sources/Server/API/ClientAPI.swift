@@ -48,7 +48,7 @@ package final class ClientAPI {
         methods = MethodTable(member: member, waiters: waiters)
         longReads = LongReads(member, server)
         let limiter = ClientLimiter(limits, member: member, server: server, longReads: longReads)
-        pipeline = CallPipeline(member: member, server: server, methods: methods, limiter: limiter, tracer: tracer)
+        pipeline = CallPipeline(member: member, server: server, methods: methods, waiters: waiters, limiter: limiter, tracer: tracer)
 
         quotas = QuotaService(member: member)
         kv = KVService(member: member, waiters: waiters, longReads: longReads, limiter: limiter, server: server, quotas: quotas)

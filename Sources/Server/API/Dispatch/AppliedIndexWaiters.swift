@@ -62,9 +62,11 @@ final class AppliedIndexWaiters {
     }
 
     /// A simple token ends with the index of the entry that created it. This member knows the token only after applying that entry.
-    func hasUnappliedToken(_ caller: Caller) -> Bool {
+    /// A JWT is valid before that, but a long call's login must record the password that the token was issued for.
+    func isBehindToken(of caller: Caller, isLongCall: Bool) -> Bool {
         guard let token = caller.token, caller.login == nil, state.auth.isEnabled else { return false }
-        return state.auth.tokens.mayBeUnapplied(token, appliedIndex: state.appliedIndex)
+        if state.auth.tokens.mayBeUnapplied(token, appliedIndex: state.appliedIndex) { return true }
+        return isLongCall && state.auth.identify(token: token, clock: state.clock)?.authRevision ?? 0 > state.auth.revision
     }
 }
 

@@ -1,6 +1,7 @@
 // The RPC handlers by method path. Clients reach them through `CallPipeline`. A unary handler is a function of (caller, message, reply);
 // a streaming method creates a `StreamHandler` for each call.
 
+import Compatibility
 import GRPC
 import Linux
 import MVCC
@@ -43,7 +44,7 @@ package final class MethodTable {
         invariant(unary[method] == nil, "\(method) is registered twice")
         unary[method] = { [unowned self] caller, message, reply in
             member.loop.assertOwner()
-            if caller.token != nil, waiters.hasUnappliedToken(caller) {
+            if caller.token != nil, waiters.isBehindToken(of: caller, isLongCall: caller.lifetime != nil && waiting.contains(method)) {
                 return waiters.afterReadIndex(message, reply) { serve(caller, $0, reply) }
             }
             serve(caller, message, reply)
@@ -53,7 +54,8 @@ package final class MethodTable {
     func add(stream method: String, _ open: @escaping StreamFactory) {
         streams[method] = { [unowned self] caller, outlet in
             member.loop.assertOwner()
-            return waiters.hasUnappliedToken(caller) ? TokenAwaitingStream(member, caller, outlet, open) : open(caller, outlet)
+            guard waiters.isBehindToken(of: caller, isLongCall: true) else { return open(caller, outlet) }
+            return TokenAwaitingStream(member, caller, outlet, open)
         }
     }
 
@@ -107,8 +109,26 @@ package final class MethodTable {
             case .administrator: try state.auth.checkAdmin(identity)
             }
             let request = try decodeRequest(Message.self, bytes)
+            if state.membership.version?.needsValidUTF8 == true { try Self.checkStrings(bytes, Message.descriptor) }
             if method.freshness == .linearizable, !isSettled, !member.reads.areLocal { return waiters.afterReadIndex(bytes, reply, again) }
             try method.serve(caller, identity, request, reply)
         } catch { waiters.failOrRetry(error, bytes, reply, isSettled, again: again) }
+    }
+
+    /// Passwords never reach the log, and may be in any encoding.
+    private static func checkStrings(_ message: RawSpan, _ descriptor: MessageDescriptor) throws(GRPCStatus) {
+        var (reader, isValid) = (WireReader(message), true)
+        do throws(WireError) {
+            while isValid, let number = try reader.nextField() {
+                guard let field = descriptor.field(number: number), case .string = field.kind, field.name != "password" else {
+                    try reader.skip()
+                    continue
+                }
+                var text: ByteString = ""
+                try reader.read(&text)
+                isValid = text.description.utf8.elementsEqual(text.bytes)
+            }
+        } catch { throw EtcdError.undecodableRequest("\(error)") }
+        guard isValid else { throw EtcdError.undecodableRequest("string field contains invalid UTF-8") }
     }
 }

@@ -6,7 +6,9 @@
 import GRPC
 import Linux
 import Primitives
+import Protobuf
 import Replica
+import StateMachine
 import Transport
 
 package final class CallPipeline {
@@ -26,6 +28,7 @@ package final class CallPipeline {
     private let member: Replica
     private let server: HTTPServer
     private let methods: MethodTable
+    private let waiters: AppliedIndexWaiters
     private let learners: LearnerPolicy
     private let limiter: ClientLimiter
     private let tracing: CallTracing
@@ -33,10 +36,11 @@ package final class CallPipeline {
     private var leaderlessChecks = 0
     private let weakSelf = UnsafeWeakBox<CallPipeline>()
 
-    init(member: Replica, server: HTTPServer, methods: MethodTable, limiter: ClientLimiter, tracer: Tracer?) {
+    init(member: Replica, server: HTTPServer, methods: MethodTable, waiters: AppliedIndexWaiters, limiter: ClientLimiter, tracer: Tracer?) {
         self.member = member
         self.server = server
         self.methods = methods
+        self.waiters = waiters
         self.limiter = limiter
         learners = LearnerPolicy(member: member)
         tracing = CallTracing(tracer: tracer, member: member, server: server)
@@ -99,6 +103,17 @@ package final class CallPipeline {
     }
 
     // MARK: Checks
+
+    /// The error for a caller that the service is sure to refuse, so that a transport need not read a long message first.
+    package func refusalBeforeMessage(_ path: String?, _ caller: Caller) -> GRPCStatus? {
+        guard path != RPC.Auth.authenticate.path, path != RPC.Auth.authStatus.path else { return nil }
+        if waiters.isBehindToken(of: caller, isLongCall: false) { return nil }
+        do throws(GRPCStatus) { try member.state.auth.checkUser(try member.state.identify(caller)) } catch {
+            // The user may be newer than this member's state.
+            return error == EtcdError.permissionDenied ? nil : error
+        }
+        return nil
+    }
 
     @inline(__always)
     private func refusal(ofSize bytes: Int) -> GRPCStatus? {

@@ -36,11 +36,9 @@ package final class JSONGateway {
     /// not read unless the caller has valid credentials. For short bodies, the service returns the same error.
     func rejectionBeforeBody(_ request: HTTPRequest) -> GRPCStatus? {
         let length = request.header("content-length").flatMap { Int($0) }
-        guard length ?? (request.method == "POST" ? .max : 0) > GatewayCodec.inlineBytesMax, JSONGateway.isGatewayPath(request.path),
-            GatewayRoute.find(path: request.path)?.method != "/etcdserverpb.Auth/Authenticate"
+        guard length ?? (request.method == "POST" ? .max : 0) > GatewayCodec.inlineBytesMax, JSONGateway.isGatewayPath(request.path)
         else { return nil }
-        do throws(GRPCStatus) { try api.state.auth.checkUser(try api.state.identify(Caller(request))) } catch { return error }
-        return nil
+        return api.pipeline.refusalBeforeMessage(GatewayRoute.find(path: request.path)?.method, Caller(request))
     }
 
     /// Serves a request below `/v3/`.
