@@ -135,20 +135,6 @@ def test_slow_store_slows_writers_without_errors(scenario):
         assert set(pool.map(lambda i: try_put(node, b"pod/%d" % i), range(120))) == {"ok"}
 
 
-def test_followers_cannot_overload_their_leader(scenario):
-    cluster = scenario.cluster(3)
-    leader, follower = cluster[1], cluster[2]
-    leader.stop()
-    leader.start(failpoints="store.commit=delay:600000@1+")
-    cluster.ready()
-    cluster.lead(leader)
-    follower.call("Lease/LeaseGrant", ID=7, TTL=3600)
-    assert any(try_put(follower, b"pod/%d" % i) != "ok" for i in range(80))
-    assert next(follower.stream("Lease/LeaseKeepAlive", iter([follower.type("Lease/LeaseKeepAlive")(ID=7)]), seconds=30)).TTL == 3600
-    leader.put("lease", "renewed")
-    leader.kill()
-
-
 def test_small_writes_overtake_bulk_writes_that_wait_for_the_store(scenario):
     node = single(scenario)
     node.call("Lease/LeaseGrant", ID=7, TTL=3600)

@@ -5,6 +5,7 @@ With `--compare-etcd` (`make bench-faults`) each case also runs on etcd, and pri
 
 import contextlib
 import glob
+import os
 import pathlib
 import subprocess
 import threading
@@ -229,6 +230,45 @@ def test_a_stalled_leader_says_why_and_recovers(scenario, disk, seconds):
 
 
 @in_qualification
+@pytest.mark.network_namespace
+def test_an_earlier_stall_of_a_disk_does_not_keep_a_leader_on_a_slow_link(scenario):
+    c = scenario.cluster(3, network=bridged_network(), flags={"all": ["--election-timeout=2000"]})
+    first, follower = c.leader(), c.followers()[0]
+    end = delay_syncs(first, "wal", 600)
+    follower.put("key", "1")
+    until("the first leader has handed over", lambda: c.leader() is not first)
+    end()
+    second = c.leader()
+    c.network.throttle(second.number, 1)
+    writer = Client([second], lambda node: node.put("large", scenario.random.randbytes(MIB // 2)))
+    until("the second leader has handed over", lambda: c.leader() is not second)
+    # The first one declines to lead for a minute.
+    expect(c.leader() is not first and len(writer.errors) < 4, "the leader has waited for the end of the other's rest")
+
+
+@in_qualification
+@pytest.mark.network_namespace
+def test_a_leader_whose_link_is_saturated_hands_over(scenario):
+    c = scenario.cluster(3, network=bridged_network())
+    leader, value = c.leader(), scenario.random.randbytes(MIB)
+    c.network.throttle(leader.number, 30)
+    for _ in range(12):
+        Client(c.followers(), lambda node: node.put("large", value))
+    until("the leader has handed over", lambda: "handing over the leadership" in leader.log() and c.leader() is not leader)
+
+
+def test_a_former_leader_releases_the_renewals_of_etcd_members(scenario):
+    """etcd does not notice a change of leader while it waits for the response to a renewal."""
+    c = scenario.cluster(kind=["covey", "etcd35", "etcd35"])
+    c.lead(c[1])
+    renewal = c[2].type("Lease/LeaseKeepAlive")(ID=c[2].call("Lease/LeaseGrant", TTL=600).ID)
+    delay_syncs(c[1], "wal", 600)
+    c[2].put("key", "committed, but not applied on the leader")
+    response = next(c[2].stream("Lease/LeaseKeepAlive", iter([renewal]), seconds=60))
+    expect(response.TTL == 600, "the lease was renewed")
+
+
+@in_qualification
 @pytest.mark.parametrize("disk", ["wal", "store"])
 def test_equally_slow_members_keep_their_leader(scenario, disk):
     c = scenario.cluster(3)
@@ -289,6 +329,25 @@ def test_a_compressed_snapshot_replaces_a_longer_log(scenario):
     expect("applied snapshot" in follower.log(), "the snapshot was cheaper")
     expect(received < 10 * MIB, "%d MiB were sent for a store that is mostly zeros" % (received // MIB))
     c.same()
+
+
+@pytest.mark.network_namespace
+def test_a_slow_snapshot_raises_no_alarm(scenario):
+    quota = 64 * MIB
+    flags = ["--quota-backend-bytes=%d" % quota, "--snapshot-count=20", "--snapshot-catchup-entries=5"]
+    c = scenario.cluster(3, network=bridged_network(), flags={"covey": flags})
+    leader, follower = c.leader(), c.followers()[0]
+    follower.stop()
+    for number in range(25):
+        leader.put("ballast%d" % number, scenario.random.randbytes(MIB))
+    overwrite(leader, 30)
+    c.network.throttle(follower.number, 2)
+    follower.start("existing")
+    until("the transfer has begun", lambda: "receiving database snapshot" in follower.log())
+    overwrite(leader, 200)
+    expect("the store has grown by its quota" in leader.log(), "the transfer was cancelled")
+    size = os.stat(leader.data + "/member/store/data.mdb").st_blocks * 512
+    expect(size < 3 * quota, "the store takes %d MiB" % (size // MIB))
 
 
 @in_qualification

@@ -17,6 +17,7 @@ final class SimulatedTransport: ReplicaTransport {
     let isReceivingSnapshot = false
     func setPeer(_ id: MemberID, urls: [String]) {}
     func removePeer(_ id: MemberID) {}
+    func cancelSnapshots(_ reason: String) {}
     func flush() {}
     func stop() {}
 

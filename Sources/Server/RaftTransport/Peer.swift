@@ -111,6 +111,8 @@ final class Peer {
         sender.start()
     }
 
+    func cancelSnapshot(_ reason: String) { snapshot?.cancel(reason) }
+
     func snapshotFinished(_ problem: String?) {
         snapshot = nil
         if let problem {

@@ -243,6 +243,9 @@ package final class PeerTransport {
         peer.sendSnapshot(message, database)
     }
 
+    /// Fails the outgoing snapshots that still read their database.
+    package func cancelSnapshots(_ reason: String) { for peer in peers.values { peer.cancelSnapshot(reason) } }
+
     /// Sends a small request to a member's peer URL, for example about a promotion, a lease or a hash.
     package func fetch(_ request: PeerRequest, _ done: @escaping (PeerResult) -> Void) {
         PeerHTTPClient.start(request, client, done)

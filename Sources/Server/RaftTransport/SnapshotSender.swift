@@ -65,13 +65,18 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
 
     private func watch() {
         peer.transport.loop.schedule(after: SnapshotSender.timeout / 4) { [weak self] in
-            guard let self, let call, database != nil else { return }
+            guard let self, call != nil, database != nil else { return }
             guard !chunks.isEmpty, peer.transport.loop.now &- lastTaken > SnapshotSender.timeout else { return watch() }
-            call.cancel()
-            isBroken = true
-            database = nil
-            finish("POST /raft/snapshot: the member read nothing for \(SnapshotSender.timeout / 1_000_000_000) s")
+            cancel("the member read nothing for \(SnapshotSender.timeout / 1_000_000_000) s")
         }
+    }
+
+    /// Has no effect once the whole database has been read.
+    func cancel(_ reason: String) {
+        guard let call, database != nil else { return }
+        call.cancel()
+        isBroken = true
+        finish("POST /raft/snapshot: \(reason)")
     }
 
     func stop() {

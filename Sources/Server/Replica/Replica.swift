@@ -224,6 +224,7 @@ package final class Replica: ReplicaPart {
         raft.snapshotCostBytes = store.usedBytes + settings.snapshotOverheadBytes
         stalls.tick()
         catchUp.tick()
+        if truncator.transfers > 0 { space.limitTransfers() }
         watermarks.tick()
         proposals.expire()
         reads.expire()

@@ -46,8 +46,8 @@ struct Progress {
     private(set) var report: FollowerReport?
     /// The ticks since the last heartbeat response in this term; nil before the first.
     var silentTicks: Int?
-    /// Whether the member was sent a snapshot since it last had all committed entries.
-    var wasSentSnapshot = false
+    /// The snapshots that were sent to the member since it last had all committed entries, and how many of them have failed.
+    var snapshots = (sent: 0, failed: 0)
 
     init(id: MemberID, next: LogIndex, windowMessagesMax: Int, windowBytesMax: Int) {
         self.id = id
@@ -77,7 +77,7 @@ struct Progress {
         sentCommit = 0
         report = nil
         silentTicks = nil
-        wasSentSnapshot = false
+        snapshots = (0, 0)
     }
 
     // MARK: - Sending
@@ -100,7 +100,7 @@ struct Progress {
 
     mutating func sentSnapshot(index: LogIndex) {
         change(to: .snapshot(pending: index))
-        wasSentSnapshot = true
+        snapshots.sent += 1
     }
 
     // MARK: - Responses
@@ -161,6 +161,7 @@ struct Progress {
     mutating func snapshotReported(succeeded: Bool) {
         guard case .snapshot(let pending) = state else { return }
         change(to: .probe)
+        if !succeeded { snapshots.failed += 1 }
         next = succeeded ? max(match + 1, pending + 1) : match + 1
         isWaiting = true
         needsProbe = false

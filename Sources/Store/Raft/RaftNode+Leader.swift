@@ -94,8 +94,10 @@ extension RaftNode {
     }
 
     /// A member gets one such snapshot until it has caught up. The writes during the transfer could otherwise cause the next, without end.
+    /// After three failures, the entries are the safer way.
     private func isSnapshotCheaper(for peer: borrowing Progress) -> Bool {
-        guard peer.next <= log.applied, peer.isRecentlyActive, !peer.wasSentSnapshot, peer.report?.isFull != true else { return false }
+        guard peer.snapshots.sent == peer.snapshots.failed, peer.snapshots.failed < 3 else { return false }
+        guard peer.next <= log.applied, peer.isRecentlyActive, peer.report?.isFull != true else { return false }
         return log.bytes(after: peer.next - 1, through: log.applied) > snapshotCostBytes
     }
 
@@ -172,7 +174,7 @@ extension RaftNode {
             return reject(.acknowledgesUnknownEntry)
         }
         if peers[slot].accepted(message.index) { advanceCommit() }
-        if peers[slot].match >= log.committed { peers[slot].wasSentSnapshot = false }
+        if peers[slot].match >= log.committed { peers[slot].snapshots = (0, 0) }
         appendsDue = true
         completeTransferIfCaughtUp(slot)
     }

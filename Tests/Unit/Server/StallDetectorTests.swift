@@ -29,13 +29,13 @@ import Testing
         #expect(detector.stalledTicks == 0 && detector.delayTicks == 0)
     }
 
-    @Test(arguments: [(0, 0, 12), (100, 0, 22), (0, 5, 12), (0, 10, nil)] as [(Int, Int, Int?)])
-    func `a large entry may take longer, and a busy link is not stalled`(waitingBytes: Int, bytesPerTick: Int, stalledAt: Int?) {
+    @Test(arguments: [(0, 0, 12), (100, 0, 22), (0, 5, 12), (0, 10, 32)])
+    func `a large entry may take longer, and so may a queue that moves`(waitingBytes: Int, bytesPerTick: Int, stalledAt: Int) {
         var (detector, startTick) = (CommitStallDetector(electionTicks: 10, appendBytes: 100), 1)
         let found = (1...100).first { tick in
             detector.tick(
                 .init(commitIndex: 1, lastIndex: 9, nextAppendBytes: waitingBytes, committedBytes: bytesPerTick * (tick - startTick)))
-            if detector.waitingTicks == 0 { startTick = tick }
+            if bytesPerTick * (tick - startTick) >= 100 { startTick = tick }
             return detector.isStalled
         }
         #expect(found == stalledAt)

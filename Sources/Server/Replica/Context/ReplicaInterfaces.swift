@@ -97,6 +97,7 @@ package protocol ReplicaTransport: AnyObject {
     func hasEtcdPeer(atLeast version: ClusterVersion) -> Bool
     func send(_ messages: [Message])
     func sendSnapshot(_ message: Message, database: any SnapshotDatabaseSource)
+    func cancelSnapshots(_ reason: String)
     func fetch(_ request: PeerRequest, _ done: @escaping (PeerResult) -> Void)
     func flush()
     func stop()

@@ -25,6 +25,9 @@ final class AckWatermarkStore: ReplicaPart {
     private var recordsNextEntry = true
     private var watermarks: [MemberID: AckWatermark]
     private var isPeersFileStale = false
+    /// Writes the peers' file, which is on the store's disk and can hang with it.
+    private let worker = Worker(name: "watermarks")
+    private var isWritingPeersFile = false
     private var lastSent: AckWatermark?
     /// The peers that have responded since startup, including those that do not support watermarks.
     private var responded: Set<MemberID> = []
@@ -95,16 +98,21 @@ final class AckWatermarkStore: ReplicaPart {
             watermarks[id] = watermark
             isPeersFileStale = true
         }
-        if isPeersFileStale {
-            isPeersFileStale = false
-            let known = [id] + others.map(\.id)
-            watermarks = watermarks.filter { known.contains($0.key) }
-            // Peers resend their watermarks, so a failed write is harmless. A failing disk is reported by the WAL or the store.
-            bestEffort { try disk.write(.peers, watermarks.sorted { $0.key < $1.key }.map { [$0.key.rawValue] + $0.value.numbers }) }
-        }
+        if isPeersFileStale, !isWritingPeersFile { writePeersFile() }
         guard let watermark = raft.ackWatermark, watermark != lastSent else { return }
         lastSent = watermark
         for other in others where !unsupportedPeers.contains(other.id) && transport?.activeSince(other.id) != nil { exchange(other) }
+    }
+
+    private func writePeersFile() {
+        isPeersFileStale = false
+        isWritingPeersFile = true
+        let known = [identity.member] + others.map(\.id)
+        watermarks = watermarks.filter { known.contains($0.key) }
+        let lines = watermarks.sorted { $0.key < $1.key }.map { [$0.key.rawValue] + $0.value.numbers }
+        // Peers resend their watermarks, so a failed write is harmless. A failing disk is reported by the WAL or the store.
+        worker.run(
+            loop, { [disk] in bestEffort { try disk.write(.peers, lines) } }, whileRunning { [unowned self] in isWritingPeersFile = false })
     }
 
     // MARK: Fencing

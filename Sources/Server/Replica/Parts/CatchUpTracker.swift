@@ -12,7 +12,7 @@ package final class CatchUpTracker: ReplicaPart {
 
     /// A follower with more committed entries to apply than this is behind.
     private static let unappliedMax: LogIndex = 5_000
-    private static let refusal = GRPCStatus(.unavailable, "covey: this member is catching up with the leader; try again later")
+    static let refusal = GRPCStatus(.unavailable, "covey: this member is catching up with the leader; try again later")
 
     package private(set) var stage = Stage.unconfirmed
     private let reads: Reads

@@ -18,6 +18,7 @@ package final class Reads: ReplicaPart {
         var tokens: [Bytes]
         var requested: UInt64
         var lastSent: UInt64
+        var isOnLeader: Bool
     }
 
     private static let countMax = 100_000
@@ -75,7 +76,8 @@ package final class Reads: ReplicaPart {
         guard hasLeader else { return }
         let token = Bytes(bigEndian: ids.next())
         guard raft.readIndex(token) == .requested else { return }
-        inFlight.append(Batch(reads: exchange(&waiting, with: []), tokens: [token], requested: loop.now, lastSent: loop.now))
+        let reads = exchange(&waiting, with: [])
+        inFlight.append(Batch(reads: reads, tokens: [token], requested: loop.now, lastSent: loop.now, isOnLeader: raft.isLeader))
     }
 
     /// Late and repeated responses are ignored.
@@ -121,8 +123,9 @@ package final class Reads: ReplicaPart {
 
     func membershipChanged() { sharedIndex = raft.lastIndex }
 
+    /// A former leader's confirmed reads fail too. It may be stalled, and the renewals that other members have forwarded wait for them.
     func leaderChanged() {
-        let failed = exchange(&inFlight, with: []).flatMap(\.reads)
+        let failed = (exchange(&inFlight, with: []) + confirmed.extract(where: \.batch.isOnLeader).map(\.batch)).flatMap(\.reads)
         metrics.readIndexesFailed += UInt64(failed.count)
         finish(failed, EtcdError.leaderChanged)
     }

@@ -16,6 +16,8 @@ package final class SpaceQuota: ReplicaPart {
     /// The cost of a write that did not fit, in a state that may be the cluster's past.
     private var unconfirmedCost: Int?
     private var isConfirming = false
+    /// Until when the store may still be read for a snapshot that was being sent to a member.
+    private var transferUntil: UInt64 = 0
 
     init(_ context: ReplicaContext, _ proposals: Proposals, _ reads: Reads, _ maintenance: StoreMaintenance, _ catchUp: CatchUpTracker) {
         self.proposals = proposals
@@ -28,6 +30,7 @@ package final class SpaceQuota: ReplicaPart {
     /// Refuses a write that would exceed the quota. The first refusal raises the alarm.
     package func check(_ cost: Int) throws(GRPCStatus) {
         guard cost > 0, !fits(cost) else { return }
+        guard catchUp.stage != .behind else { throw CatchUpTracker.refusal }
         if catchUp.stage == .current { raiseAlarm() } else { unconfirmedCost = cost }
         throw EtcdError.noSpace
     }
@@ -54,12 +57,23 @@ package final class SpaceQuota: ReplicaPart {
         }
     }
 
-    /// Freed pages count as free space without a defragmentation. Pages pinned by an open read do not, because the file grows by that much.
-    /// They first take the room that compression has saved, so that a long backup or transfer rarely raises the alarm.
-    private func fits(_ cost: Int) -> Bool {
-        let store = store
+    /// Called at each heartbeat while snapshots are being sent. A slow receiver must not raise the alarm for everybody, so the pages that
+    /// they pin get a quota of their own. When that is used up too, the transfers are cancelled.
+    func limitTransfers() {
+        transferUntil = loop.now + settings.requestTimeout
+        guard let quota = settings.quotaBytes, pinnedGrowth > quota else { return }
+        transport?.cancelSnapshots("the member reads its snapshot so slowly that the store has grown by its quota meanwhile")
+    }
+
+    /// Pages that an open read pins first take the room that compression has saved.
+    private var pinnedGrowth: Int {
         let pinned = store.pinnedBytes
-        let growth = pinned > 0 ? max(0, pinned - store.savedBytes) : 0
+        return pinned > 0 ? max(0, pinned - store.savedBytes) : 0
+    }
+
+    /// Freed pages count as free space without a defragmentation. Pages pinned by an open read do not, because the file grows by that much.
+    private func fits(_ cost: Int) -> Bool {
+        let growth = loop.now < transferUntil ? 0 : pinnedGrowth
         return QuotaCost.fits(cost: cost, allocatedBytes: store.usedBytes + growth, quota: settings.quotaBytes)
     }
 

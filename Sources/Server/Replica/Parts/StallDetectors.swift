@@ -44,7 +44,8 @@ struct DiskStallDetector {
     }
 }
 
-/// Watches a leader's commit index. Replication is stalled if it cannot carry one append per election timeout.
+/// Watches a leader's commit index. Replication is stalled if it cannot carry one append per election timeout, or if entries queue for
+/// three election timeouts.
 struct CommitStallDetector {
     /// What the leader looks like at one tick.
     struct Sample {
@@ -58,10 +59,12 @@ struct CommitStallDetector {
 
     private let electionTicks: Int
     private let appendBytes: Int
-    /// The commit index when the wait began, and the entry whose commit ends it.
+    /// The commit index when the wait for the next append began.
     private(set) var startIndex: LogIndex = 0
-    private var awaitedIndex: LogIndex = 0
+    private var appendTicks = 0
     private var allowedTicks = 0
+    /// An entry that is not committed yet, and how long it has waited.
+    private var awaitedIndex: LogIndex = 0
     private(set) var waitingTicks = 0
 
     init(electionTicks: Int, appendBytes: Int) {
@@ -69,18 +72,18 @@ struct CommitStallDetector {
         self.appendBytes = appendBytes
     }
 
-    var isStalled: Bool { waitingTicks > allowedTicks }
+    var isStalled: Bool { appendTicks > allowedTicks || waitingTicks > max(allowedTicks, 3 * electionTicks) }
 
     mutating func tick(_ sample: Sample) {
-        guard sample.commitIndex >= awaitedIndex || sample.committedBytes >= appendBytes else { return waitingTicks += 1 }
+        let isCommitted = sample.commitIndex >= awaitedIndex
+        waitingTicks = isCommitted ? 0 : waitingTicks + 1
+        if isCommitted { awaitedIndex = sample.lastIndex }
+
+        guard isCommitted || sample.committedBytes >= appendBytes else { return appendTicks += 1 }
         startIndex = sample.commitIndex
-        awaitedIndex = sample.lastIndex
         allowedTicks = electionTicks + electionTicks * sample.nextAppendBytes / appendBytes
-        waitingTicks = 0
+        appendTicks = 0
     }
 
-    mutating func reset() {
-        awaitedIndex = 0
-        waitingTicks = 0
-    }
+    mutating func reset() { self = CommitStallDetector(electionTicks: electionTicks, appendBytes: appendBytes) }
 }
