@@ -83,7 +83,7 @@ final class TokenAwaitingStream: StreamHandler {
 
     init(_ member: Replica, _ caller: Caller, _ outlet: any StreamOutlet, _ open: @escaping MethodTable.StreamFactory) {
         self.outlet = outlet
-        member.reads.linearizable { [weak self] _ in
+        member.reads.linearizableAcrossElections { [weak self] _ in
             guard let self, !isOver else { return }
             // If the read failed, the token is checked against the local state.
             let stream = open(caller, outlet)

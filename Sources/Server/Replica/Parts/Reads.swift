@@ -18,7 +18,8 @@ package final class Reads: ReplicaPart {
         var tokens: [Bytes]
         var requested: UInt64
         var lastSent: UInt64
-        var isOnLeader: Bool
+        /// The member that was the leader at the first attempt.
+        var leader: MemberID
     }
 
     private static let countMax = 100_000
@@ -77,7 +78,7 @@ package final class Reads: ReplicaPart {
         let token = Bytes(bigEndian: ids.next())
         guard raft.readIndex(token) == .requested else { return }
         let reads = exchange(&waiting, with: [])
-        inFlight.append(Batch(reads: reads, tokens: [token], requested: loop.now, lastSent: loop.now, isOnLeader: raft.isLeader))
+        inFlight.append(Batch(reads: reads, tokens: [token], requested: loop.now, lastSent: loop.now, leader: raft.leader))
     }
 
     /// Late and repeated responses are ignored.
@@ -123,9 +124,12 @@ package final class Reads: ReplicaPart {
 
     func membershipChanged() { sharedIndex = raft.lastIndex }
 
-    /// A former leader's confirmed reads fail too. It may be stalled, and the renewals that other members have forwarded wait for them.
+    /// Fails the requests to former leaders; one to the new leader may have been sent already. A former leader's own confirmed reads fail
+    /// too: it may be stalled, and the renewals that other members have forwarded wait for them.
     func leaderChanged() {
-        let failed = (exchange(&inFlight, with: []) + confirmed.extract(where: \.batch.isOnLeader).map(\.batch)).flatMap(\.reads)
+        let (leader, own) = (raft.leader, identity.member)
+        let abandoned = confirmed.extract { $0.batch.leader == own && leader != own }.map(\.batch)
+        let failed = (inFlight.extract { $0.leader != leader } + abandoned).flatMap(\.reads)
         metrics.readIndexesFailed += UInt64(failed.count)
         finish(failed, EtcdError.leaderChanged)
     }
