@@ -240,7 +240,7 @@ def start_behind_a_login(c):
     for node in c.running:
         node.pause()
     follower.start("existing")
-    until("the follower responds", lambda: follower.http("/version"))
+    follower.refused("INVALID_ARGUMENT etcdserver: user name is empty", "KV/Range", key=b"key", serializable=True)
     return follower, token
 
 
@@ -261,20 +261,19 @@ def test_a_stream_waits_for_the_password_of_its_jwt(scenario, tmp_path):
     requests, metadata = queue.Queue(), [("token", token)]
     cleanup.defer(requests.put, None)
     requests.put(follower.type("Watch/Watch")(create_request=dict(key=b"key", start_revision=1)))
-    until("the channel has reconnected", follower.responds)
     responses = follower.stream("Watch/Watch", iter(requests.get, None), metadata=metadata, seconds=120)
     until("the stream has arrived", lambda: calls_started(follower, "/Watch") == 1)
     for node in c:
         node.resume()
     until("the key is written", lambda: follower.put("key", "1", metadata=metadata))
-    expect(next(responses).created and next(responses).events, "the watch was cancelled")
+    for response in (next(responses), next(responses)):
+        expect(not response.canceled, "the watch was cancelled: " + response.cancel_reason)
 
 
-@pytest.mark.parametrize("version, code", [("3.5", "FAILED_PRECONDITION"), ("3.6", "INTERNAL"), ("3.7", "INTERNAL")])
-def test_a_name_that_would_crash_etcd_3_7_does_not_reach_the_log(scenario, version, code):
-    node = scenario.cluster(1, flags={"covey": ["--compatibility-version", version]})[1]
-    for method in ("RoleGet", "UserGet", "UserDelete"):
-        expect_failure(node.open().unary_unary("/etcdserverpb.Auth/" + method).future(b"\x0a\x04caf\xe9"), grpc.StatusCode[code])
+def test_a_name_that_would_crash_etcd_3_7_does_not_reach_the_log(scenario):
+    node = scenario.cluster(1)[1]
+    for method in ("RoleGet", "UserGet", "UserDelete", "UserAdd"):
+        expect_failure(node.open().unary_unary("/etcdserverpb.Auth/" + method).future(b"\x0a\x04caf\xe9"), grpc.StatusCode.INTERNAL)
 
 
 # Compression

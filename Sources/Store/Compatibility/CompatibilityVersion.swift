@@ -90,9 +90,6 @@ extension ClusterVersion {
     /// Whether applying a transaction checks permissions in nested ones, and for a put's lease and prev_kv. Of 3.4, only the last release does.
     package var checksNestedTransactions: Bool { self >= CompatibilityVersion.v3_5.version }
 
-    /// Whether the cluster may have a member of etcd 3.7, which crashes on a log entry with a string that is not UTF-8.
-    package var needsValidUTF8: Bool { self >= CompatibilityVersion.v3_6.version }
-
     /// Whether all members of a cluster with this version validate a logged transaction's top-level ranges before applying its writes.
     package var checksLoggedRanges: Bool { self >= CompatibilityVersion.v3_7.version }
 

@@ -1,7 +1,6 @@
 // The RPC handlers by method path. Clients reach them through `CallPipeline`. A unary handler is a function of (caller, message, reply);
 // a streaming method creates a `StreamHandler` for each call.
 
-import Compatibility
 import GRPC
 import Linux
 import MVCC
@@ -109,14 +108,15 @@ package final class MethodTable {
             case .administrator: try state.auth.checkAdmin(identity)
             }
             let request = try decodeRequest(Message.self, bytes)
-            if state.membership.version?.needsValidUTF8 == true { try Self.checkStrings(bytes, Message.descriptor) }
+            try checkStrings(bytes, Message.descriptor)
             if method.freshness == .linearizable, !isSettled, !member.reads.areLocal { return waiters.afterReadIndex(bytes, reply, again) }
             try method.serve(caller, identity, request, reply)
         } catch { waiters.failOrRetry(error, bytes, reply, isSettled, again: again) }
     }
 
-    /// Passwords never reach the log, and may be in any encoding.
-    private static func checkStrings(_ message: RawSpan, _ descriptor: MessageDescriptor) throws(GRPCStatus) {
+    /// etcd 3.7 crashes on a log entry with a string that is not UTF-8, and can be a member at any cluster version. It cannot be one where
+    /// such a name exists already. Passwords never reach the log.
+    private func checkStrings(_ message: RawSpan, _ descriptor: MessageDescriptor) throws(GRPCStatus) {
         var (reader, isValid) = (WireReader(message), true)
         do throws(WireError) {
             while isValid, let number = try reader.nextField() {
@@ -126,7 +126,7 @@ package final class MethodTable {
                 }
                 var text: ByteString = ""
                 try reader.read(&text)
-                isValid = text.description.utf8.elementsEqual(text.bytes)
+                isValid = text.description.utf8.elementsEqual(text.bytes) || state.auth.hasUserOrRole(text)
             }
         } catch { throw EtcdError.undecodableRequest("\(error)") }
         guard isValid else { throw EtcdError.undecodableRequest("string field contains invalid UTF-8") }

@@ -160,6 +160,8 @@ package final class AuthStore {
         _ = try validUser(identity)
     }
 
+    package func hasUserOrRole(_ name: ByteString) -> Bool { users[name.bytes] != nil || roles[name.bytes] != nil }
+
     func isRoot(_ identity: AuthIdentity) -> Bool { users[identity.user]?.isRoot ?? false }
 
     /// Throws unless the user has the role root. Does not check the auth revision.
