@@ -1,7 +1,7 @@
 // Puts a new permission where etcd puts it. A later grant replaces only the first permission with its key, so members that ordered equal
 // keys differently would come to grant different things.
 //
-// etcd appends the permission and sorts with Go's pattern-defeating quicksort (Peters, 2021). That keeps equal keys in order in short lists,
+// etcd appends the permission and sorts with Go's pattern-defeating quicksort (Peters, 2021). Equal keys keep their order in short lists,
 // and in long ones that are almost sorted. For the lengths between, this file makes the same moves, except for the final resort to heapsort
 // after four or more lopsided splits.
 
