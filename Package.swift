@@ -89,7 +89,8 @@ let package = Package(
         module("Raft", "Sources/Store/Raft", ["Primitives"]),
         module("MVCC", "Sources/Store/MVCC", ["Primitives", "Protobuf"]),
         module(
-            "StateMachine", "Sources/Store/StateMachine", ["Compatibility", "Digest", "GRPC", "JSON", "MVCC", "Primitives", "Protobuf"]),
+            "StateMachine", "Sources/Store/StateMachine",
+            ["CLI", "Compatibility", "Digest", "GRPC", "JSON", "MVCC", "Primitives", "Protobuf"]),
         module("Compatibility", "Sources/Store/Compatibility", []),
         module("Formats", "Sources/Store/Formats", ["Digest", "Primitives"]),
         module("WAL", "Sources/Store/WAL", ["Formats", "Linux", "Primitives"]),

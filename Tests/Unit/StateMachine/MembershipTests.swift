@@ -202,7 +202,9 @@ import Testing
             (["http://a:1"], ["http://a:1"]), (["https://b:2", " http://a:1 "], ["http://a:1", "https://b:2"]),
             (["unix://x:1"], ["unix://x:1"]), (["http://[::1]:2380"], ["http://[::1]:2380"]), ([], nil), (["http://a"], nil),
             (["http://a:1/"], nil), (["http://a:1/p"], nil), (["ftp://a:1"], nil), (["a:1"], nil), ([""], nil), (["http://a:1?q"], nil),
-            (["http://::1:2"], nil), (["http://a:x"], nil), (["http://a b:1"], nil),
+            (["http://::1:2"], nil), (["http://a:x"], nil), (["http://a b:1"], nil), (["http://${HOST}:1"], nil), (["http://[h]:1"], nil),
+            (["http://[1.2.3.4]:1"], nil), (["http://[::1%lo]:1"], nil), (["http://[::1%25lo]:1"], ["http://[::1%25lo]:1"]),
+            (["unix://a:b"], nil), (["unix:///a%zz"], nil), (["unix:///run/a:1"], ["unix:///run/a:1"]),
         ] as [([String], [String]?)])
     func `peer URLs`(given: [String], expected: [String]?) {
         #expect(PeerURLs.validated(given) == expected)

@@ -1,5 +1,6 @@
 // One member of the cluster, as all members know it.
 
+import CLI
 import Primitives
 
 package struct MemberRecord: Hashable, Sendable {
@@ -26,7 +27,7 @@ package struct MemberRecord: Hashable, Sendable {
 /// The URLs at which a member's peers can reach it.
 package enum PeerURLs {
     /// Returns the URLs sorted and without blanks. Nil when there are none, or when one is not scheme://host:port with nothing
-    /// after it. `unix` and `unixs` accept any address.
+    /// after it. `unix` and `unixs` also accept a path. An etcd member crashes on a URL that it cannot parse, so only plain ones pass.
     package static func validated(_ urls: [String]) -> [String]? {
         guard !urls.isEmpty else { return nil }
         var clean: [String] = []
@@ -47,12 +48,13 @@ package enum PeerURLs {
 
     private static func isValid(_ url: String) -> Bool {
         let bytes = Array(url.utf8)
-        guard !bytes.contains(where: { $0 <= 0x20 || $0 == 0x7f }) else { return false }
         guard let colon = bytes.firstIndex(of: 0x3a), bytes[colon...].starts(with: "://".utf8) else { return false }
         let rest = bytes[(colon + 3)...]
         switch String(decoding: bytes[..<colon], as: UTF8.self).lowercased() {
         case "http", "https": return isHostAndPort(rest)
-        case "unix", "unixs": return !rest.isEmpty
+        case "unix", "unixs":
+            let address = rest.prefix { $0 != 0x2f }
+            return !rest.isEmpty && isPlain(rest[address.endIndex...], or: "/:@+") && (isPlain(address) || isHostAndPort(address))
         default: return false
         }
     }
@@ -60,18 +62,18 @@ package enum PeerURLs {
     /// Whether the text is host:port or [address]:port, without a path or query. The port must be a number, but like etcd this
     /// accepts a URL that ends with ":".
     private static func isHostAndPort(_ text: ArraySlice<UInt8>) -> Bool {
-        guard !text.contains(where: { $0 == 0x2f || $0 == 0x3f || $0 == 0x23 }) else { return false }
-        var address = text
-        if let at = text.lastIndex(of: 0x40) { address = text[(at + 1)...] }
-        let portStart: Int
-        if address.first == 0x5b {
-            guard let close = address.lastIndex(of: 0x5d), close + 1 < address.endIndex, address[close + 1] == 0x3a
-            else { return false }
-            portStart = close + 2
-        } else {
-            guard let colon = address.lastIndex(of: 0x3a), !address[..<colon].contains(0x3a) else { return false }
-            portStart = colon + 1
-        }
-        return address[portStart...].allSatisfy { (0x30...0x39).contains($0) }
+        guard let colon = text.lastIndex(of: 0x3a), text[(colon + 1)...].allSatisfy({ (0x30...0x39).contains($0) }) else { return false }
+        let host = text[..<colon]
+        guard host.first == 0x5b, host.last == 0x5d else { return isPlain(host) }
+
+        let address = host.dropFirst().dropLast().prefix { $0 != 0x25 }
+        let zone = host[address.endIndex...].dropLast()
+        guard zone.isEmpty || zone.count > 3 && zone.starts(with: "%25".utf8) && isPlain(zone.dropFirst()) else { return false }
+        return address.contains(0x3a) && HostPort.isIPAddress(String(decoding: address, as: UTF8.self))
+    }
+
+    /// Whether the text has only the characters that RFC 3986 does not reserve, and those in `others`.
+    private static func isPlain(_ text: ArraySlice<UInt8>, or others: String = "") -> Bool {
+        text.allSatisfy { (0x30...0x39).contains($0) || (0x61...0x7a).contains($0 | 0x20) || ("-._~" + others).utf8.contains($0) }
     }
 }
