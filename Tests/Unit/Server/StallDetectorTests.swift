@@ -17,6 +17,11 @@ import Testing
         #expect(disk(afterOperationsOf: durations).stalledTicks == stalledTicks)
     }
 
+    @Test func `one fast operation does not make a disk look fast`() {
+        #expect(disk(afterOperationsOf: [7, 0]).recentDelayTicks == 7)
+        #expect(disk(afterOperationsOf: [7] + Array(repeating: 0, count: 40)).recentDelayTicks == 0)
+    }
+
     @Test func `a hung operation counts before it ends`() {
         var detector = disk(afterOperationsOf: [0])
         for _ in 0..<10 { detector.tick(completed: 1, isBusy: true) }

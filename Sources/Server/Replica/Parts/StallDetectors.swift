@@ -14,24 +14,35 @@ struct DiskStallDetector {
     /// The total time of the slow operations since the last fast one.
     private var slowRunTicks = 0
     private var idleTicks = 0
+    private let periodTicks: Int
+    private var ticks = 0
+    /// The longest operation in this period, and in the one before.
+    private var peakTicks = (current: 0, previous: 0)
 
     init(electionTicks: Int) {
         slowTicksMin = max(2, electionTicks / 3)
         idleTicksMax = 5 * electionTicks
+        periodTicks = 2 * electionTicks
     }
 
     /// The time of the current or the last operation, whichever is longer.
     var delayTicks: Int { max(waitingTicks, lastOperationTicks) }
+
+    /// Like `delayTicks`, but one fast operation does not hide the recent slow ones of a disk whose speed varies.
+    var recentDelayTicks: Int { max(delayTicks, peakTicks.current, peakTicks.previous) }
 
     /// For how long every operation has been slow.
     var stalledTicks: Int { slowRunTicks + (waitingTicks >= slowTicksMin ? waitingTicks : 0) }
 
     /// `completed` identifies the last operation that has completed.
     mutating func tick(completed: UInt64, isBusy: Bool) {
+        ticks += 1
+        if ticks % periodTicks == 0 { peakTicks = (0, peakTicks.current) }
         if completed != lastCompleted {
             lastCompleted = completed
             lastOperationTicks = exchange(&waitingTicks, with: 0)
             slowRunTicks = lastOperationTicks >= slowTicksMin ? slowRunTicks + lastOperationTicks : 0
+            peakTicks.current = max(peakTicks.current, lastOperationTicks)
             idleTicks = 0
         } else if isBusy {
             waitingTicks += 1

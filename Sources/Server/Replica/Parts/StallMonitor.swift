@@ -93,8 +93,8 @@ package final class StallMonitor: ReplicaPart {
 
     private func updateReport() {
         var report = FollowerReport()
-        report.walTicks = walDetector.delayTicks
-        report.storeTicks = storeDetector.delayTicks
+        report.walTicks = walDetector.recentDelayTicks
+        report.storeTicks = storeDetector.recentDelayTicks
         report.isFull = proposals.wantsNoEntries
         report.declinesLeadership = ticksSinceHandover < restTicks || catchUp.stage == .behind || raft.fencedAfter != nil
         report.hadSlowLinks = ticksSinceHandover < restTicks && lastHandover?.cause == .network
