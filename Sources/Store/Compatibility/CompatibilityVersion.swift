@@ -87,9 +87,6 @@ extension ClusterVersion {
     /// Whether etcd's tree of a user's permissions orders those with the same first key by their end, instead of by arrival.
     package var ordersGrantsByEnd: Bool { self >= CompatibilityVersion.v3_7.version }
 
-    /// Whether applying a transaction checks permissions in nested ones, and for a put's lease and prev_kv. Only the last 3.4 does.
-    package var checksNestedTransactions: Bool { self >= CompatibilityVersion.v3_5.version }
-
     /// Whether all members of a cluster with this version validate a logged transaction's top-level ranges before applying its writes.
     package var checksLoggedRanges: Bool { self >= CompatibilityVersion.v3_7.version }
 

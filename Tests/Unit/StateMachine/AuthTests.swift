@@ -178,6 +178,7 @@ private struct PlainSigner: TokenSigner {
         let table: [(String, String, String, Bool, String?)] = [
             ("clear", "p", "", false, "hash:p"),
             ("hashed", "", Base64.encode(bytes("H")), false, "H"),
+            ("wrapped", "", "SA\r\n==\n", false, "H"),
             ("both", "p", Base64.encode(bytes("H")), false, "H"),
             ("neither", "", "", false, ""),
             ("none", "p", "", true, ""),

@@ -63,8 +63,7 @@ extension StateMachine {
     /// With `atApply`, the cluster's rules apply. Ranges are always checked (docs/spec/apply.md#logged-ranges).
     package func authoriseTxn(_ request: RawSpan, _ identity: AuthIdentity, atApply: Bool) throws(GRPCStatus) {
         guard auth.isEnabled else { return }
-        let isFull = !atApply || auth.rules.checksNestedTransactions && membership.version?.checksNestedTransactions ?? true
-        try authoriseTxn(request, identity, isFull: isFull)
+        try authoriseTxn(request, identity, isFull: !atApply || auth.rules.checksNestedTransactions)
     }
 
     private func authoriseTxn(_ request: RawSpan, _ identity: AuthIdentity, isFull: Bool) throws(GRPCStatus) {

@@ -79,7 +79,8 @@ extension AuthStore {
             // If a password cannot be hashed, nobody can log in as this user, on any member.
             return hasher.hash(password.bytes) ?? []
         }
-        guard let hash = Base64.decode(hashedPassword.bytes) else { throw EtcdError.noPasswordUser }
+        // etcd's decoder skips line breaks.
+        guard let hash = Base64.decode(hashedPassword.bytes.filter { $0 != 0x0a && $0 != 0x0d }) else { throw EtcdError.noPasswordUser }
         return hash
     }
 }
