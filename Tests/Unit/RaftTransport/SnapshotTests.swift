@@ -51,6 +51,20 @@ private final class RandomDatabase: SnapshotDatabaseSource, @unchecked Sendable 
     }
 }
 
+/// A database that compression does not shrink, so that its transfer takes a while.
+private final class IncompressibleDatabase: SnapshotDatabaseSource, @unchecked Sendable {
+    // One thread of the transport's reads it.
+    let byteCount = 64 << 20
+    private let chunk = (0..<256 << 10).map { _ in UInt8.random(in: 0...255) }
+    private var at = 0
+
+    func next(_ bytesMax: Int) throws -> Bytes? {
+        let count = min(bytesMax, chunk.count, byteCount - at)
+        at += count
+        return count > 0 ? Bytes(chunk.prefix(count)) : nil
+    }
+}
+
 /// The image of a small store, with the positions of its buckets.
 private final class Image: SnapshotDatabaseSource, @unchecked Sendable {
     // Changed before it is sent; then one thread of the transport's reads it.
@@ -185,7 +199,7 @@ private func memory() -> Int {
         a.transport.setPeer(b.id, urls: [relay.url])
         b.transport.setPeer(a.id, urls: [a.url])
         #expect(test.run { a.hasStreams(to: b) && b.hasStreams(to: a) })
-        a.transport.sendSnapshot(snapshot(a, b), database: RandomDatabase(64 << 20))
+        a.transport.sendSnapshot(snapshot(a, b), database: IncompressibleDatabase())
         // A second one to the same member has to wait for the next round of consensus.
         a.transport.sendSnapshot(snapshot(a, b), database: RandomDatabase(1))
         #expect(test.run { relay.bytes > 16 << 20 })
