@@ -1,4 +1,4 @@
-// What a follower tells its leader about itself. It travels in fields of a heartbeat response that etcd neither sets nor reads.
+// The state that a follower reports to its leader. It travels in fields of a heartbeat response that etcd neither sets nor reads.
 
 import Primitives
 

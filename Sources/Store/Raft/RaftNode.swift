@@ -93,7 +93,7 @@ package struct RaftNode: ~Copyable {
     package var isCampaignPaused = false
     /// Delays this member's campaigns by two election timeouts, so that it leads only if no other member can.
     package var campaignsLast = false
-    /// What this member tells its leader in heartbeat responses.
+    /// What this member reports to its leader in heartbeat responses.
     package var report: FollowerReport?
     /// The commit index in the leader's last append. It is beyond `lastIndex` while this member lacks committed entries.
     package internal(set) var leaderCommit: LogIndex = 0

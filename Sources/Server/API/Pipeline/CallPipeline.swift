@@ -149,7 +149,7 @@ package final class CallPipeline {
     }
 }
 
-/// Stands between a stream's transport and its service, so that both learn of its end, whoever causes it.
+/// Stands between a stream's transport and its service, so that both learn of its end, from any cause.
 private final class PipelineStream: StreamHandler, StreamOutlet {
     private let outlet: any StreamOutlet
     private let lifetime: CallLifetime
