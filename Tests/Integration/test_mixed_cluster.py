@@ -2,6 +2,7 @@
 one implementation by the other, and restoring each other's backups."""
 
 import collections
+import contextlib
 import json
 import os
 import random
@@ -491,3 +492,39 @@ def test_simple_tokens_are_valid_on_all_members(scenario, issuer, receiver):
     c[1].put("key", "1", metadata=metadata)
     until("the receiver has applied the login", lambda: c[2].metric("etcd_mvcc_put_total"))
     c[2].put("key", "2", metadata=metadata)
+
+
+# Unknown fields that only some decoders can skip.
+ODD_FIELDS = [
+    b"\x0d1234", b"\x7b\x74", b"\x7b\x00\x00\x7c", b"\x78" + b"\x80" * 9 + b"\x02", b"\xf8\xff\xff\xff\x3f\x00",
+    b"\x7b" * 2000 + b"\x7c" * 2000]
+
+
+@pytest.mark.parametrize("kind", ["etcd35", pytest.param("etcd37", marks=pytest.mark.qualify("etcd37"))])
+def test_covey_applies_whatever_etcd_accepts(scenario, kind):
+    """etcd writes the bytes that it does not understand to its log, and those in a user's options also to its store."""
+    def field(number, payload):
+        length = len(payload)
+        return bytes([number << 3 | 2, length & 0x7f | 0x80, length >> 7]) + payload
+
+    c = scenario.cluster(kind=[kind, kind, "covey"], flags={"all": ["--bcrypt-cost=4"]})
+    c.lead(c[1])
+    accepted = collections.Counter()
+    for number, odd in enumerate(ODD_FIELDS):
+        name = field(1, b"%d" % number)
+        for method, request in [
+            ("KV/Put", name + odd), ("KV/Txn", field(2, field(2, name + odd) + odd) + odd), ("KV/DeleteRange", name + odd),
+            ("Auth/UserAdd", name + field(3, b"\x08\x01" + odd)),
+        ]:
+            with contextlib.suppress(grpc.RpcError):
+                c[1].open().unary_unary("/etcdserverpb." + method)(request, timeout=30)
+                accepted[method] += 1
+    expect(len(accepted) == 4, "etcd has accepted only %s" % accepted)
+    c.same(5)
+    expect_same_users(c)
+    # Covey converts the store of an etcd member.
+    c[2].stop()
+    c[2].kind = "covey"
+    c[2].start("existing", flags=["--import-etcd-data"])
+    c.ready()
+    expect_same_users(c)

@@ -117,6 +117,8 @@ package struct WireReader: ~Escapable {
 
     /// Whether the current field is length-delimited.
     package var isPayload: Bool { wireType == 2 }
+    /// Whether the current field is a varint.
+    var isNumber: Bool { wireType == 0 }
 
     // MARK: messages
 

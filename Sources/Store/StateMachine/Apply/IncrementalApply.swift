@@ -16,6 +16,8 @@ struct ApplyProgress {
     var phase = Phase.checking
     var budget = KeyBudget(.max)
     var beforeVisible: ((_ budget: Int) -> Bool)?
+    /// Replaces the entry, if that has unknown fields which only etcd can skip.
+    var trimmedEntry: Bytes?
 
     var compares: IncrementalCompareEvaluator?
     var txn: TxnExecutor?

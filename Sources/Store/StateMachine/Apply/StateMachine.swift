@@ -189,7 +189,14 @@ package final class StateMachine {
         invariant(kv.isWriting == (progress.phase != .checking), "entries are applied one at a time")
         if let reason = check(index, term) { return ApplyResult(effect: .halt(reason)) }
         kv.retractIndex()
-        let applied = apply(data, index: index, isAwaited: isAwaited, &progress, &output)
+        var applied = ApplyResult()
+        if progress.trimmedEntry == nil {
+            applied = apply(data, index: index, isAwaited: isAwaited, &progress, &output)
+            if case .halt(.undecodableEntry) = applied.effect {
+                progress.trimmedEntry = try? InternalRaftRequest.withoutUnknownFields(data, depthMax: 2 * TxnValidator.appliedDepthMax + 2)
+            }
+        }
+        if let trimmed = progress.trimmedEntry { applied = apply(trimmed.rawSpan, index: index, isAwaited: isAwaited, &progress, &output) }
         // An entry that halts the member is not marked as applied. It is retried after a restart, perhaps by a release that supports it.
         if case .halt = applied.effect { return applied }
         if !kv.isWriting { advance(to: index, term: term) }

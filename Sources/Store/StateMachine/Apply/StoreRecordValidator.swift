@@ -40,7 +40,7 @@ package struct StoreRecordValidator {
     private static func isValid(_ table: StoreTable, _ key: Bytes, _ value: RawSpan) -> Bool {
         switch table {
         case .alarm: return (try? AlarmMember(decoding: key)) != nil
-        case .authUsers: return (try? User(decoding: value))?.name == key
+        case .authUsers: return User(stored: value)?.name == key
         case .authRoles: return (try? Role(decoding: value))?.name == key
         case .members: return MemberRecord(json: Bytes(value)) != nil
         case .membersRemoved: return MemberID(hexadecimal: String(decoding: key, as: UTF8.self)) != nil

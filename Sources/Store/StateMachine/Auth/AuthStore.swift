@@ -284,7 +284,7 @@ package final class AuthStore {
         }
         var failure: StoreLoadError?
         view.scan(.authUsers, from: [], to: nil) { _, value in
-            guard let user = try? User(decoding: value) else {
+            guard let user = User(stored: value) else {
                 failure = .badRecord(.authUsers, Bytes(value))
                 return false
             }
@@ -349,5 +349,13 @@ package final class AuthStore {
     func commitRevision(into batch: inout StoreBatch) {
         revision += 1
         batch.put(.auth, AuthStore.revisionKey, bigEndian(revision))
+    }
+}
+
+extension User {
+    /// etcd stores a user's options with whatever unknown fields the client has sent.
+    init?(stored record: RawSpan) {
+        guard let user = (try? User(decoding: record)) ?? (try? User(decoding: User.withoutUnknownFields(record))) else { return nil }
+        self = user
     }
 }
