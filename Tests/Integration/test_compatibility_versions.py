@@ -109,9 +109,9 @@ def test_covey_joins_etcd(scenario, kind):
 def test_etcd_joins_covey(scenario, kind):
     """An etcd member joins three Covey members with the default compatibility version and leads them. Snapshots are sent in both
     directions."""
-    release = "3.5"
     c = scenario.cluster(flags={**FLAGS, "covey": SHORT_LOG_FLAGS})
-    wait_for_version(c, release)
+    wait_for_version(c, "3.5")
+    release = "3.7" if kind == "etcd37" else "3.5"
     load = Load(c)
     # The first new member receives the whole log, and the second a snapshot.
     for number in (4, 5):
@@ -130,6 +130,42 @@ def test_etcd_joins_covey(scenario, kind):
         expect(mixed.snapshots_received(ours) > before, "Covey received a snapshot from etcd")
     real.call("Cluster/MemberUpdate", ID=real.id, peerURLs=[real.peer_url])
     print(load.end())
+
+
+@pytest.mark.qualify("etcd37")
+def test_covey_refuses_what_etcd_3_7_refuses(scenario):
+    """etcd 3.7 applies entries by its own rules at every cluster version."""
+    c = scenario.cluster(kind=["etcd37", "covey", "covey"])
+    wait_for_version(c, "3.7")
+    revision = [c[1].put("key", "1") for _ in range(3)][-1].header.revision
+    c[1].call("KV/Compact", revision=revision, physical=True)
+    put = dict(request_put=dict(key=b"refused"))
+    for unreadable, error in ((2, "has been compacted"), (99, "is a future revision")):
+        read = dict(request_range=dict(key=b"key", revision=unreadable))
+        c[1].refused("OUT_OF_RANGE etcdserver: mvcc: required revision " + error, "KV/Txn", success=[put, read])
+    c[1].call("Maintenance/Alarm", action=1, memberID=c[1].id, alarm=1)
+    nested = dict(request_txn=dict(success=[put]))
+    c[1].refused("RESOURCE_EXHAUSTED etcdserver: mvcc: database space exceeded", "KV/Txn", success=[nested])
+    expect([node.get("refused") for node in c] == [None] * 3, "a member has applied a write that was refused")
+
+
+@pytest.mark.parametrize("kind, flags, remedy", [
+    ("etcd351", [], "upgrade it to 3.4.44, 3.5.30"),
+    pytest.param("etcd37", compatibility("3.5"), "--compatibility-version auto", marks=pytest.mark.qualify("etcd37"))],
+    ids=["etcd351", "etcd37"])
+def test_a_member_warns_of_an_etcd_that_can_diverge(scenario, kind, flags, remedy):
+    c = scenario.cluster(kind=["covey", kind], flags={"covey": flags})
+    c[1].call("Auth/UserAdd", name="root", password="secret")
+    c[1].call("Auth/UserGrantRole", user="root", role="root")
+    c[1].call("Auth/AuthEnable")
+    until("the log names the remedy", lambda: remedy in c[1].log())
+
+
+def test_a_covey_member_is_not_taken_for_etcd(scenario):
+    c = scenario.cluster(1)
+    c.add(2, flags=compatibility("3.7") + ["--peer-compression=false"])
+    c[2].put("key", "1")
+    expect(versions(c[1])[0].startswith("3.5."), "the member has adopted the version of its peer")
 
 
 def downgrade(c, release, replace):

@@ -26,7 +26,7 @@ final class SimulatedTransport: ReplicaTransport {
     func queuedBytes(to peer: MemberID) -> Int { world.network.queuedBytes(on: .init(from: id, to: peer), now: process.now) }
 
     /// Some members then issue the other form of token.
-    func hasEtcdPeer(atLeast version: ClusterVersion) -> Bool { id.rawValue % 2 == 1 }
+    var etcdPeerVersions: [ClusterVersion] { id.rawValue % 2 == 1 ? [.firstWithPreviousIndexTokens] : [] }
 
     func send(_ messages: [Message]) {
         for message in messages where process.isAlive && message.to != .none && process.peer?.isRemoved(message.to) == false {

@@ -14,6 +14,8 @@ struct PeerHeaders {
         static let version = "X-Server-Version"
         static let minimum = "X-Min-Cluster-Version"
         static let urls = "X-Peerurls"
+        /// Covey only: the reader of a stream names its release, because `version` is that of the etcd which it imitates.
+        static let release = "X-Covey-Release"
         /// Covey only: the reader of a stream offers `entryEncoding`, and the writer repeats it if it will use it.
         static let entryEncoding = "X-Covey-Entry-Encoding"
         /// Covey only: the reader of a stream offers `snapshotEncoding`, and the sender of a snapshot repeats it if it uses it.
@@ -92,7 +94,9 @@ struct PeerHeaders {
 
     /// The version of the member that requests a stream, unless it is known to run Covey.
     static func etcdVersion(ofStreamReader request: HTTPRequest) -> ClusterVersion? {
-        request.header("x-covey-entry-encoding") == nil ? version(request.header("x-server-version")) : nil
+        // Early builds of 0.1.0 sent no release.
+        let isCovey = request.header("x-covey-release") != nil || request.header("x-covey-entry-encoding") != nil
+        return isCovey ? nil : version(request.header("x-server-version"))
     }
 
     /// The sender of a request and the URLs at which it can be reached; nil when the headers are missing or invalid.

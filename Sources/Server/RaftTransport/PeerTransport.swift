@@ -212,10 +212,8 @@ package final class PeerTransport {
     /// The bytes that wait to be sent to a member, ahead of its next append.
     package func queuedBytes(to id: MemberID) -> Int { peers[id]?.queuedBytes ?? 0 }
 
-    /// Whether a member that has connected since the start runs this release of etcd or a later one.
-    package func hasEtcdPeer(atLeast version: ClusterVersion) -> Bool {
-        peers.values.contains { $0.etcdVersion.map { $0 >= version } ?? false }
-    }
+    /// The releases of the members that run etcd, as far as they have connected since the start.
+    package var etcdPeerVersions: [ClusterVersion] { peers.values.compactMap(\.etcdVersion) }
 
     // MARK: Sending
 

@@ -1,6 +1,7 @@
 // Reads a Raft stream from a peer: GET /raft/stream/KIND/LOCAL-ID, whose response is an endless sequence of messages. It reconnects after a
 // failure, at most every 100 ms.
 
+import Compatibility
 import HTTP1
 import Linux
 import Primitives
@@ -62,6 +63,7 @@ final class RaftStreamReader: HTTP1ResponseHandler {
         messages = MessageStreamDecoder()
         var fields = peer.transport.headers.outgoing
         fields.append(PeerHeaders.Name.to, "\(peer.id)")
+        fields.append(PeerHeaders.Name.release, ReleaseVersion.covey)
         if peer.transport.settings.compressesEntries {
             fields.append(PeerHeaders.Name.entryEncoding, PeerHeaders.entryEncoding)
             fields.append(PeerHeaders.Name.snapshotEncoding, PeerHeaders.snapshotEncoding)

@@ -48,6 +48,13 @@ package struct CompatibilityVersion: Hashable, Comparable, Sendable, CustomStrin
         all.first { $0.version >= cluster.release } ?? newest
     }
 
+    /// The version of a server with `--compatibility-version auto`. It follows the cluster, but does not hold back etcd members that all
+    /// run 3.7: they apply entries by the rules of 3.7 at any cluster version, and Covey only once the cluster version is 3.7.
+    package static func automatic(cluster: ClusterVersion?, etcdPeers: [ClusterVersion], isDowngrading: Bool) -> CompatibilityVersion {
+        if !isDowngrading, let oldest = etcdPeers.min(), oldest >= v3_7.version { return v3_7 }
+        return cluster.map(least(for:)) ?? standard
+    }
+
     /// For example `3.6`.
     package var name: String { version.short }
     package var description: String { name }
@@ -83,6 +90,12 @@ extension ClusterVersion {
 
     /// The first release of etcd whose simple tokens end with the index before that of their entry.
     package static let firstWithPreviousIndexTokens = ClusterVersion(3, 5, 3)
+
+    /// Whether this release of etcd checks permissions in nested transactions, and for the lease and prev_kv of a transaction's puts.
+    package var checksAllTxnPermissions: Bool {
+        let firstFixed = [ClusterVersion(3, 4, 44), ClusterVersion(3, 5, 30), ClusterVersion(3, 6, 11)]
+        return self >= (firstFixed.first { $0.release >= release } ?? CompatibilityVersion.v3_7.version)
+    }
 
     /// Whether etcd's tree of a user's permissions orders those with the same first key by their end, instead of by arrival.
     package var ordersGrantsByEnd: Bool { self >= CompatibilityVersion.v3_7.version }

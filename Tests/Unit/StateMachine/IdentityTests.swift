@@ -60,6 +60,22 @@ import Testing
         #expect(ClusterVersion(text)?.description == expected)
     }
 
+    @Test func `an automatic version follows the cluster, and etcd members that all run the newest release`() {
+        func automatic(_ peers: [ClusterVersion], isDowngrading: Bool = false) -> CompatibilityVersion {
+            .automatic(cluster: ClusterVersion(3, 5), etcdPeers: peers, isDowngrading: isDowngrading)
+        }
+        let (older, newest) = (ClusterVersion(3, 6, 14), ClusterVersion(3, 7, 1))
+        #expect(automatic([]) == .v3_5 && automatic([older]) == .v3_5 && automatic([newest, older]) == .v3_5)
+        #expect(automatic([newest]) == .v3_7)
+        #expect(automatic([newest], isDowngrading: true) == .v3_5)
+    }
+
+    @Test func `each line of etcd got the checks of permissions in its own patch release`() {
+        let releases = ["3.4.43", "3.4.44", "3.5.29", "3.5.30", "3.6.10", "3.6.11", "3.7.0"]
+        let fixed = releases.filter { ClusterVersion($0)?.checksAllTxnPermissions == true }
+        #expect(fixed == ["3.4.44", "3.5.30", "3.6.11", "3.7.0"])
+    }
+
     @Test func `the cluster version follows the lowest member`() {
         let v = { (text: String) in ClusterVersion(text) }
         func decide(_ current: String?, _ members: [String?], target: String? = nil) -> String? {

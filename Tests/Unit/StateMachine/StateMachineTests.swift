@@ -208,6 +208,13 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         #expect(check(txn([putOp("a")], else: [range("a", revision: 99)]), u) == nil)
     }
 
+    /// A new cluster has version 3.0 until all of its initial members have started.
+    @Test(arguments: ["3.0.0", "3.4.0", "3.7.0"]) func `nested transactions are checked at every cluster version`(version: String) throws {
+        let (world, u) = try guarded()
+        world.apply(.clusterVersionSet(.init(ver: version)))
+        world.expectFailure(txn([txnOp(TxnRequest(success: [putOp("x")]))]), as: u, EtcdError.permissionDenied)
+    }
+
     @Test func `3.5.1's rules: nested transactions are not checked`() throws {
         var settings = StateMachineFixture.settings()
         settings.authRules = .before3530

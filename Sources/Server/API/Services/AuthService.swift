@@ -135,7 +135,8 @@ final class AuthService {
             }
             var random = SystemRandomNumberGenerator()
             let prefix = SimpleTokens.makePrefix(using: &random)
-            state.auth.tokens.issuesPreviousIndex = member.transport?.hasEtcdPeer(atLeast: .firstWithPreviousIndexTokens) ?? false
+            let etcdPeers = member.transport?.etcdPeerVersions ?? []
+            state.auth.tokens.issuesPreviousIndex = etcdPeers.contains { $0 >= .firstWithPreviousIndexTokens }
             member.proposals.add(InternalAuthenticateRequest(name: request.name, simpleToken: prefix), reply)
         }
     }

@@ -1,5 +1,6 @@
 // The leader sets the cluster version to the lowest version of its members. It polls them every few seconds, and immediately when its term
-// begins. A downgrade lowers the version, and ends when every member runs the lower release.
+// begins. A downgrade lowers the version, and ends when every member runs the lower release. Every member warns of etcd peers
+// that apply some entries differently than it does.
 
 import Compatibility
 import Primitives
@@ -17,6 +18,7 @@ package final class ClusterVersionMonitor {
     private let versions: MemberVersionFetcher
     private let downgradeInterval: UInt64
     private var isPolling = false
+    private var warnedReleases: Set<ClusterVersion> = []
 
     /// `downgradeInterval`: how often members are checked while the cluster is being downgraded; 0 for never.
     package init(_ member: Replica, downgradeInterval: UInt64) {
@@ -24,6 +26,7 @@ package final class ClusterVersionMonitor {
         self.downgradeInterval = downgradeInterval
         versions = MemberVersionFetcher(member, report: member.warn)
         schedule(ClusterVersionMonitor.interval) { $0.poll() }
+        schedule(ClusterVersionMonitor.interval) { $0.warnOfEtcdPeers() }
         if downgradeInterval > 0 { schedule(downgradeInterval) { $0.pollDowngrade() } }
     }
 
@@ -62,6 +65,26 @@ package final class ClusterVersionMonitor {
                 [("cluster-version", version.short)])
         }
         member.proposeVersion(version, MembershipRequestEncoding.needed(cluster: membership.version, members: versions) ?? .requests)
+    }
+
+    private func warnOfEtcdPeers() {
+        for release in member.transport?.etcdPeerVersions ?? [] {
+            guard let remedy = remedy(forEtcdPeer: release), warnedReleases.insert(release).inserted else { continue }
+            member.warn(
+                "an etcd member applies some transactions differently, so its data can diverge",
+                [("etcd-version", "\(release)"), ("remedy", remedy)])
+        }
+    }
+
+    /// Nil if a member with this release agrees with this one.
+    private func remedy(forEtcdPeer release: ClusterVersion) -> String? {
+        if member.state.auth.isEnabled, !release.checksAllTxnPermissions {
+            return "it checks fewer permissions; upgrade it to 3.4.44, 3.5.30, 3.6.11 or later, or finish the migration"
+        }
+        guard let own = member.settings.compatibilityVersion, release.checksLoggedRanges, !own.version.checksLoggedRanges else {
+            return nil
+        }
+        return "restart this member with --compatibility-version auto or \(release.short), or finish the downgrade"
     }
 
     private func pollDowngrade() {

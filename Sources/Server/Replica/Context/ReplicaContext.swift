@@ -76,7 +76,9 @@ package class ReplicaPart {
     /// The etcd compatibility version that this member presents to clients and peers.
     package final var compatibilityVersion: CompatibilityVersion {
         if let level = settings.compatibilityVersion { return level }
-        return (state.membership.version ?? settings.joinedAt).map { CompatibilityVersion.least(for: $0) } ?? .standard
+        return .automatic(
+            cluster: state.membership.version ?? settings.joinedAt, etcdPeers: transport?.etcdPeerVersions ?? [],
+            isDowngrading: state.membership.downgrade.isEnabled)
     }
     package final var serverVersion: String { "\(compatibilityVersion.release)" }
 

@@ -94,7 +94,7 @@ package protocol ReplicaTransport: AnyObject {
     func removePeer(_ id: MemberID)
     func activeSince(_ id: MemberID) -> UInt64?
     func queuedBytes(to id: MemberID) -> Int
-    func hasEtcdPeer(atLeast version: ClusterVersion) -> Bool
+    var etcdPeerVersions: [ClusterVersion] { get }
     func send(_ messages: [Message])
     func sendSnapshot(_ message: Message, database: any SnapshotDatabaseSource)
     func cancelSnapshots(_ reason: String)
