@@ -238,19 +238,36 @@ def test_a_stalled_leader_says_why_and_recovers(scenario, disk, seconds):
 
 @in_qualification
 @pytest.mark.network_namespace
-def test_an_earlier_stall_of_a_disk_does_not_keep_a_leader_on_a_slow_link(scenario):
+@pytest.mark.parametrize("earlier", ["disk", "link"])
+def test_an_earlier_stall_does_not_keep_a_leader_on_a_slow_link(scenario, earlier):
     c = scenario.cluster(3, network=bridged_network(), flags={"all": ["--election-timeout=2000"]})
-    first, follower = c.leader(), c.followers()[0]
-    end = delay_syncs(first, "wal", 600)
-    follower.put("key", "1")
+    first = c.leader()
+    end = delay_syncs(first, "wal", 600) if earlier == "disk" else c.network.throttle(first.number, 1)
+    writer = Client(c.followers(), lambda node: node.put("large", scenario.random.randbytes(MIB // 2)))
     until("the first leader has handed over", lambda: c.leader() is not first)
-    end()
+    end() if earlier == "disk" else c.network.throttle(first.number, 1000)
+    writer.stop()
+    c.same()
     second = c.leader()
     c.network.throttle(second.number, 1)
     writer = Client([second], lambda node: node.put("large", scenario.random.randbytes(MIB // 2)))
     until("the second leader has handed over", lambda: c.leader() is not second)
     # The first one declines to lead for a minute.
     expect(c.leader() is not first and len(writer.errors) < 4, "the leader has waited for the end of the other's rest")
+
+
+@in_qualification
+@pytest.mark.network_namespace
+def test_the_leadership_stops_moving_when_all_links_are_slow(scenario):
+    """Members cannot compare their links, so each but the last may hand over once."""
+    c = scenario.cluster(3, network=bridged_network(), flags={"all": ["--election-timeout=2000"]})
+    value = scenario.random.randbytes(MIB // 2)
+    for node in c:
+        c.network.throttle(node.number, 2)
+    for _ in range(5):
+        until("a write commits", lambda: c.leader().put("large", value, seconds=30), 60)
+    handovers = [node.metric('covey_leadership_handovers_total{cause="network"}') for node in c]
+    expect(0 in handovers, "every member has handed over: %s" % handovers)
 
 
 @in_qualification
@@ -308,6 +325,10 @@ def received_until_caught_up(c, follower):
     return received
 
 
+def bytes_read(node):
+    return int(pathlib.Path("/proc/%d/io" % node.process.pid).read_text().split()[1])
+
+
 @pytest.mark.network_namespace
 def test_entries_cross_a_slow_link_once(scenario):
     c = scenario.cluster(3, network=bridged_network(), flags={"covey": ["--snapshot-count=100", "--snapshot-catchup-entries=20"]})
@@ -318,7 +339,10 @@ def test_entries_cross_a_slow_link_once(scenario):
     follower.stop()
     for number in range(1200):
         leader.put("key%d" % number, scenario.random.randbytes(MIB // 20))
+    read_before, term = bytes_read(leader), leader.status().raftTerm
     received = received_until_caught_up(c, follower)
+    read = bytes_read(leader) - read_before
+    expect(read < 4 * 60 * MIB and leader.status().raftTerm == term, "the leader has read %d MiB, or lost its role" % (read // MIB))
     expect("sending entries from the WAL" in leader.log() and "database snapshot" not in leader.log(), "the log was cheaper")
     expect(received < 1.25 * 60 * MIB, "%d MiB were sent for 60" % (received // MIB))
 
@@ -355,6 +379,20 @@ def test_a_slow_snapshot_raises_no_alarm(scenario):
     expect("the store has grown by its quota" in leader.log(), "the transfer was cancelled")
     size = os.stat(leader.data + "/member/store/data.mdb").st_blocks * 512
     expect(size < 3 * quota, "the store takes %d MiB" % (size // MIB))
+
+
+@pytest.mark.network_namespace
+def test_a_member_that_is_behind_starts_no_hash(scenario):
+    c = scenario.cluster(3, network=bridged_network())
+    leader, follower = c.leader(), c.followers()[0]
+    follower.pause()
+    for number in range(12):
+        revision = leader.put("key%d" % number, scenario.random.randbytes(MIB)).header.revision
+    c.network.throttle(follower.number, 20)
+    follower.resume()
+    until("the follower knows that it is behind", lambda: follower.metric("covey_catching_up"))
+    response = until("the follower has computed a hash", lambda: follower.call("Maintenance/HashKV", seconds=60))
+    expect(response.hash == leader.hash(revision)[0], "the hash is that of revision %d" % response.header.revision)
 
 
 @in_qualification

@@ -11,8 +11,6 @@ package struct FollowerReport: Equatable, Sendable {
     package var isFull = false
     /// The follower would rather not be made the leader.
     package var declinesLeadership = false
-    /// That is because its links were slow when it last led.
-    package var hadSlowLinks = false
 
     package init() {}
 
@@ -20,7 +18,6 @@ package struct FollowerReport: Equatable, Sendable {
         static let isPresent: UInt64 = 1
         static let isFull: UInt64 = 2
         static let declinesLeadership: UInt64 = 4
-        static let hadSlowLinks: UInt64 = 8
     }
 
     /// Nil if the response has no report.
@@ -30,13 +27,11 @@ package struct FollowerReport: Equatable, Sendable {
         storeTicks = Int(Int32(clamping: response.logTerm))
         isFull = response.rejectHint & Flag.isFull != 0
         declinesLeadership = response.rejectHint & Flag.declinesLeadership != 0
-        hadSlowLinks = response.rejectHint & Flag.hadSlowLinks != 0
     }
 
     func add(to response: inout Message) {
         response.index = UInt64(walTicks)
         response.logTerm = UInt64(storeTicks)
         response.rejectHint = Flag.isPresent | (isFull ? Flag.isFull : 0) | (declinesLeadership ? Flag.declinesLeadership : 0)
-        if hadSlowLinks { response.rejectHint |= Flag.hadSlowLinks }
     }
 }

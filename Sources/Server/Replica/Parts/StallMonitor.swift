@@ -26,7 +26,7 @@ package final class StallMonitor: ReplicaPart {
     private var isSlowest = false
     private var hasLoggedProblem = false
     private var ticks = 0
-    private var lastHandover: (tick: Int, term: Term, cause: StallCause)?
+    private var lastHandover: (tick: Int, term: Term)?
     /// For how long after a handover this member declines to lead.
     private var restTicks = 0
 
@@ -97,7 +97,6 @@ package final class StallMonitor: ReplicaPart {
         report.storeTicks = storeDetector.recentDelayTicks
         report.isFull = proposals.wantsNoEntries
         report.declinesLeadership = ticksSinceHandover < restTicks || catchUp.stage == .behind || raft.fencedAfter != nil
-        report.hadSlowLinks = ticksSinceHandover < restTicks && lastHandover?.cause == .network
         raft.report = report
         // A former leader has the longest log, so it would win the election if its successor does not.
         raft.campaignsLast = !raft.isOnlyVoter && (problem != nil || ticksSinceHandover < 5 * settings.electionTicks)
@@ -112,7 +111,7 @@ package final class StallMonitor: ReplicaPart {
         else { return }
 
         if !isRetry { restTicks = nextRestTicks }
-        lastHandover = (ticks, raft.term, stall.cause)
+        lastHandover = (ticks, raft.term)
         isSlowest = true
         metrics.handovers[stall.cause, default: 0] += 1
         journal(
@@ -147,8 +146,8 @@ package final class StallMonitor: ReplicaPart {
         switch stall.cause {
         case .wal: return report.walTicks * Self.advantageMin < stall.delayTicks
         case .store: return report.storeTicks * Self.advantageMin < stall.delayTicks
-        // Slow links cannot be compared, so a member that has just blamed its own does not count.
-        case .network: return report.walTicks * Self.advantageMin < settings.electionTicks && !report.hadSlowLinks
+        // Links cannot be compared. If all are slow, the rest after a handover ends the rotation.
+        case .network: return report.walTicks * Self.advantageMin < settings.electionTicks
         }
     }
 }
