@@ -49,6 +49,16 @@ class Calls:
         for name in ["root"] + USERS:
             yield None, "Auth/Authenticate", dict(name=name, password="1")
 
+    def sequence(self, count, tokens_age):
+        """`tokens_age`: every change of a user or role outdates all tokens, so root logs in again, and others mostly."""
+        for _ in range(count):
+            user, method, _ = call = self.next()
+            yield call
+            if tokens_age and user == "root" and method.startswith("Auth/"):
+                yield None, "Auth/Authenticate", dict(name="root", password="1")
+                for name in self.random.sample(USERS, 2):
+                    yield None, "Auth/Authenticate", dict(name=name, password=self.pick("112"))
+
     def next(self):
         chance = self.random.random()
         if chance < 0.08:
@@ -121,7 +131,12 @@ class GRPCClient:
     def wait_until_current(self, node):
         """A member checks some permissions against its own state, which may lack the previous call."""
         if len(self.cluster.nodes) > 1:
-            node.get("none", metadata=[("token", self.tokens["root"])] if self.tokens else ())
+            try:
+                node.get("none", metadata=[("token", self.tokens["root"])] if self.tokens else ())
+            except grpc.RpcError as error:
+                # Root's token is checked after the wait.
+                if error.details() != "etcdserver: revision of auth store is old":
+                    raise
 
     def send(self, node, method, request, token):
         try:
@@ -148,30 +163,42 @@ class JSONClient(GRPCClient):
 
 @pytest.mark.parametrize("etcd, version", [
     ("etcd35", "3.5"), pytest.param("etcd37", "3.7", marks=pytest.mark.qualify("etcd37"))], ids=["etcd35", "etcd37"])
-@pytest.mark.parametrize("form", ["grpc", "json", "mixed"])
-def test_random_calls_get_etcds_responses(scenario, etcd, version, form):
+@pytest.mark.parametrize("form, tokens", [("grpc", "simple"), ("json", "simple"), ("mixed", "simple"), ("mixed", "jwt")])
+def test_random_calls_get_etcds_responses(scenario, tmp_path, etcd, version, form, tokens):
+    (tmp_path / "key").write_text("the signing key")
+    token_flag = "--auth-token=" + ("simple" if tokens == "simple" else "jwt,sign-method=HS256,ttl=1h,priv-key=%s/key" % tmp_path)
+
     def start(*kinds):
-        fast = ["--bcrypt-cost=4", "--election-timeout=3000"]
+        fast = ["--bcrypt-cost=4", "--election-timeout=3000", token_flag]
         c = scenario.cluster(kind=kinds, flags={"covey": fast + ["--compatibility-version", version], etcd: fast})
         until("the cluster is at " + version, lambda: all('"etcdcluster":"%s.0"' % version in node.http("/version")[1] for node in c))
         return c
     reference = GRPCClient(start(etcd))
     subject = (JSONClient if form == "json" else GRPCClient)(start("covey", etcd, "covey") if form == "mixed" else start("covey"))
 
-    calls, outcomes, latest = Calls(scenario.random), set(), collections.deque(maxlen=12)
-    for number, call in enumerate([*calls.setup(), *(calls.next() for _ in range(scenario.options.operations // 4))]):
+    calls, outcomes, deleted, latest = Calls(scenario.random), set(), set(), collections.deque(maxlen=12)
+    for number, call in enumerate([*calls.setup(), *calls.sequence(scenario.options.operations // 4, tokens == "jwt")]):
         if call[1] == "Auth/Authenticate" and not subject.tokens:
             # Until root has a token, no read can wait for a member.
             until("all members have enabled authentication", lambda: all(requires_token(node) for node in subject.cluster))
+        user, method, fields = call
+        # etcd serves some calls to the JWT of a deleted user, and Covey none (docs/spec/requests.md#users).
+        if tokens == "jwt" and user in deleted and not method.startswith("KV/"):
+            continue
         wanted, got = reference.perform(*call), subject.perform(*call)
+        if method in ("Auth/UserAdd", "Auth/UserDelete") and not isinstance(wanted, tuple):
+            deleted = deleted - {fields["name"]} if method == "Auth/UserAdd" else deleted | {fields["name"]}
         latest.append("call %d on %s, %s: %s" % (number, subject.node.name, call, got))
         expect(got == wanted, "\n".join([*latest, "wanted %s" % (wanted,)]))
         outcomes.add(wanted[1] if isinstance(wanted, tuple) else call[1])
         scenario.tally.operations += 1
-    expect({"KV/Txn", "etcdserver: permission denied", "etcdserver: invalid auth token"} <= outcomes, "covered only %s" % outcomes)
+    outdated = "etcdserver: " + ("invalid auth token" if tokens == "simple" else "revision of auth store is old")
+    expect({"KV/Txn", "etcdserver: permission denied", outdated} <= outcomes, "covered only %s" % outcomes)
 
     def contents(client, node):
-        return list(node.call("KV/Range", key=b"\0", range_end=b"\0", metadata=[("token", client.tokens["root"])]).kvs)
+        root = [("token", client.tokens["root"])]
+        pairs = list(node.call("KV/Range", key=b"\0", range_end=b"\0", metadata=root).kvs)
+        return pairs, node.call("Maintenance/HashKV", metadata=root).hash
     for node in subject.cluster:
         expect(contents(subject, node) == contents(reference, reference.cluster[1]), "%s has diverged" % node.name)
 
@@ -199,6 +226,10 @@ def test_calls_that_race_with_changes_of_users_leave_all_members_equal(scenario)
         list(pool.map(run, [scenario.random.random() for _ in range(6)]))
 
     root = [("token", client.tokens["root"])]
+    # The leader revokes an expired lease without being any user.
+    lease = c[1].call("Lease/LeaseGrant", TTL=1, metadata=root).ID
+    c[1].put("expiring", "1", lease=lease, metadata=root)
+    until("the lease has expired", lambda: c[1].get("expiring", metadata=root) is None)
     responses = [node.call("KV/Range", key=b"\0", range_end=b"\0", metadata=root) for node in c]
     states = [(response.header.revision, list(response.kvs)) for response in responses]
     expect(states[0] == states[1] == states[2], "the members have diverged: %s" % states)

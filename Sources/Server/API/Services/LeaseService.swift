@@ -57,7 +57,7 @@ package final class LeaseService {
         }
         methods.add("/etcdserverpb.Lease/LeaseLeases", for: .user, LeaseLeasesRequest.self, freshness: .linearizable) {
             [unowned self] (identity, _, reply) throws(GRPCStatus) in
-            let readable = try state.auth.restriction(identity, .read)
+            let readable = state.auth.isRoot(identity) ? nil : try state.auth.restriction(identity, .read)
             try member.applier.betweenEntries { [unowned self] in
                 let (header, listing) = (state.responseHeader, state.lessor.listing)
                 list(state.lessor.count) { () throws(GRPCStatus) in

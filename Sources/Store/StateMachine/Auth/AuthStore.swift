@@ -154,15 +154,15 @@ package final class AuthStore {
         return true
     }
 
-    /// Throws unless `identity` is an existing user with a current auth revision. Its roles do not matter.
+    /// Throws unless `identity` is an existing user. Its roles do not matter, so neither does an outdated auth revision.
     package func checkUser(_ identity: AuthIdentity) throws(GRPCStatus) {
-        guard isEnabled else { return }
+        guard isEnabled, identity.authRevision == 0 || users[identity.user] == nil else { return }
         _ = try validUser(identity)
     }
 
     package func hasUserOrRole(_ name: ByteString) -> Bool { users[name.bytes] != nil || roles[name.bytes] != nil }
 
-    func isRoot(_ identity: AuthIdentity) -> Bool { users[identity.user]?.isRoot ?? false }
+    package func isRoot(_ identity: AuthIdentity) -> Bool { users[identity.user]?.isRoot ?? false }
 
     /// Throws unless the user has the role root. Does not check the auth revision.
     package func checkAdmin(_ identity: AuthIdentity) throws(GRPCStatus) {
