@@ -494,6 +494,14 @@ def test_simple_tokens_are_valid_on_all_members(scenario, issuer, receiver):
     c[2].put("key", "2", metadata=metadata)
 
 
+def test_hashes_agree_when_the_only_key_was_deleted_and_created_at_once(scenario):
+    c = scenario.cluster(kind=["covey", "etcd35"])
+    c[1].call("KV/Compact", revision=c[1].put("old", "1").header.revision, physical=True)
+    c[1].put("key", "1")
+    c[1].call("KV/Txn", success=[dict(request_delete_range=dict(key=b"a", range_end=b"\0")), dict(request_put=dict(key=b"key"))])
+    c.same()
+
+
 # Unknown fields that only some decoders can skip.
 ODD_FIELDS = [
     b"\x0d1234", b"\x7b\x74", b"\x7b\x00\x00\x7c", b"\x78" + b"\x80" * 9 + b"\x02", b"\xf8\xff\xff\xff\x3f\x00",

@@ -67,10 +67,18 @@ package struct HashKVJob {
         for visited in 0...budget {
             let ref = index.next(&scan)
             if ref == 0 { return false }
-            if index.entries.version(ref, at: revision)?.isTombstone == false { return true }
+            if isAlive(ref, index) { return true }
             if visited == budget { searchFrom = [UInt8](index.key(ref)) }
         }
         return nil
+    }
+
+    /// etcd overlooks a key that one transaction has deleted and created again.
+    private func isAlive(_ ref: KeyIndex.Ref, _ index: KeyIndex) -> Bool {
+        guard let version = index.entries.version(ref, at: revision), !version.isTombstone else { return false }
+        guard version.revision.main == revision, version.revision.sub > 0 else { return true }
+        let previous = index.entries.version(ref, at: revision - 1, changes: Int(version.revision.sub))
+        return previous?.revision.main != revision || previous?.isTombstone == false
     }
 
     private func isHashed(_ key: RawSpan, _ value: RawSpan, _ index: KeyIndex, newestAt main: Int64) -> Bool {

@@ -152,7 +152,8 @@ struct StoreModel {
             return kept
         }
         var kept = keep(revision)
-        if kept.isEmpty { kept = keep(compacted) }
+        let deleted = Set(changes.filter { $0.main == revision && $0.isDelete }.map(\.pair.key))
+        if kept.keys.allSatisfy(deleted.contains) { kept = keep(compacted) }
         for change in changes where change.main <= revision {
             if change.main <= compacted {
                 guard let k = kept[change.pair.key], k.main == change.main, k.sub == change.sub else { continue }
