@@ -90,9 +90,9 @@ final class SicknessChecker {
     private func send(_ probe: Probe) {
         guard world.isFaulty else { return }
         let outage = (world.now - succeededAt[probe]!) / world.plan.tick
-        // A leader cannot know of a write that is still crossing its link.
+        // A leader cannot know of a write that is still crossing its link, nor whether its successor's link is slow too.
         let transit = sickness == .slowLink ? Self.largeBytes * 1_000_000 / Self.slowBytesPerSecond / world.plan.tick : 0
-        if outage > Self.outageMax + transit {
+        if outage > Self.outageMax + transit * sick.count {
             world.fail("no progress: no \(probe) for \(outage) ticks, while \(sick.map(\.id)) have a \(sickness)")
         }
 

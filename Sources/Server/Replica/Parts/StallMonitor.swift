@@ -132,6 +132,9 @@ package final class StallMonitor: ReplicaPart {
         guard stall.cause == .store || raft.confState.hasQuorum({ id in faster.contains { $0.id == id } }) else { return nil }
 
         let willing = faster.filter { $0.report?.declinesLeadership != true }
+        // Links cannot be compared. If two others have already handed over, all of them are probably slow.
+        guard stall.cause != .network || faster.count - willing.count < 2 else { return nil }
+
         let isHung = stall.cause != .network && stall.delayTicks >= 3 * settings.electionTicks
         return (willing.isEmpty && isHung ? faster : willing).max { $0.match < $1.match }?.id
     }
@@ -146,7 +149,6 @@ package final class StallMonitor: ReplicaPart {
         switch stall.cause {
         case .wal: return report.walTicks * Self.advantageMin < stall.delayTicks
         case .store: return report.storeTicks * Self.advantageMin < stall.delayTicks
-        // Links cannot be compared. If all are slow, the rest after a handover ends the rotation.
         case .network: return report.walTicks * Self.advantageMin < settings.electionTicks
         }
     }
