@@ -12,13 +12,16 @@ package final class ClusterVersionMonitor {
     private static let interval: UInt64 = 4_000_000_000
     /// How long the leader of a new cluster waits for unreachable members before it sets the cluster version to the fallback, 3.0.
     private static let timeout: UInt64 = 2_000_000_000
+    /// The cluster version needs one or two intervals to follow a new member.
+    private static let checksBeforeWarning = 3
     private static let pause: UInt64 = 100_000_000
 
     private let member: Replica
     private let versions: MemberVersionFetcher
     private let downgradeInterval: UInt64
     private var isPolling = false
-    private var warnedReleases: Set<ClusterVersion> = []
+    /// In how many consecutive checks a release of etcd has disagreed with this member.
+    private var disagreements: [ClusterVersion: Int] = [:]
 
     /// `downgradeInterval`: how often members are checked while the cluster is being downgraded; 0 for never.
     package init(_ member: Replica, downgradeInterval: UInt64) {
@@ -68,8 +71,11 @@ package final class ClusterVersionMonitor {
     }
 
     private func warnOfEtcdPeers() {
-        for release in member.transport?.etcdPeerVersions ?? [] {
-            guard let remedy = remedy(forEtcdPeer: release), warnedReleases.insert(release).inserted else { continue }
+        let earlier = exchange(&disagreements, with: [:])
+        for release in Set(member.transport?.etcdPeerVersions ?? []) {
+            guard let remedy = remedy(forEtcdPeer: release) else { continue }
+            disagreements[release] = earlier[release, default: 0] + 1
+            guard disagreements[release] == Self.checksBeforeWarning else { continue }
             member.warn(
                 "an etcd member applies some transactions differently, so its data can diverge",
                 [("etcd-version", "\(release)"), ("remedy", remedy)])
@@ -81,10 +87,9 @@ package final class ClusterVersionMonitor {
         if member.state.auth.isEnabled, !release.checksAllTxnPermissions {
             return "it checks fewer permissions; upgrade it to 3.4.44, 3.5.30, 3.6.11 or later, or finish the migration"
         }
-        guard let own = member.settings.compatibilityVersion, release.checksLoggedRanges, !own.version.checksLoggedRanges else {
-            return nil
-        }
-        return "restart this member with --compatibility-version auto or \(release.short), or finish the downgrade"
+        guard release.checksLoggedRanges, member.state.membership.version?.checksLoggedRanges == false else { return nil }
+        return "let the cluster version rise to \(release.short): start all members, with --compatibility-version auto or "
+            + "\(release.short), or finish the upgrade or downgrade"
     }
 
     private func pollDowngrade() {
