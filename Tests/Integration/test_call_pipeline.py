@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import queue
+import subprocess
 import threading
 
 import grpc
@@ -274,6 +275,51 @@ def test_a_name_that_would_crash_etcd_3_7_does_not_reach_the_log(scenario):
     node = scenario.cluster(1)[1]
     for method in ("RoleGet", "UserGet", "UserDelete", "UserAdd"):
         expect_failure(node.open().unary_unary("/etcdserverpb.Auth/" + method).future(b"\x0a\x04caf\xe9"), grpc.StatusCode.INTERNAL)
+
+
+# covey ctl
+
+
+def start_ctl(c, *arguments):
+    command = [c.env.covey, "ctl", "--endpoints", ",".join("%s:%d" % (node.host, CLIENT_PORT) for node in c), *arguments]
+    process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+    cleanup.defer(lambda: (process.kill(), process.communicate()))
+    return process
+
+
+@pytest.mark.parametrize("command", [["lock", "name"], ["elect", "name", "value"]], ids=["lock", "elect"])
+def test_ctl_keeps_its_place_when_a_restart_voids_its_token(scenario, command):
+    c = scenario.cluster(1, flags={"all": ["--bcrypt-cost=4"]})
+    node = c[1]
+    node.call("Auth/UserAdd", name="root", password="secret")
+    node.call("Auth/UserGrantRole", user="root", role="root")
+    node.call("Auth/AuthEnable")
+    holder = start_ctl(c, "--user=root:secret", *command)
+    holder.stdout.readline()
+    waiter = start_ctl(c, "--user=root:secret", *command)
+    until("the waiter watches the holder", lambda: node.metric("etcd_debugging_mvcc_watcher_total") == 1)
+    node.stop()
+    node.start("existing")
+    until("the waiter watches again", lambda: node.metric("etcd_debugging_mvcc_watcher_total") == 1)
+    until("both leases were renewed", lambda: node.metric("etcd_debugging_lease_renewed_total") >= 2)
+    expect(holder.poll() is None and waiter.poll() is None, "a command has ended")
+    holder.terminate()
+    expect(waiter.stdout.readline().startswith("name/"), "the waiter did not take over")
+
+
+def test_ctl_waits_for_a_lock_through_an_election(scenario):
+    c = scenario.cluster(2)
+    lease = new_lease(c[1])
+    start_call(c[1], LOCK, lease).result()
+    waiter = start_ctl(c, "lock", "--ttl=600", "name")
+    until("the waiter watches the holder", lambda: sum(node.metric("etcd_debugging_mvcc_watcher_total") for node in c) == 1)
+    watched = max(c, key=lambda node: node.metric("etcd_debugging_mvcc_watcher_total"))
+    other = next(node for node in c if node is not watched)
+    other.pause()
+    until("the member has ended the watch", lambda: watched.metric("etcd_debugging_mvcc_watcher_total") == 0)
+    other.resume()
+    until("the holder has left", lambda: watched.call("Lease/LeaseRevoke", ID=lease))
+    expect(waiter.stdout.readline().startswith("name/"), "the waiter did not take over")
 
 
 # Compression

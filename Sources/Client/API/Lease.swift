@@ -200,21 +200,8 @@ extension Client {
     /// responds or the deadline passes. Returns zero if the lease does not exist.
     func renew(_ id: LeaseIdentifier, _ deadline: Deadline) async throws(ClientError) -> Duration {
         var attempt = 1
-        var authentications = 0
         while true {
-            let stream = leases.keepAlive(CallOptions(deadline: deadline))
-            do throws(ClientError) {
-                try await stream.send(LeaseKeepAliveRequest(id: id.number))
-                guard let response = try await stream.next() else {
-                    throw ClientError(code: .unavailable, message: "the keep-alive stream ended")
-                }
-                return .seconds(response.ttl)
-            } catch {
-                if hasCredentials && RetryPolicy.needsNewToken(error.status) && authentications < RetryPolicy.authenticationsMax {
-                    authentications += 1
-                    await forgetToken()
-                    continue
-                }
+            do throws(ClientError) { return .seconds(try await keepAliveOnce(id.number, CallOptions(deadline: deadline)).ttl) } catch {
                 attempt += 1
                 let endpoints = configuration.endpoints.count
                 let isRetryable =
@@ -232,5 +219,23 @@ extension Deadline {
     static func + (start: Deadline, time: Duration) -> Deadline {
         let (sum, overflow) = start.nanoseconds.addingReportingOverflow(time.nanoseconds)
         return overflow ? .never : Deadline(nanoseconds: sum)
+    }
+}
+
+extension Client {
+    /// Renews a lease on a stream of its own. Only a refused token causes another attempt.
+    package func keepAliveOnce(_ id: Int64, _ options: CallOptions) async throws(ClientError) -> LeaseKeepAliveResponse {
+        var authentications = 0
+        while true {
+            let stream = leases.keepAlive(options)
+            do throws(ClientError) {
+                try await stream.send(LeaseKeepAliveRequest(id: id))
+                if let response = try await stream.next() { return response }
+                throw ClientError(code: .unavailable, message: "the keep-alive stream ended")
+            } catch {
+                authentications += 1
+                guard logsInAgain(after: error), authentications <= RetryPolicy.authenticationsMax else { throw error }
+            }
+        }
     }
 }

@@ -196,12 +196,7 @@ public struct LeaderSequence: AsyncSequence, Sendable {
                     stream = nil
                     failures += 1
                     if Task.isCancelled { throw .cancelled }
-                    if client.hasCredentials && RetryPolicy.needsNewToken(error.status)
-                        && failures <= RetryPolicy.authenticationsMax
-                    {
-                        await client.forgetToken()
-                        continue
-                    }
+                    if client.logsInAgain(after: error), failures <= RetryPolicy.authenticationsMax { continue }
                     let endpoints = client.configuration.endpoints.count
                     guard error != .closed,
                         RetryPolicy.isUnavailable(error.status) || error.code == .internal

@@ -235,7 +235,7 @@ final class WatchSession: Sendable {
         guard let response = try await stream.next() else {
             throw ClientError(code: .unavailable, message: "the watch stream ended")
         }
-        if response.canceled { try handleCancellation(response) }
+        if response.canceled { try handleCancellation(response, on: stream) }
         state.withLock { state in
             state.failures = 0
             // A watch without a start revision begins after the revision at which it was created.
@@ -260,7 +260,7 @@ final class WatchSession: Sendable {
                 guard let response = try await stream.next() else {
                     throw ClientError(code: .unavailable, message: "the watch stream ended")
                 }
-                if response.canceled { try handleCancellation(response) }
+                if response.canceled { try handleCancellation(response, on: stream) }
                 if let event = makeEvent(response) { return event }
             } catch {
                 if Task.isCancelled { throw .cancelled }
@@ -288,7 +288,7 @@ final class WatchSession: Sendable {
     }
 
     /// Handles a response in which the server cancels the watch but keeps the stream open.
-    private func handleCancellation(_ response: WatchResponse) throws(ClientError) {
+    private func handleCancellation(_ response: WatchResponse, on stream: Stream) throws(ClientError) {
         if response.compactRevision > 0 {
             state.withLock { state in
                 let first = max(state.next, 1)
@@ -299,7 +299,7 @@ final class WatchSession: Sendable {
             }
             throw Self.restartAfterCompaction
         }
-        throw ClientError(GRPCStatus(watchRefusal: response.cancelReason))
+        throw stream.noting(ClientError(GRPCStatus(watchRefusal: response.cancelReason)))
     }
 
     private static let restartAfterCompaction = ClientError(code: .unavailable, message: "the watch restarts after the compacted revision")
@@ -316,10 +316,7 @@ final class WatchSession: Sendable {
         }
         if error == Self.restartAfterCompaction { return }
         if error == .closed { throw error }
-        if client.hasCredentials && RetryPolicy.needsNewToken(error.status) && failures <= RetryPolicy.authenticationsMax {
-            await client.forgetToken()
-            return
-        }
+        if client.logsInAgain(after: error), failures <= RetryPolicy.authenticationsMax { return }
         let endpoints = client.configuration.endpoints.count
         guard
             error.code == .unavailable || error.code == .internal || error.code == .cancelled

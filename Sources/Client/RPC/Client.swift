@@ -184,13 +184,10 @@ public final class Client: Sendable {
 
     func token(_ deadline: Deadline) async throws(ClientError) -> String? { try await tokens.token(deadline) }
 
-    /// Called when a stream ended because its token was refused.
-    func forgetToken() async {
-        // The zero timeout avoids waiting for a new token. Only the cached token, which the stream used, must be invalidated.
-        if let token = try? await tokens.token(.after(.zero)) { tokens.invalidate(token) }
-    }
+    func discard(_ token: String?) { tokens.invalidate(token) }
 
-    var hasCredentials: Bool { tokens.canAuthenticate }
+    /// Whether a stream has failed only because of its token, so that a new stream will have another one.
+    package func logsInAgain(after error: ClientError) -> Bool { tokens.canAuthenticate && RetryPolicy.needsNewToken(error.status) }
 
     private func pause(before attempt: Int, _ deadline: Deadline, _ failure: String) async throws(ClientError) {
         let pause = RetryPolicy.backoff(beforeAttempt: attempt, endpoints: configuration.endpoints.count)

@@ -1,4 +1,5 @@
-// A gRPC stream of protobuf messages. Releasing this object cancels the stream.
+// A gRPC stream of protobuf messages. Releasing this object cancels the stream. If the server refuses its token, the
+// client discards the token, so that the next stream logs in again.
 
 import Linux
 import Primitives
@@ -18,6 +19,7 @@ package final class MessageStream<Request: WireMessage, Response: WireMessage>: 
     private let options: CallOptions
     private let singleRequest: Request?
     private let phase = Mutex(Phase.notOpened)
+    private let token = Mutex<String?>(nil)
 
     init(_ client: Client, _ method: MethodDescriptor, _ options: CallOptions, only: Request?) {
         self.client = client
@@ -30,7 +32,9 @@ package final class MessageStream<Request: WireMessage, Response: WireMessage>: 
 
     /// The next message; nil after the last one of a successful call. Cancelling the task ends the stream.
     package func next() async throws(ClientError) -> Response? {
-        guard let bytes = try await pipe().next() else { return nil }
+        let bytes: [UInt8]?
+        do throws(ClientError) { bytes = try await pipe().next() } catch { throw noting(error) }
+        guard let bytes else { return nil }
         do {
             return try Response(decoding: bytes)
         } catch {
@@ -42,7 +46,13 @@ package final class MessageStream<Request: WireMessage, Response: WireMessage>: 
 
     /// Queues a message, and waits while the send queue is full.
     package func send(_ request: Request) async throws(ClientError) {
-        try await pipe().send(client.framed(request))
+        do throws(ClientError) { try await pipe().send(client.framed(request)) } catch { throw noting(error) }
+    }
+
+    /// Discards the stream's token if `error` refuses it. Errors that arrive inside a response must be passed in by the caller.
+    package func noting(_ error: ClientError) -> ClientError {
+        if client.logsInAgain(after: error) { client.discard(token.withLock { $0 }) }
+        return error
     }
 
     /// Half-closes the stream: no more requests follow. Responses can still arrive.
@@ -71,6 +81,7 @@ package final class MessageStream<Request: WireMessage, Response: WireMessage>: 
             case .notOpened:
                 let pipe = transport.open(call)
                 phase = .open(pipe)
+                self.token.withLock { $0 = token }
                 return .success(pipe)
             }
         }

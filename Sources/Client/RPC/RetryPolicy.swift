@@ -15,7 +15,7 @@ package enum RetryPolicy {
     /// The maximum number of attempts per call. The deadline usually ends a call first.
     package static let attemptsMax = 100
     /// The maximum number of re-authentications per call, in case the server rejects every token.
-    static let authenticationsMax = 2
+    package static let authenticationsMax = 2
 
     package enum Decision: Equatable {
         case fail

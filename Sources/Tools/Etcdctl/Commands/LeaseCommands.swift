@@ -65,15 +65,11 @@ enum LeaseCommands {
     }
 
     private static func keepAliveOnce(_ id: Int64, _ session: CtlSession) async throws(ToolError) {
-        let stream = session.client.leases.keepAlive(session.options)
-        let response: LeaseKeepAliveResponse?
-        do {
-            try await stream.send(LeaseKeepAliveRequest(id: id))
-            response = try await stream.next()
-        } catch {
+        let response: LeaseKeepAliveResponse
+        do throws(ClientError) { response = try await session.client.keepAliveOnce(id, session.options) } catch {
             throw ToolError(error, exit: .badConnection)
         }
-        guard let response, response.ttl > 0 else {
+        guard response.ttl > 0 else {
             throw ToolError(.badConnection, "etcdserver: requested lease not found")
         }
         try await session.show(.leaseKeepAlive(response))

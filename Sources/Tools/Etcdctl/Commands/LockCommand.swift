@@ -26,7 +26,7 @@ enum LockCommand {
             if command.isEmpty {
                 try await hold(line, stop, session)
             } else {
-                try await use(command, line, place, session)
+                try await use(command, line, place, stop, session)
             }
         } catch {
             await lease.end()
@@ -51,12 +51,14 @@ enum LockCommand {
 
     /// Holds the lock while the command runs, and exits with the command's exit code.
     private static func use(
-        _ command: [String], _ line: LockQueue, _ place: LockQueue.AcquiredLock, _ session: CtlSession
+        _ command: [String], _ line: LockQueue, _ place: LockQueue.AcquiredLock, _ stop: StopEventMonitor, _ session: CtlSession
     ) async throws(ToolError) {
         let environment =
             ["ETCD_LOCK_KEY=\(ArgumentBytesCodec.text(of: line.key))", "ETCD_LOCK_REV=\(place.header.revision)"]
             + ChildProcess.environment
         let result = await ChildCommandRunner.run(command, environment: environment)
+        // Like etcdctl, this neither stops the command nor changes its exit code.
+        if case .sessionLost? = stop.reason { session.console.warn("the lock was lost while the command was running", []) }
         try await orFail { () async throws(ClientError) in try await line.leave() }
         guard let reason = ChildCommandRunner.failureMessage(result, command) else { return }
         switch result {

@@ -18,7 +18,9 @@ enum WatchCommand {
         if invocation.values.bool("interactive") { return try await runInteractive(invocation, environment) }
         let arguments = try WatchArguments(invocation.parsed, environment)
         let session = try await CtlSession(invocation)
-        try await follow(arguments, ReconnectingWatch(session.client, arguments.request, lost: session.console.lostWatch), session)
+        try await follow(
+            arguments, ReconnectingWatch(session.client, arguments.request, endsWithoutLeader: true, lost: session.console.lostWatch),
+            session)
         throw ToolError(.interrupted, "watch is canceled by the server")
     }
 
@@ -72,7 +74,7 @@ enum WatchCommand {
                     }
                 }
             case .watch(let arguments):
-                let feed = ReconnectingWatch(session.client, arguments.request, lost: session.console.lostWatch)
+                let feed = ReconnectingWatch(session.client, arguments.request, endsWithoutLeader: true, lost: session.console.lostWatch)
                 feeds.append(feed)
                 // Wait for the watch to be created, because the next line may request its progress.
                 await feed.begin()

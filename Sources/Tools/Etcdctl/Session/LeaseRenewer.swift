@@ -1,4 +1,4 @@
-// Keeps one lease alive by renewing it three times per TTL, and reopens the stream if it breaks. It stops when the server reports that the
+// Keeps one lease alive by renewing it three times per TTL, and tries again after a failure. It stops when the server reports that the
 // lease is gone, or when the TTL has elapsed without a renewal.
 
 import CoveyClient
@@ -7,17 +7,24 @@ import Primitives
 import Protobuf
 
 actor LeaseRenewer {
+    private static let retryDelay = Duration.milliseconds(500)
+
     private let client: Client
     private let id: Int64
-    private var stream: MessageStream<LeaseKeepAliveRequest, LeaseKeepAliveResponse>?
     /// When the next renewal is due; nil before the first.
     private var next: ContinuousClock.Instant?
-    /// The client's estimate of when the lease expires.
+    /// The earliest moment at which the lease can expire; nil while its TTL is unknown.
     private var end: ContinuousClock.Instant?
+    /// A member that hangs must leave time to try another one.
+    private var timeout = Duration.seconds(5)
 
-    init(_ client: Client, id: Int64) {
+    /// `ttl`: of a lease that has just been granted.
+    init(_ client: Client, id: Int64, ttl: Int64? = nil) {
         self.client = client
         self.id = id
+        guard let ttl else { return }
+        end = .now + .seconds(ttl)
+        timeout = .seconds(ttl) / 3
     }
 
     /// Waits until the lease is due and renews it; nil when the lease has ended or the task is cancelled.
@@ -27,29 +34,22 @@ actor LeaseRenewer {
                 // The loop's condition notices a cancellation.
                 try? await Task.sleep(until: next, clock: .continuous)
             }
+            let sent = ContinuousClock.now
+            // Even if this process was suspended for the whole TTL, the lease may have been extended by an election.
+            let left = end.map { max(sent.duration(to: $0), Self.retryDelay) } ?? timeout
             do throws(ClientError) {
-                guard let response = try await renew() else { continue }
+                let response = try await client.keepAliveOnce(id, CallOptions(deadline: .after(min(timeout, left)), requireLeader: true))
                 guard response.ttl > 0 else { return nil }
-                let now = ContinuousClock.now
-                end = now + .seconds(response.ttl)
-                next = now + .seconds(response.ttl) / 3
+                timeout = .seconds(response.ttl) / 3
+                end = sent + .seconds(response.ttl)
+                next = sent + timeout
                 return response
             } catch {
-                stream = nil
                 if let end, ContinuousClock.now >= end { return nil }
                 if error.code == .permissionDenied || error.isLeaseNotFound { return nil }
-                next = .now + .milliseconds(500)
+                next = sent + Self.retryDelay
             }
         }
         return nil
-    }
-
-    private func renew() async throws(ClientError) -> LeaseKeepAliveResponse? {
-        let open = stream ?? client.leases.keepAlive(CallOptions(requireLeader: true))
-        stream = open
-        try await open.send(LeaseKeepAliveRequest(id: id))
-        let response = try await open.next()
-        if response == nil { stream = nil }
-        return response
     }
 }

@@ -14,7 +14,7 @@ struct LeaseSession: Sendable {
         let lease = try await client.leases.grant(LeaseGrantRequest(ttl: ttl), CallOptions(requireLeader: true))
         self.client = client
         id = lease.id
-        let renewer = LeaseRenewer(client, id: lease.id)
+        let renewer = LeaseRenewer(client, id: lease.id, ttl: lease.ttl)
         keeping = Task { while await renewer.renewed() != nil {} }
     }
 

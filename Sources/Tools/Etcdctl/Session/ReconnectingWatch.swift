@@ -1,4 +1,4 @@
-// A watch that survives lost connections: when its stream breaks, it is opened again after the last revision that was seen.
+// A watch that survives lost connections and expired tokens: its stream is opened again after the last revision that was seen.
 
 import CoveyClient
 import GRPC
@@ -12,12 +12,20 @@ actor ReconnectingWatch {
     private var stream: MessageStream<WatchRequest, WatchResponse>?
     private var isOver = false
     private var failures = 0
+    /// How many tokens were refused since the watch was last created.
+    private var authentications = 0
+    private let endsWithoutLeader: Bool
     /// The first event, if it arrived during `begin`.
     private var early: WatchResponse?
     /// Called once each time the connection is lost.
     private let lost: @Sendable (ClientError) -> Void
 
-    init(_ client: Client, _ request: WatchCreateRequest, lost: @escaping @Sendable (ClientError) -> Void = { _ in }) {
+    /// `endsWithoutLeader`: as `etcdctl watch` does. Otherwise the watch moves to another member, or waits for the election.
+    init(
+        _ client: Client, _ request: WatchCreateRequest, endsWithoutLeader: Bool = false,
+        lost: @escaping @Sendable (ClientError) -> Void = { _ in }
+    ) {
+        self.endsWithoutLeader = endsWithoutLeader
         self.client = client
         self.request = request
         self.lost = lost
@@ -38,22 +46,26 @@ actor ReconnectingWatch {
     private func receive(untilCreated: Bool) async -> WatchResponse? {
         while !isOver && !Task.isCancelled {
             do throws(ClientError) {
-                guard let response = try await opened().next() else {
+                let open = try await opened()
+                guard let response = try await open.next() else {
                     stream = nil
                     continue
                 }
                 failures = 0
                 if response.canceled || response.compactRevision != 0 {
+                    if triesNewToken(after: open.noting(ClientError(GRPCStatus(watchRefusal: response.cancelReason)))) { continue }
                     isOver = true
                     return response.created ? refused(response.cancelReason) : response
                 }
+                authentications = 0
                 note(response)
                 // The confirmation itself is not reported.
                 if !response.created { return response }
                 if untilCreated { return nil }
             } catch {
                 stream = nil
-                if error.is(EtcdError.noLeader) || isFinal(error) {
+                if triesNewToken(after: error) { continue }
+                if isFinal(error) {
                     isOver = true
                     return refused("\(error)")
                 }
@@ -79,8 +91,16 @@ actor ReconnectingWatch {
         try await opened().send(WatchRequest(requestUnion: .progressRequest(WatchProgressRequest())))
     }
 
+    private func triesNewToken(after error: ClientError) -> Bool {
+        guard client.logsInAgain(after: error), authentications < RetryPolicy.authenticationsMax else { return false }
+        authentications += 1
+        stream = nil
+        return true
+    }
+
     private func isFinal(_ error: ClientError) -> Bool {
-        error.code == .permissionDenied || error.code == .invalidArgument || error.code == .unauthenticated
+        if error.is(EtcdError.noLeader) { return endsWithoutLeader }
+        return error.code == .permissionDenied || error.code == .invalidArgument || error.code == .unauthenticated
     }
 
     private func opened() async throws(ClientError) -> MessageStream<WatchRequest, WatchResponse> {
