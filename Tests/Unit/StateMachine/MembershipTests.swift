@@ -204,6 +204,8 @@ import Testing
             (["http://a:1/"], nil), (["http://a:1/p"], nil), (["ftp://a:1"], nil), (["a:1"], nil), ([""], nil), (["http://a:1?q"], nil),
             (["http://::1:2"], nil), (["http://a:x"], nil), (["http://a b:1"], nil), (["http://${HOST}:1"], nil), (["http://[h]:1"], nil),
             (["http://[1.2.3.4]:1"], nil), (["http://[::1%lo]:1"], nil), (["http://[::1%25lo]:1"], ["http://[::1%25lo]:1"]),
+            (["http://[::ffff:010.0.0.1]:1"], nil), (["http://[::-0.0.0.1]:1"], nil), (["http://[1.2.3.4::1]:1"], nil),
+            (["http://[::ffff:10.0.0.1]:1"], ["http://[::ffff:10.0.0.1]:1"]),
             (["unix://a:b"], nil), (["unix:///a%zz"], nil), (["unix:///run/a:1"], ["unix:///run/a:1"]),
         ] as [([String], [String]?)])
     func `peer URLs`(given: [String], expected: [String]?) {

@@ -69,7 +69,14 @@ package enum PeerURLs {
         let address = host.dropFirst().dropLast().prefix { $0 != 0x25 }
         let zone = host[address.endIndex...].dropLast()
         guard zone.isEmpty || zone.count > 3 && zone.starts(with: "%25".utf8) && isPlain(zone.dropFirst()) else { return false }
-        return address.contains(0x3a) && HostPort.isIPAddress(String(decoding: address, as: UTF8.self))
+        return isIPv6(String(decoding: address, as: UTF8.self))
+    }
+
+    /// Go accepts an embedded IPv4 address only at the very end, and without signs or leading zeros.
+    private static func isIPv6(_ address: String) -> Bool {
+        guard let colon = address.lastIndex(of: ":"), !address[..<colon].contains("."), HostPort.isIPAddress(address) else { return false }
+        let octets = address[colon...].dropFirst().split(separator: ".")
+        return octets.count < 2 || octets.allSatisfy { octet in UInt8(octet).map { String($0) == octet } ?? false }
     }
 
     /// Whether the text has only the characters that RFC 3986 does not reserve, and those in `others`.
