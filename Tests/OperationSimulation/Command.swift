@@ -60,7 +60,7 @@ enum Command {
             options.acceptsEvenCount = true
             outcome = try await ApplyProcedure.run(coordinator, options)
         }
-        if outcome == .cannotRepair { throw OperationError(code: 3, text: "cannot repair") }
+        if outcome == .cannotRepair { throw OperationError(.refused, text: "cannot repair") }
     }
 
     private static func follow(_ remedy: Remedy, _ coordinator: Coordinator, _ process: SimulatedProcess, _ world: World) async throws {
@@ -76,14 +76,14 @@ enum Command {
             if !world.injectsFaults { coordinator.agents.exclude(world.hosts.filter { $0.liar != nil }.map(\.name)) }
             let (planner, view) = (RecoveryPlanner(coordinator), await coordinator.reader.observe(.full))
             if remedy == .recover {
-                guard !planner.hasQuorum(view) else { throw OperationError(code: 3, text: "the cluster has quorum") }
+                guard !planner.hasQuorum(view) else { throw OperationError(.refused, text: "the cluster has quorum") }
                 let plan = try planner.plan(await planner.assess(view), view)
                 if !world.injectsFaults { world.check(plan, view) }
                 return try await coordinator.run(planner.recovery(plan, view), view: view)
             }
             guard let host = coordinator.inventory.voters.first(where: { view.agents[$0.name] != nil }) else {
                 throw OperationError(
-                    code: 3, text: "no voter's agent is reachable", remedies: coordinator.inventory.voters.map { .enroll(host: $0.name) })
+                    .refused, text: "no voter's agent is reachable", remedies: coordinator.inventory.voters.map { .enroll(host: $0.name) })
             }
             var spec = try coordinator.newTimeline(
                 on: host.name, view, bump: RecoveryPlanner.bump(restored: 1, seen: await planner.lastRevision(view) ?? 0, view))
@@ -131,7 +131,7 @@ enum Command {
             _ = try await ApplyProcedure.run(reconciler)
             return
         }
-        throw OperationError(code: 3, text: "no agent coordinates")
+        throw OperationError(.refused, text: "no agent coordinates")
     }
 }
 
@@ -147,7 +147,7 @@ extension Scenario {
             if let name = liar?.name, round % 5 == 0 {
                 let error = await execute(.evict(name), SimulatedProcess(world, machine))
                 // Without a record there is no cluster to evict it from, and the operator reinstalls it.
-                if error?.code == 2 || machine.record?.activeMembership == nil {
+                if error?.kind == .usage || machine.record?.activeMembership == nil {
                     liar?.liar = nil
                     liar?.reinstall()
                 }

@@ -245,7 +245,7 @@ final class Scenario: @unchecked Sendable {
         var failure: OperationError?
         do { try await command.run(process, self) } catch { failure = OperationError(error) }
         world.trace("$ \(process.machine.principal): \(command) ended: \(failure?.text ?? "ok")")
-        statistics["\(command.name) \(failure.map { "exit \($0.code)" } ?? "ok")", default: 0] += 1
+        statistics["\(command.name) \(failure.map { "\($0.kind)" } ?? "ok")", default: 0] += 1
         if failure?.text.isPoisoned == true { world.violation("a host's advice was printed") }
         return failure
     }

@@ -115,7 +115,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, LocalFil
         if world.losesMessage() { throw unreachable("the response was lost") }
         await waitWhilePaused()
         if let response { return response }
-        let cause: OperationError.Cause? = failure.kind == .fenced ? .fenced : failure.kind == .refused ? .refused : nil
+        let cause: OperationError.Cause? = failure.kind == .fenced ? .fenced : failure.kind == .refused ? .stepRefused : nil
         throw OperationError(text: "agent on \(agent.host): \(failure.message)", cause: cause)
     }
 
@@ -144,11 +144,13 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, LocalFil
 
     func show(_ text: String) { if !text.isEmpty { world.trace(text) } }
     func show(_ plan: ChangePlan, _ inventory: Inventory) { world.trace(plan.text(inventory)) }
+    func noteCompletedChange() {}
+
     func runHook(_ event: Hooks.Event, _ context: HookContext) {}
 
     func confirm(_ impact: Impact) throws(OperationError) {
         guard impact.losses.isEmpty || confirms && machine.principal.isOperator else {
-            throw OperationError(code: 3, text: "not confirmed")
+            throw OperationError(.refused, text: "not confirmed")
         }
         isOpening = true
         self.impact = world.defect == .noConfirmation ? Impact(tolerance: impact.tolerance) : impact

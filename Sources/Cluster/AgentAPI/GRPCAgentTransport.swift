@@ -63,7 +63,7 @@ package final class GRPCAgentTransport: AgentTransport {
                 let mayRetry: Bool
                 switch error {
                 case .timeout: throw deadline.hasPassed ? previous ?? error : error
-                case .refused, .notConnected:
+                case .refused, .handshakeFailed, .notConnected:
                     let end = connectionDeadline ?? .after(Self.connectionWaitMax)
                     connectionDeadline = end
                     mayRetry = (policy == .repeatable || policy == .once) && !end.hasPassed
@@ -87,7 +87,7 @@ package final class GRPCAgentTransport: AgentTransport {
             text: "agent on \(host): " + QuotedScalar.printable(line.split(whereSeparator: \.isNewline).joined(separator: " ")))
         switch failure {
         case .refused, .timeout: error.cause = .unreachable
-        case .notConnected(let reason):
+        case .handshakeFailed(let reason), .notConnected(let reason):
             error.cause = .unreachable
             if ClientError(code: .unavailable, message: reason).isCertificateExpired {
                 error.text += "; the agent's certificate or this machine's has expired. Check both clocks, then run: covey enroll \(host)"
@@ -95,8 +95,8 @@ package final class GRPCAgentTransport: AgentTransport {
         case .status(let status):
             switch status.code {
             case .aborted: error.cause = .fenced
-            case .failedPrecondition: error.cause = .refused
-            case .unauthenticated: error.code = 3
+            case .failedPrecondition: error.cause = .stepRefused
+            case .unauthenticated: error.kind = .refused
             case .unavailable, .cancelled: error.cause = .unreachable
             default: break
             }

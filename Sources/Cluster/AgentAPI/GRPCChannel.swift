@@ -13,16 +13,27 @@ package final class GRPCChannel: Sendable {
     package enum Failure: Error, CustomStringConvertible {
         /// Nothing listens on the port. The request was not sent.
         case refused(String)
-        /// No connection for another reason, such as a TLS failure. The request was not sent.
+        /// The server runs, but one side has rejected the other's certificate. The request was not sent.
+        case handshakeFailed(String)
+        /// No connection for another reason. The request was not sent.
         case notConnected(String)
         /// The request may have been executed.
         case timeout
         /// The server's error, or `unavailable` if the connection was lost.
         case status(ClientError)
 
+        /// The client library words connection failures exactly as Go's gRPC does, and has no other way to distinguish them.
+        fileprivate init(connectionError text: String) {
+            if text.contains("connect: connection refused") {
+                self = .refused(text)
+            } else {
+                self = text.contains("handshake failed") ? .handshakeFailed(text) : .notConnected(text)
+            }
+        }
+
         package var description: String {
             switch self {
-            case .refused(let reason), .notConnected(let reason): reason
+            case .refused(let reason), .handshakeFailed(let reason), .notConnected(let reason): reason
             case .timeout: "context deadline exceeded"
             case .status(let error): error.message
             }
@@ -92,7 +103,7 @@ package final class GRPCChannel: Sendable {
             if error.message != Self.stillConnecting {
                 discard(used)
                 if used.created >= start {
-                    throw error.message.contains("connect: connection refused") ? .refused(error.message) : .notConnected(error.message)
+                    throw Failure(connectionError: error.message)
                 }
             }
             if deadline.hasPassed { throw .timeout }

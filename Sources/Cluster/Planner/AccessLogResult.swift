@@ -128,7 +128,7 @@ package struct KeyLastChangeReport: Sendable {
             text("call") == "LeaseExpired" ? "lease expiry" : names.isEmpty ? "an unnamed client" : names.joined(separator: ", ")
         var out = "\(verb) by \(who), from \(text("from"))\n"
         out += "  \(text("ts")), revision \(line["revision"]?.int64 ?? 0), \(text("call")) through \(host)\n"
-        if verb == "last written" { out += "  The deletion is not recorded.\n" }
+        if current == nil, readFailure == nil, !isDeletion { out += "  The deletion is not recorded.\n" }
         return out
     }
 

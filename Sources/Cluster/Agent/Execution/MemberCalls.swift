@@ -10,5 +10,5 @@ extension HostActor {
 
 extension AgentError {
     /// A call that failed may have taken effect, so it is never reported as `unavailable`, which the transport would repeat.
-    init(ofMember error: OperationError) { self.init(error.cause == .refused ? .refused : .failed, error.text) }
+    init(ofMember error: OperationError) { self.init(error.cause == .stepRefused ? .refused : .failed, error.text) }
 }

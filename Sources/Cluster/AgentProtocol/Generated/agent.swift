@@ -829,6 +829,23 @@ package enum AgentPB {
                 ])
         }
 
+        package struct Rejection: WireEnum {
+            package var rawValue: Int32
+            package init(rawValue: Int32) { self.rawValue = rawValue }
+            package static var notRejected: Self { Self(rawValue: 0) }
+            package static var handshake: Self { Self(rawValue: 1) }
+            package static var login: Self { Self(rawValue: 2) }
+            package static var learner: Self { Self(rawValue: 3) }
+            package static let descriptor = EnumDescriptor(
+                "coveyagentpb.MemberReport.Rejection",
+                [
+                    (0, "NOT_REJECTED"),
+                    (1, "HANDSHAKE"),
+                    (2, "LOGIN"),
+                    (3, "LEARNER"),
+                ])
+        }
+
         package var state: AgentPB.MemberReport.State = AgentPB.MemberReport.State(rawValue: 0)
         package var reason: String = ""
         package var memberId: UInt64 = 0
@@ -850,6 +867,7 @@ package enum AgentPB {
         package var knowsAlarms: Bool = false
         package var alarms: [String] = []
         package var isAuthenticationEnabled: Bool = false
+        package var rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0)
 
         package init() {}
         package init(
@@ -857,7 +875,8 @@ package enum AgentPB {
             clusterId: UInt64 = 0, leaderId: UInt64 = 0, term: UInt64 = 0, raftIndex: UInt64 = 0, appliedIndex: UInt64 = 0,
             revision: Int64 = 0, storeBytes: Int64 = 0, storeBytesInUse: Int64 = 0, version: String = "", isLearner: Bool = false,
             errors: [String] = [], readTime: UInt64 = 0, members: [AgentPB.ListedMember] = [], knowsPeers: Bool = false,
-            peers: [UInt64] = [], knowsAlarms: Bool = false, alarms: [String] = [], isAuthenticationEnabled: Bool = false
+            peers: [UInt64] = [], knowsAlarms: Bool = false, alarms: [String] = [], isAuthenticationEnabled: Bool = false,
+            rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0)
         ) {
             self.state = state
             self.reason = reason
@@ -880,6 +899,7 @@ package enum AgentPB {
             self.knowsAlarms = knowsAlarms
             self.alarms = alarms
             self.isAuthenticationEnabled = isAuthenticationEnabled
+            self.rejection = rejection
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -906,12 +926,14 @@ package enum AgentPB {
                 case 19: try reader.read(&knowsAlarms)
                 case 20: try reader.read(&alarms)
                 case 21: try reader.read(&isAuthenticationEnabled)
+                case 22: try reader.read(&rejection)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(22, rejection)
             writer.field(21, isAuthenticationEnabled)
             writer.field(20, alarms)
             writer.field(19, knowsAlarms)
@@ -959,6 +981,7 @@ package enum AgentPB {
                 FieldDescriptor(19, "knows_alarms", .bool),
                 FieldDescriptor(20, "alarms", .string, .repeated),
                 FieldDescriptor(21, "is_authentication_enabled", .bool),
+                FieldDescriptor(22, "rejection", .enumeration(AgentPB.MemberReport.Rejection.descriptor)),
             ])
     }
 
@@ -2031,11 +2054,12 @@ package enum AgentPB {
         package var isEnabled: Bool = false
         package var isMasked: Bool = false
         package var lastError: String = ""
+        package var hasDifferentData: Bool = false
 
         package init() {}
         package init(
             active: String = "", sub: String = "", status: String = "", mainProcess: Int32 = 0, restarts: UInt32 = 0, exitStatus: Int32 = 0,
-            isEnabled: Bool = false, isMasked: Bool = false, lastError: String = ""
+            isEnabled: Bool = false, isMasked: Bool = false, lastError: String = "", hasDifferentData: Bool = false
         ) {
             self.active = active
             self.sub = sub
@@ -2046,6 +2070,7 @@ package enum AgentPB {
             self.isEnabled = isEnabled
             self.isMasked = isMasked
             self.lastError = lastError
+            self.hasDifferentData = hasDifferentData
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2060,12 +2085,14 @@ package enum AgentPB {
                 case 7: try reader.read(&isEnabled)
                 case 8: try reader.read(&isMasked)
                 case 9: try reader.read(&lastError)
+                case 10: try reader.read(&hasDifferentData)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(10, hasDifferentData)
             writer.field(9, lastError)
             writer.field(8, isMasked)
             writer.field(7, isEnabled)
@@ -2089,6 +2116,7 @@ package enum AgentPB {
                 FieldDescriptor(7, "is_enabled", .bool),
                 FieldDescriptor(8, "is_masked", .bool),
                 FieldDescriptor(9, "last_error", .string),
+                FieldDescriptor(10, "has_different_data", .bool),
             ])
     }
 

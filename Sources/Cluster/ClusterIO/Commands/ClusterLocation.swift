@@ -31,16 +31,16 @@ package struct ClusterLocation: Sendable {
             return ClusterLocation(inventory: inventory, stateDirectory: known.flatMap { FileSystem.mayExist($0) ? $0 : nil })
         }
         func location(named name: String) throws -> ClusterLocation {
-            guard let found = try contexts?.named(name) else { throw OperationError(code: 2, text: "contexts need HOME to be set") }
+            guard let found = try contexts?.named(name) else { throw OperationError(.usage, text: "contexts need HOME to be set") }
             guard try FileSystem.exists(found.inventory) else {
                 throw OperationError(
-                    code: 2,
+                    .usage,
                     text: "\(found.inventory), the inventory of context \(name), is gone. Remove the context: covey context rm \(name)")
             }
             return ClusterLocation(inventory: found.inventory, stateDirectory: found.stateDirectory)
         }
         if let inventory {
-            guard context == nil else { throw OperationError(code: 2, text: "specify either --context or an inventory, not both") }
+            guard context == nil else { throw OperationError(.usage, text: "specify either --context or an inventory, not both") }
             return location(of: inventory)
         }
         if let context { return try location(named: context) }
@@ -51,7 +51,7 @@ package struct ClusterLocation: Sendable {
                 return found
             }
             throw OperationError(
-                code: 2,
+                .usage,
                 text: "COVEY_CONTEXT selects \(found.inventory), but this directory has another \(Remedy.defaultFile).\n"
                     + "Add --context \(name), or to use this directory's cluster, run: unset COVEY_CONTEXT")
         }

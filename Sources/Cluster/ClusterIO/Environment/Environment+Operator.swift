@@ -20,6 +20,6 @@ extension Environment {
                 files: OperatorFiles(inventoryPath: file.path, directory: directory),
                 certificates: identity.caSet.map { LocalCertificateIssuer($0) }, owner: identity.owner)
             return (environment, identity, transport)
-        } catch { throw OperationError(code: 3, text: "\(error)") }
+        } catch { throw OperationError(.refused, text: "\(error)") }
     }
 }

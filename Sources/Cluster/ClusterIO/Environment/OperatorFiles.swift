@@ -25,6 +25,7 @@ package struct OperatorFiles: LocalFiles {
                 throw OperationError(text: "\(inventoryPath) was edited while this command was running")
             }
             try FileSystem.write(Array(new.text.utf8), to: path, mode: file.mode & 0o777)
+            CommandFailure.note(.preparations)
             try FileSystem.syncParent(of: path)
         } catch { throw OperationError(error) }
     }
@@ -82,7 +83,7 @@ extension StateDirectory {
             return try VerifiedRecord(stored: AgentPB.SignedRecord(decoding: bytes))
         } catch {
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "cannot read \(record): \(error).\nIt is this machine's copy of the cluster record. If it is damaged, move "
                     + "it aside; the next command fetches the record from the hosts")
         }

@@ -47,18 +47,20 @@ package struct TerminalConsole: OperatorConsole {
         guard !impact.losses.isEmpty, confirmation != .assumeYes else { return }
         guard confirmation == .prompt else {
             let losses = impact.losses.map(\.text).joined(separator: "; ")
-            throw OperationError(code: 3, text: "only an operator can confirm this change, which \(losses)", remedies: [.apply])
+            throw OperationError(.refused, text: "only an operator can confirm this change, which \(losses)", remedies: [.apply])
         }
         guard isatty(STDIN_FILENO) == 1, isatty(STDERR_FILENO) == 1 else {
-            throw OperationError(code: 3, text: "this operation needs confirmation. Nothing was changed.\nReview the plan, and add --yes")
+            throw OperationError(.refused, text: "this operation needs confirmation.\nReview the plan, and add --yes")
         }
         // The plan went to standard output, which the user may not see.
         if isatty(STDOUT_FILENO) != 1 || TerminalOutput.isJSONMode.isSet { TerminalOutput.error(impact.text) }
         TerminalOutput.error("Type yes to continue with cluster \(cluster): ")
         guard await runBlocking({ readLine() })?.split(whereSeparator: \.isWhitespace) == ["yes"] else {
-            throw OperationError(code: 3, text: "not confirmed. Nothing was changed.")
+            throw OperationError(.refused, text: "not confirmed.")
         }
     }
+
+    package func noteCompletedChange() { CommandFailure.note(.cluster) }
 
     /// Throws if the hook fails. Its output is logged.
     package func runHook(_ event: Hooks.Event, _ context: HookContext) async throws(OperationError) {
@@ -83,7 +85,7 @@ package struct TerminalConsole: OperatorConsole {
             case .killed(let signal): problem = "killed by signal \(signal)"
             }
         }
-        throw OperationError(code: 4, text: "spec.hooks.\(event.rawValue) \(command[0]): \(problem)")
+        throw OperationError(.stopped, text: "spec.hooks.\(event.rawValue) \(command[0]): \(problem)")
     }
 
     /// The hook's standard input.

@@ -35,14 +35,14 @@ package struct Contexts: Sendable {
             let (bytes, file) = (try FileSystem.read(path(name)), path(name))
             guard let json = try? JSONValue(parsing: bytes), let inventory = json["inventory"]?.string,
                 let state = json["stateDirectory"]?.string
-            else { throw OperationError(code: 2, text: "\(file) is damaged; remove it: covey context rm \(name)") }
+            else { throw OperationError(.usage, text: "\(file) is damaged; remove it: covey context rm \(name)") }
             return ClusterContext(name: name, inventory: inventory, stateDirectory: state)
         }
     }
 
     package func named(_ name: String) throws -> ClusterContext {
         if let context = try all().first(where: { $0.name == name }) { return context }
-        throw OperationError(code: 2, text: "there is no context \(name); see: covey context ls")
+        throw OperationError(.usage, text: "there is no context \(name); see: covey context ls")
     }
 
     package func currentName() throws -> String? {

@@ -12,7 +12,7 @@ package final class FileChunkReader: Sendable {
     package init(_ path: String) throws(OperationError) {
         self.path = path
         do throws(SystemError) { descriptor = try FileSystem.openDescriptor(path, O_RDONLY) } catch {
-            throw OperationError(code: 2, text: "\(error)")
+            throw OperationError(.usage, text: "\(error)")
         }
     }
 

@@ -100,9 +100,10 @@ package final class MemberClient: Sendable {
         switch failure {
         case .refused: return AgentPB.MemberReport(state: .down, reason: "connection refused")
         case .notConnected(let reason): return report.with(.unknown, reason)
+        case .handshakeFailed(let reason): return report.with(.unknown, reason, .handshake)
         case .status(let error) where Self.isAuthenticationFailure(error):
-            return report.with(.unknown, "\(MemberView.loginRefused): \(error.message)")
-        case .status(let error): return report.with(.unhealthy, error.message)
+            return report.with(.unknown, "the member does not accept this client as the user root: \(error.message)", .login)
+        case .status(let error): return report.with(.unhealthy, error.message, Self.isLearnerRefusal(error) ? .learner : .notRejected)
         case .timeout:
             if report.memberId != 0 { return report.with(.unhealthy, "a linearizable read timed out") }
             // A starting etcd does not respond until it has a quorum.
@@ -110,6 +111,9 @@ package final class MemberClient: Sendable {
             return report.with(.unhealthy, "it accepts connections, but does not respond")
         }
     }
+
+    /// Its code and its beginning depend on the release of etcd.
+    private static func isLearnerRefusal(_ error: ClientError) -> Bool { error.message.hasSuffix("not supported for learner") }
 
     private static func isAuthenticationFailure(_ error: ClientError) -> Bool {
         error.code == .unauthenticated || error.code == .permissionDenied
@@ -247,7 +251,7 @@ package final class MemberClient: Sendable {
                 let _: AlarmResponse = try await call(
                     RPC.Maintenance.alarm, AlarmRequest(action: .deactivate, memberID: alarm.memberID, alarm: .nospace))
             }
-        default: throw OperationError(code: 2, text: "unknown cluster change: \(request.action.rawValue)")
+        default: throw OperationError(.usage, text: "unknown cluster change: \(request.action.rawValue)")
         }
     }
 
@@ -271,7 +275,7 @@ package final class MemberClient: Sendable {
 
     private func enableAuthentication() async throws(OperationError) {
         guard !credentials.isPlaintext else {
-            throw OperationError(code: 3, text: "authentication needs client certificates, because the user root gets no password")
+            throw OperationError(.refused, text: "authentication needs client certificates, because the user root gets no password")
         }
         let user = AuthUserAddRequest(name: "root", options: UserAddOptions(noPassword: true))
         let _: AuthUserAddResponse = try await call(RPC.Auth.userAdd, user, accepting: EtcdError.userAlreadyExist)
@@ -291,9 +295,11 @@ extension AgentPB.MemberReport {
         (version, isLearner, errors) = (status.version, status.isLearner, status.errors)
     }
 
-    fileprivate func with(_ state: State, _ reason: String) -> Self {
+    fileprivate func with(_ state: State, _ reason: String, _ rejection: Rejection = .notRejected) -> Self {
         var report = self
-        (report.state, report.reason) = (state, reason)
+        report.state = state
+        report.reason = reason
+        report.rejection = rejection
         return report
     }
 }

@@ -132,7 +132,7 @@ struct RevocationCheck: Sendable {
             switch error {
             case .refused: return .portClosed
             case .timeout: return .noResponse
-            case .notConnected, .status: return .rejected(GRPCAgentTransport.error(error, host: host.name).text)
+            case .handshakeFailed, .notConnected, .status: return .rejected(GRPCAgentTransport.error(error, host: host.name).text)
             }
         }
     }

@@ -29,7 +29,7 @@ package struct ReleaseArtifact: Sendable {
         do throws(ReleaseError) {
             try self.init(path)
             try check(inventory)
-        } catch { throw OperationError(code: 3, text: "ARTIFACT: \(path): \(error).\nNothing was changed.") }
+        } catch { throw OperationError(.refused, text: "ARTIFACT: \(path): \(error).") }
     }
 
     /// Reads the binary's manifest. Without one, the binary is run to get its version.

@@ -35,6 +35,8 @@ package final class MemberHealthMonitor {
         var unit = unit
         let isWell = unit.active == "active" && !crashLoopDetector.isCrashLooping
         if !isWell, !unit.isMasked { unit.lastError = machine.backend.lastErrorMessage(machine.cluster) }
+        // etcd gives no other sign, and Covey's server imitates it.
+        unit.hasDifferentData = unit.lastError.contains("found data inconsistency")
         return unit
     }
 

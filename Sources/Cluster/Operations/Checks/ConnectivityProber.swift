@@ -106,9 +106,9 @@ extension Inventory {
         let wanted = Set(names)
         guard engine.binary != nil, let host = hosts.first(where: { wanted.contains($0.name) && $0.isMonitoredOnly }) else { return }
         throw OperationError(
-            code: 3,
+            .refused,
             text:
                 "\(host.name) runs under \(host.unit ?? ""), which also runs other workloads. Covey monitors such a member but "
-                + "never stops it (see docs/how-to/kubernetes.md). Nothing was changed.")
+                + "never stops it (see docs/how-to/kubernetes.md).")
     }
 }

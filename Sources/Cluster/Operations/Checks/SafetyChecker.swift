@@ -50,7 +50,7 @@ package struct SafetyChecker: Sendable {
         let report = SafetyCheckReport(verdicts: context.verdicts(facts), overrides: overrides, term: facts.term)
         await operation?.report { $0.record(report) }
         if !isRecheck { coordinator.console.show(report.text) }
-        guard report.refusals.isEmpty else { throw OperationError(code: 3, text: "refused, nothing was changed.\n\(report.refusal)") }
+        guard report.refusals.isEmpty else { throw OperationError(.refused, text: report.refusal) }
         return report
     }
 
@@ -185,7 +185,7 @@ package struct SafetyChecker: Sendable {
         }
         if let binary = inventory.installedBinary, let (name, _) = all.first(where: { $0.1.facts.engineVersion.isEmpty }) {
             throw OperationError(
-                code: 3,
+                .refused,
                 text:
                     "ENGINE: \(binary) on \(name) is not a working \(EtcdUpgradeCheck.known).\nInstall it there, or set "
                     + "spec.server.binary to another binary.")
@@ -194,19 +194,19 @@ package struct SafetyChecker: Sendable {
         for (name, (_, clock)) in all where abs(clock.difference(from: median)) > HostClockReading.differenceMax {
             let remedy = Remedy.synchronizeClock(host: name)
             throw OperationError(
-                code: 3,
+                .refused,
                 text:
                     "CLOCK: the clock of \(name) differs by \(clock.difference(from: median) / 1_000_000) ms: \(remedy.command(file: ""))",
                 remedies: [remedy])
         }
         if let versions = list({ $0.version + ($0.engineVersion.isEmpty ? "" : ", etcd \($0.engineVersion)") }) {
             let advice = list({ $0.version }) == nil ? "Install the same etcd on all hosts." : sameBinaryAdvice
-            throw OperationError(code: 3, text: "VERSION: the hosts have different versions: \(versions).\n\(advice)")
+            throw OperationError(.refused, text: "VERSION: the hosts have different versions: \(versions).\n\(advice)")
         }
         if inventory.engine.binary == nil, inventory.artifact.file == nil,
             let digests = list({ String($0.binaryDigest.reported.prefix(12)) })
         {
-            throw OperationError(code: 3, text: "VERSION: the hosts have different binaries: \(digests).\n\(sameBinaryAdvice)")
+            throw OperationError(.refused, text: "VERSION: the hosts have different binaries: \(digests).\n\(sameBinaryAdvice)")
         }
     }
 

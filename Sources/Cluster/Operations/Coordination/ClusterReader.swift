@@ -28,7 +28,7 @@ package final class ClusterReader: Sendable {
         (self.agents, self.environment) = (agents, environment)
         newest = Mutex(try environment.files.knownRecord())
         if let record, record.uid != agents.uid {
-            throw OperationError(code: 3, text: "the state directory belongs to cluster \(record.uid), not to \(agents.uid)")
+            throw OperationError(.refused, text: "the state directory belongs to cluster \(record.uid), not to \(agents.uid)")
         }
         _ = followRecord()
     }
@@ -163,6 +163,6 @@ package final class ClusterReader: Sendable {
             else { continue }
             return remember(record)
         }
-        throw OperationError(code: 3, text: "no cluster record is on a majority of the voters' hosts; enroll more of them with --reclaim")
+        throw OperationError(.refused, text: "no cluster record is on a majority of the voters' hosts; enroll more of them with --reclaim")
     }
 }

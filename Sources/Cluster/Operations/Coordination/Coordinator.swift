@@ -27,7 +27,7 @@ package struct Coordinator: Sendable {
         do { return try body() } catch let refusal as Refusal { throw OperationError(refusal, file: file) } catch let failure
             as InventoryDocument.Failure
         {
-            throw OperationError(code: 3, text: "\(failure)\nNothing was changed.")
+            throw OperationError(.refused, text: "\(failure)")
         } catch {
             throw OperationError(error)
         }
@@ -44,7 +44,7 @@ package struct Coordinator: Sendable {
         let obstacle = obstacle(view)
         let proposal: Proposal
         do throws(OperationError) { proposal = try await procedure.propose(self, view, isResuming: false) } catch {
-            throw error.code == 3 && !(procedure is any EmergencyProcedure) ? obstacle ?? error : error
+            throw error.kind == .refused && !(procedure is any EmergencyProcedure) ? obstacle ?? error : error
         }
         if let obstacle, !proposal.isEmergency, !proposal.ignoresPause || view.record?.openOperation != nil { throw obstacle }
         try await execute(procedure, proposal, view, resuming: nil)
@@ -63,7 +63,7 @@ package struct Coordinator: Sendable {
         if let open = view.record?.openOperation, let action = open.maintenance {
             let abort = Remedy.abort(operation: open.id)
             return OperationError(
-                code: 5,
+                .locked,
                 text: "cluster is locked by operation \(open.id): \(open.owner) is \(action.text)\n"
                     + "Try again when it has finished, or end it: \(abort.command(file: file))", remedies: [abort])
         }
@@ -75,13 +75,13 @@ package struct Coordinator: Sendable {
                 ? "Wait for it to finish (covey op show \(open.id)). Its last step was \(idle) s ago. If it is no longer running"
                 : "It has stopped: \(open.outcome.reported). Next"
             return OperationError(
-                code: 5,
+                .locked,
                 text: "cluster is locked by operation \(open.id) (\(open.kind)) of \(open.owner)\n\(state): \(remedies.text(file: file))",
                 remedies: remedies)
         }
         guard let reason = view.record?.pauseReason, !reason.isEmpty else { return nil }
         return OperationError(
-            code: 5, text: "\(inventory.name) is paused: \(reason)\nTo allow operations again: \(Remedy.unpause.command(file: file))",
+            .locked, text: "\(inventory.name) is paused: \(reason)\nTo allow operations again: \(Remedy.unpause.command(file: file))",
             remedies: [.unpause])
     }
 
@@ -89,10 +89,11 @@ package struct Coordinator: Sendable {
     package func openOperation(_ id: String?, _ view: ClusterView) throws(OperationError) -> AgentPB.Operation {
         try checking { try view.checkRecordIsKnown() }
         guard let operation = view.record?.operation, id == nil || id == operation.id else {
-            throw OperationError(code: 3, text: id.map { "\($0) is not the cluster's current operation" } ?? "the cluster has no operation")
+            throw OperationError(
+                .refused, text: id.map { "\($0) is not the cluster's current operation" } ?? "the cluster has no operation")
         }
         guard operation.state == "open" else {
-            throw OperationError(code: 3, text: "operation \(operation.id) has ended: \(operation.state)")
+            throw OperationError(.refused, text: "operation \(operation.id) has ended: \(operation.state)")
         }
         return operation
     }
@@ -110,7 +111,7 @@ package struct Coordinator: Sendable {
             guard !open.isOwnedByAgent else {
                 let abort = Remedy.abort(operation: open.id)
                 throw OperationError(
-                    code: 3,
+                    .refused,
                     text:
                         "\(open.id) applies the hosts' inventory file, which differs from \(file). "
                         + "Use that file, or: \(abort.command(file: file))",
@@ -128,7 +129,7 @@ package struct Coordinator: Sendable {
         do throws(OperationError) {
             try await execute(procedure, try await procedure.propose(self, view, isResuming: true), view, resuming: open)
         } catch var error {
-            guard error.code == 3 else { throw error }
+            guard error.kind == .refused else { throw error }
             let abort = Remedy.abort(operation: open.id)
             error.text += "\n\(open.id) is still open. To give it up: \(abort.command(file: file))"
             error.remedies.append(abort)
@@ -169,6 +170,7 @@ package struct Coordinator: Sendable {
         do throws(OperationError) {
             try await operation.run(try await procedure.phases(operation))
             try await operation.close("done", "")
+            if operation.hasMadeChanges { console.noteCompletedChange() }
         } catch {
             throw await handle(error, of: operation)
         }
@@ -255,12 +257,13 @@ package struct Coordinator: Sendable {
             }
             if isUnchanged {
                 try await operation.close("failed", error.text)
-                if error.code == 3 { return error }
-                return OperationError(text: "\(error.text)\nNothing was changed, and no operation is left open.", remedies: error.remedies)
+                if error.kind == .refused { return error }
+                return OperationError(
+                    text: "\(error.text)\nNothing was changed by this operation, and it is closed.", remedies: error.remedies)
             }
             try await operation.commit { $0.operation?.outcome = error.text.reported }
         } catch let second where second.cause == .fenced {
-            return OperationError(code: 5, text: "\(operation.id) was taken over, so this command has stopped: \(second.text)")
+            return OperationError(.locked, text: "\(operation.id) was taken over, so this command has stopped: \(second.text)")
         } catch {
             // The operation stays open, which the message below explains.
         }
@@ -269,7 +272,7 @@ package struct Coordinator: Sendable {
         let report = ClusterReport(operation.inventory, view, file: file, now: environment.runtime.wall)
         let isDown = report.level >= .noQuorum && view.record?.activeMembership != nil && !operation.record.allows(.outage)
         let state = isDown ? "current state: \(report.level.name): \(report.reasons.prefix(2).joined(separator: "; "))\n" : ""
-        return OperationError(code: 4, text: "STOPPED: \(error.text)\n\(state)next: \(remedies.text(file: file))", remedies: remedies)
+        return OperationError(.stopped, text: "STOPPED: \(error.text)\n\(state)next: \(remedies.text(file: file))", remedies: remedies)
     }
 
     // MARK: The inventory file

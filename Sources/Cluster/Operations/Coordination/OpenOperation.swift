@@ -40,7 +40,7 @@ package final class OpenOperation: Sendable {
 
     package func host(_ name: String) throws(OperationError) -> Inventory.Host {
         guard let host = record.hosts.first(where: { $0.name == name }) else {
-            throw OperationError(code: 2, text: "\(name) is not a host of this cluster")
+            throw OperationError(.usage, text: "\(name) is not a host of this cluster")
         }
         return host
     }
@@ -178,11 +178,11 @@ package final class OpenOperation: Sendable {
                 nextPoll = now + 1_000_000_000
                 unit = await self.unit(of: host)
                 if let unit, let why = startup.failureReason(unit) {
-                    throw OperationError(code: 4, text: "\(what): \(why)", cause: .crashLoop)
+                    throw OperationError(.stopped, text: "\(what): \(why)", cause: unit.hasDifferentData ? .dataDiffers : .crashLoop)
                 }
             }
-            guard now < end else { throw OperationError(code: 4, text: "\(what) (waited \(seconds) s)\(unit?.lastLogSuffix ?? "")") }
-            if runtime.isInterrupted { throw OperationError(code: 4, text: "interrupted while waiting: \(what) yet") }
+            guard now < end else { throw OperationError(.stopped, text: "\(what) (waited \(seconds) s)\(unit?.lastLogSuffix ?? "")") }
+            if runtime.isInterrupted { throw OperationError(.stopped, text: "interrupted while waiting: \(what) yet") }
             var why = "\(what) yet" + (unit.map { "; the server is \($0.summary)\($0.lastLogSuffix)" } ?? "")
             if let host, unit != nil, reporter.isDue(at: now), let progress = await snapshotProgress(of: host) { why += "; \(progress)" }
             if host == nil || unit != nil, let line = reporter.line(why, at: now) {

@@ -92,7 +92,7 @@ actor OperationLock {
         if head != view.record, request.takeover != .always || !isSameCluster, request.takeover != .operation(head?.openOperation?.id ?? "")
         {
             throw OperationError(
-                code: 5, text: "another operation has changed the cluster since the plan was computed; run the command again")
+                .locked, text: "another operation has changed the cluster since the plan was computed; run the command again")
         }
         let record = opening(head?.content, ballot)
         // A host that cannot read its record may have the newest one.
@@ -108,7 +108,7 @@ actor OperationLock {
                 known.contains($0) && (isComplete || latest.agents[$0]?.record?.payload.isEmpty == false)
             }
         } catch {
-            throw isContended ? OperationError(code: 5, text: error.text) : error
+            throw isContended ? OperationError(.locked, text: error.text) : error
         }
         try await commit(record, after: request.startsEra ? nil : head?.content)
     }
@@ -125,10 +125,10 @@ actor OperationLock {
             stopped.prefix(1).map { view.agents[$0] == nil ? Remedy.startAgent(host: $0, agents.instance) : .checkDisk(host: $0) }
             + (request.requiresAllHosts ? [] : [.recover])
         throw OperationError(
-            code: 3,
+            .refused,
             text: "the agents of \(needed) of \(acceptors.count) voters are needed, but:\n"
                 + missing.map { "  \($0): \(reasons[$0] ?? "it has no cluster record")\n" }.joined()
-                + "Nothing was changed. Next: \(remedies.text(file: environment.files.inventoryPath))"
+                + "Next: \(remedies.text(file: environment.files.inventoryPath))"
                 + (record.hasForcedAcceptors ? "\nTo continue without a host, switch it off and add: --exclude HOST" : ""),
             remedies: remedies)
     }
@@ -211,7 +211,7 @@ actor OperationLock {
             pending = pending.filter { errors[$0] != nil && quorums.joined().contains($0) }
             guard environment.runtime.monotonic < end, !pending.isEmpty else {
                 let reasons = errors.sorted { $0.key < $1.key }.map(\.value.text).joined(separator: "; ")
-                throw OperationError(code: 4, text: "too few hosts have accepted the cluster record: \(reasons)")
+                throw OperationError(.stopped, text: "too few hosts have accepted the cluster record: \(reasons)")
             }
             await environment.runtime.sleep(.seconds(1))
         }
@@ -231,7 +231,7 @@ actor OperationLock {
             case .failure(let error): errors[host] = error
             }
             // A host that cannot store the record still obeys it.
-            if errors[host] == nil || errors[host]?.cause == .refused { fenced.insert(host) }
+            if errors[host] == nil || errors[host]?.cause == .stepRefused { fenced.insert(host) }
         }
         return errors
     }

@@ -55,7 +55,7 @@ package enum CallPolicy: Sendable {
 }
 
 package protocol AgentTransport: Sendable {
-    /// An error has the cause `unreachable`, `refused` or `fenced` where that applies, and code 3 if the agent rejects a release.
+    /// An error has the cause `unreachable`, `stepRefused` or `fenced` where that applies. A rejected release is of the kind `refused`.
     func call<Request: WireMessage, Response: WireMessage>(
         _ agent: AgentAddress, _ method: MethodDescriptor, _ request: Request, seconds: Int, policy: CallPolicy
     ) async throws(OperationError) -> Response
@@ -92,6 +92,8 @@ package protocol OperatorConsole: Sendable {
     func show(_ plan: ChangePlan, _ inventory: Inventory)
     /// Called before every operation, after its losses have been shown. Throws if there are losses and the operator does not accept them.
     func confirm(_ impact: Impact) async throws(OperationError)
+    /// Called after an operation that has changed the cluster, so that a later refusal does not claim that nothing was changed.
+    func noteCompletedChange()
     /// Runs a hook of the operator's own inventory file. Operations never pass one in, so no host can supply one.
     func runHook(_ event: Hooks.Event, _ context: HookContext) async throws(OperationError)
 }
@@ -182,7 +184,7 @@ extension Runtime {
     }
 
     package func checkInterruption(before what: String) throws(OperationError) {
-        if isInterrupted { throw OperationError(code: 4, text: "interrupted before: \(what)") }
+        if isInterrupted { throw OperationError(.stopped, text: "interrupted before: \(what)") }
     }
 
     /// A pause that the user can interrupt.

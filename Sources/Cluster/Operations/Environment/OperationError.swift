@@ -1,40 +1,65 @@
-// The error of an operation, with the exit code that it leads to.
+// The error of an operation or a command. Logic looks at `kind` and `cause`, never at `text`. `CommandFailure` derives the exit code, and
+// says whether anything was changed, which the code that throws cannot know.
 
 import Planner
 
 package struct OperationError: Error, Equatable, CustomStringConvertible {
-    package enum Cause: Sendable {
+    /// What the failure means for the user. Of several failures, the smallest kind describes them all.
+    package enum Kind: Sendable, Comparable {
+        case failed
+        /// The arguments or the inventory are invalid.
+        case usage
+        /// A precondition does not hold.
+        case refused
+        /// The work was begun, and is not complete.
+        case stopped
+        /// Another operation, or a pause, holds the cluster.
+        case locked
+        /// A recovery plan no longer fits the cluster.
+        case outdatedPlan
+        /// The cluster cannot be observed from this machine.
+        case unobservable
+    }
+
+    package enum Cause: Sendable, Equatable {
         /// An agent did not respond. It may have executed the request.
         case unreachable
         /// An agent refused the step, and its host is unchanged.
-        case refused
+        case stepRefused
         /// Another coordinator has taken the lock over.
         case fenced
         /// A learner took too long, or will never catch up.
         case catchUpFailed
         /// A server keeps crashing after its start, or stays down.
         case crashLoop
+        /// A member's data differs from the others'. Its server may be refusing to start for that reason.
+        case dataDiffers
         /// Everything that the operation had begun was undone.
         case rolledBack
+        /// SSH does not know the key of the host, or of the jump host.
+        case unknownHostKey
     }
 
-    /// The exit code: 1 failed, 2 wrong usage, 3 refused and nothing changed, 4 stopped midway, 5 locked by another operation.
-    package var code: Int32
+    package var kind: Kind
     package var text: String
     package var cause: Cause?
     /// The commands that `text` recommends, the preferred one first.
     package var remedies: [Remedy]
 
-    package init(code: Int32 = 1, text: String, cause: Cause? = nil, remedies: [Remedy] = []) {
-        (self.code, self.text, self.cause, self.remedies) = (code, text, cause, remedies)
+    package init(_ kind: Kind = .failed, text: String, cause: Cause? = nil, remedies: [Remedy] = []) {
+        self.kind = kind
+        self.text = text
+        self.cause = cause
+        self.remedies = remedies
     }
 
-    package init(_ refusal: Refusal, file: String) {
-        self.init(code: 3, text: "refused, nothing was changed.\n\(refusal.text(file: file))", remedies: refusal.remedies)
-    }
+    package init(_ refusal: Refusal, file: String) { self.init(.refused, text: refusal.text(file: file), remedies: refusal.remedies) }
 
     /// Wraps an error of another type.
     package init(_ error: any Error) { self = error as? OperationError ?? OperationError(text: "\(error)") }
 
     package var description: String { text }
+
+    /// Whether a member cannot serve with the release or the engine that it was given.
+    var isMemberBroken: Bool { cause == .crashLoop || cause == .dataDiffers }
 }

@@ -193,13 +193,13 @@ package final class MaintenanceController: Sendable {
             state.withLock { state in
                 guard var attempts = state.attempts[action.kind] else { return }
                 // Losing the lock to another coordinator is no failure.
-                if failure.code != 5 { (attempts.failures, attempts.lastError) = (attempts.failures + 1, failure.text.reported) }
+                if failure.kind != .locked { (attempts.failures, attempts.lastError) = (attempts.failures + 1, failure.text.reported) }
                 attempts.next = now + jitter + .seconds(1 << min(action.isReboot ? 3 : 9, attempts.failures * (action.isReboot ? 1 : 2)))
-                attempts.fullStore = action == .space(host: nil) && failure.code == 3 ? fullness(view) : nil
+                attempts.fullStore = action == .space(host: nil) && failure.kind == .refused ? fullness(view) : nil
                 if attempts.fullStore != nil { (attempts.failures, attempts.next) = (Self.failuresMax, now + .seconds(10)) }
                 state.attempts[action.kind] = attempts
             }
-            return ("\(action.text) failed: \(failure.text.reported)", failure.code != 5)
+            return ("\(action.text) failed: \(failure.text.reported)", failure.kind != .locked)
         }
     }
 

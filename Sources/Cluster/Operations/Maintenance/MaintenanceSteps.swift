@@ -150,7 +150,7 @@ package struct MaintenanceSteps: Sendable {
                 }
             }
         } catch {
-            throw OperationError(code: 3, text: "the data takes over 90 % of the quota, and \(advice), or raise spec.storage.quota")
+            throw OperationError(.refused, text: "the data takes over 90 % of the quota, and \(advice), or raise spec.storage.quota")
         }
     }
 

@@ -49,7 +49,7 @@ package final class ApplyProcedure: Procedure {
             if target != coordinator.document { view = await coordinator.reader.observe(.full, against: target) }
             let rebuilds = try options.rebuilding.map { name throws(OperationError) in
                 guard let member = view.ledger?.member(named: name) else {
-                    throw OperationError(code: 3, text: "\(name) is not a member, so it cannot be rebuilt")
+                    throw OperationError(.refused, text: "\(name) is not a member, so it cannot be rebuilt")
                 }
                 return "--rebuild=\(member.id)"
             }
@@ -93,7 +93,7 @@ package final class ApplyProcedure: Procedure {
         let listed = coordinator.inventory.hosts.map(\.name)
         if let unknown = named.first(where: { !listed.contains($0) && !(options.removing.contains($0) && members.contains($0)) }) {
             try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
-            throw OperationError(code: 2, text: "\(unknown) is not a host in \(coordinator.file)")
+            throw OperationError(.usage, text: "\(unknown) is not a host in \(coordinator.file)")
         }
         if !options.adding.isEmpty, options.adding.allSatisfy(members.contains), !options.removing.isEmpty,
             !options.removing.contains(where: members.contains)
@@ -103,7 +103,7 @@ package final class ApplyProcedure: Procedure {
         }
         let voters = Set(coordinator.inventory.voters.map(\.name) + options.adding).subtracting(options.removing)
         guard !voters.isEmpty else {
-            throw OperationError(code: 3, text: "COUNT: the change would leave no voters.\nTo end the cluster: covey decommission")
+            throw OperationError(.refused, text: "COUNT: the change would leave no voters.\nTo end the cluster: covey decommission")
         }
         return try coordinator.edited(view) { try $0.withVoters(voters) }
     }
@@ -182,7 +182,7 @@ package final class ApplyProcedure: Procedure {
         let plan = try plan(operation.coordinator, operation.record.target, view)
         let confirmed = Int(clamping: operation.record.operation?.tolerance ?? 0)
         guard plan.impact.losses.allSatisfy(operation.record.allows), plan.impact.tolerance ?? confirmed >= confirmed else {
-            throw OperationError(code: 3, text: "the cluster has changed since the plan was computed; run the command again")
+            throw OperationError(.refused, text: "the cluster has changed since the plan was computed; run the command again")
         }
         if var context = plan.safetyCheckContext(operation.inventory, isResuming: operation.isResumed) {
             context.termBefore = checkedTerm.withLock { $0 }
@@ -199,7 +199,7 @@ package final class ApplyProcedure: Procedure {
         guard plan.kind == .repair, operation.isResumed else { return phases }
         return phases + [
             .unlisted {
-                throw OperationError(code: 4, text: "the stopped members were started, and the remaining steps can now be planned")
+                throw OperationError(.stopped, text: "the stopped members were started, and the remaining steps can now be planned")
             }
         ]
     }
@@ -247,7 +247,7 @@ package final class ApplyProcedure: Procedure {
                 do throws(OperationError) { try await members.add(name, tolerance: tolerance) } catch {
                     guard error.cause == .catchUpFailed, mayRollBack, plan.joining.first == name else { throw error }
                     do throws(OperationError) { try await members.removeLearner(name) } catch let second {
-                        throw OperationError(code: 4, text: "\(error.text); \(second.text)")
+                        throw OperationError(.stopped, text: "\(error.text); \(second.text)")
                     }
                     throw OperationError(text: error.text + "; the learner was removed, so membership is unchanged", cause: .rolledBack)
                 }

@@ -27,7 +27,7 @@ struct Bootstrap: Sendable {
                 // When the bootstrap is resumed, members may already listen on the ports.
                 guard operation.record.membership == nil else { return }
                 try await requireFreePorts()
-                try await requireConnectivity(members: [], joining: inventory.voters, code: 3)
+                try await requireConnectivity(members: [], joining: inventory.voters, else: .refused)
             },
             Phase("release", "release installed on each host") { try await ReleaseDistributor(operation).stage(names) },
             Phase("record", "pending on \(names.count) hosts, token \(token)") {
@@ -43,7 +43,7 @@ struct Bootstrap: Sendable {
                 _ = try await identify(names)
                 try await testWrites(names)
                 operation.console.log("first write acknowledged by a quorum \(operation.runtime.elapsed(since: began)) after apply began")
-                try await requireConnectivity(members: inventory.voters, joining: [], code: 4)
+                try await requireConnectivity(members: inventory.voters, joining: [], else: .stopped)
             },
             Phase("commit", "membership active on all hosts; initial-cluster-state set to existing") {
                 try await activate(.pending(inventory, token: token))
@@ -82,20 +82,20 @@ struct Bootstrap: Sendable {
         }
         if let name = names.first(where: { view.members[$0]?.isLoginRefused == true }) {
             throw OperationError(
-                code: 4,
+                .stopped,
                 text: "authentication is on, and the agent on \(name) cannot log in. \(MemberView.loginAdvice(operation.inventory.name))")
         }
         let expected = Set(
             operation.inventory.hosts.filter { names.contains($0.name) }.map { "\(hex16(ids()[$0.name] ?? 0))=\($0.peerURL)" })
         let clusters = Set(view.members.values.compactMap(\.facts?.clusterID))
         guard clusters.count == 1, let cluster = clusters.first else {
-            throw OperationError(code: 4, text: "the members report different cluster IDs")
+            throw OperationError(.stopped, text: "the members report different cluster IDs")
         }
         for name in names {
             let listed = Set((view.members[name]?.members ?? []).map { "\(hex16($0.id))=\($0.peerUrl.reported)" })
             guard listed != expected else { continue }
             throw OperationError(
-                code: 4,
+                .stopped,
                 text: "\(name) lists the members \(listed.sorted().joined(separator: ",")), not \(expected.sorted().joined(separator: ","))"
             )
         }
@@ -117,12 +117,12 @@ struct Bootstrap: Sendable {
                     try await operation.runtime.pause(.seconds(1), before: "the test write")
                 }
             }
-            if let failure { throw OperationError(code: 4, text: "no write was acknowledged: \(failure.text)") }
+            if let failure { throw OperationError(.stopped, text: "no write was acknowledged: \(failure.text)") }
         }
         let (revision, hashes) = await SafetyChecker(operation).hashes(of: names)
         guard hashes.count == names.count, Set(hashes.values.map(\.value)).count == 1 else {
             throw OperationError(
-                code: 4, text: "the data of \(names.joined(separator: ", ")) differs at revision \(revision), or cannot be compared")
+                .stopped, text: "the data of \(names.joined(separator: ", ")) differs at revision \(revision), or cannot be compared")
         }
     }
 
@@ -139,17 +139,19 @@ struct Bootstrap: Sendable {
         }.joined()
         guard !problems.isEmpty else { return }
         throw OperationError(
-            code: 3,
-            text: "PORTS: \(problems.joined(separator: "; ")). Nothing was changed.\nFind the other process there (ss -ltnp), or choose "
+            .refused,
+            text: "PORTS: \(problems.joined(separator: "; ")).\nFind the other process there (ss -ltnp), or choose "
                 + "other ports. To manage a running etcd cluster, use covey adopt.")
     }
 
-    private func requireConnectivity(members: [Inventory.Host], joining: [Inventory.Host], code: Int32) async throws(OperationError) {
+    private func requireConnectivity(members: [Inventory.Host], joining: [Inventory.Host], else kind: OperationError.Kind)
+        async throws(OperationError)
+    {
         let check = SafetyCheck.certificates.rawValue
         let connectivity = await ConnectivityProber(operation.agents, operation.inventory).connectivity(members: members, joining: joining)
         guard !connectivity.failures.isEmpty, !operation.overrides.checks.contains(check) else { return }
         throw OperationError(
-            code: code,
+            kind,
             text: "\(check): \(connectivity.messages.joined(separator: "; "))\n\(SafetyFacts.Connectivity.remedy) covey preflight\n"
                 + "To override this check at your own risk: --override \(check) --reason TEXT")
     }

@@ -25,7 +25,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         // Text that is not JSON is reported below.
         guard let json = try? JSONValue(parsing: arguments.values(of: "new-cluster").first ?? ""), let spec = ClusterRebuildSpec(json)
         else {
-            throw OperationError(code: 3, text: "the operation's record is incomplete; start a new recovery")
+            throw OperationError(.refused, text: "the operation's record is incomplete; start a new recovery")
         }
         self.spec = spec
     }
@@ -53,7 +53,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         let hosts = participants(coordinator.inventory, view)
         guard hosts.contains(spec.host) else {
             throw OperationError(
-                code: 3, text: "the agent on \(spec.host) is unreachable", remedies: [.startAgent(host: spec.host, view.instance)])
+                .refused, text: "the agent on \(spec.host) is unreachable", remedies: [.startAgent(host: spec.host, view.instance)])
         }
         try coordinator.checking {
             for host in coordinator.inventory.hosts where hosts.contains(host.name) { try view.checkAddress(of: host) }
@@ -123,10 +123,10 @@ package struct DisasterRecovery: EmergencyProcedure {
         let running = voters.filter { spec.lost.contains($0.name) && !spec.distrusted.contains($0.name) && connected.contains($0.memberID) }
         guard voters.isMajority(running.contains) else { return }
         throw OperationError(
-            code: 3,
+            .refused,
             text:
                 "the members on \(running.map(\.name).joined(separator: ", ")) are serving, but cannot be stopped because their agents are "
-                + "unreachable. Nothing was changed.\nStart their agents, or switch the hosts off.",
+                + "unreachable.\nStart their agents, or switch the hosts off.",
             remedies: running.map { .startAgent(host: $0.name, view.instance) })
     }
 
@@ -266,7 +266,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         let returned = zip(lost, results).filter { $0.1 == .success(true) }.map(\.0.name)
         guard !returned.isEmpty else { return }
         throw OperationError(
-            code: 4,
+            .stopped,
             text:
                 "\(returned.joined(separator: " and ")) came back online and may have data that was presumed lost. "
                 + "Nothing has been discarded yet: covey op abort restarts the old members")
@@ -276,7 +276,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         let (name, hosts) = (spec.host, HostSteps(operation))
         for role in casToReplace(operation.inventory, await operation.observe(.hosts), operation.environment) {
             guard operation.record.allows(.replaceCA(role)) else {
-                throw OperationError(code: 4, text: "\(name) needs a new \(role.rawValue) CA, which the confirmed plan did not include")
+                throw OperationError(.stopped, text: "\(name) needs a new \(role.rawValue) CA, which the confirmed plan did not include")
             }
             try await operation.commit { $0.hasRecoveryKit = false }
             try operation.environment.certificates?.replaceLostCA(role)
@@ -364,7 +364,7 @@ package struct DisasterRecovery: EmergencyProcedure {
                 }
             } catch {
                 let details = state?.details.reported ?? "agent unreachable"
-                throw OperationError(code: error.code, text: "\(error.text): \(details). On \(name): crictl ps -a --name kube-apiserver")
+                throw OperationError(error.kind, text: "\(error.text): \(details). On \(name): crictl ps -a --name kube-apiserver")
             }
         }
     }
@@ -377,7 +377,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         if view.dataOwner(on: spec.host) == .currentMember { return Impact() }
         let remedies = [Remedy.resume(operation: open.id), .recover]
         throw OperationError(
-            code: 3, text: "the old timeline has ended, which cannot be undone. Next: \(remedies.text(file: coordinator.file))",
+            .refused, text: "the old timeline has ended, which cannot be undone. Next: \(remedies.text(file: coordinator.file))",
             remedies: remedies)
     }
 
@@ -406,7 +406,7 @@ extension Coordinator {
     package func newTimeline(on name: String, _ view: ClusterView, bump: Int64) throws(OperationError) -> ClusterRebuildSpec {
         guard let host = inventory.hosts.first(where: { $0.name == name }) else {
             throw OperationError(
-                code: 3, text: "\(name) is not a host in \(file). Add it, or: \(Remedy.pull.command(file: file))", remedies: [.pull])
+                .refused, text: "\(name) is not a host in \(file). Add it, or: \(Remedy.pull.command(file: file))", remedies: [.pull])
         }
         let token = Bootstrap.newToken(inventory.name, environment.runtime)
         let initial = InitialMembers(token: token, members: [(host.name, [host.peerURL])])

@@ -82,8 +82,8 @@ package struct EngineMigration: Procedure {
                     try await convert(name, into: releases[name], operation)
                     try await compareData(operation)
                 } catch {
-                    guard mayRevert, error.cause == .crashLoop || error.cause == .refused else {
-                        throw OperationError(code: 4, text: error.text)
+                    guard mayRevert, error.isMemberBroken || error.cause == .stepRefused else {
+                        throw OperationError(.stopped, text: error.text)
                     }
                     try await revert(name, into: previous, after: error, operation)
                 }
@@ -103,7 +103,7 @@ package struct EngineMigration: Procedure {
             try await retarget(otherEngine, operation)
             try await convert(name, into: release, operation)
         } catch {
-            throw OperationError(code: 4, text: "\(name) does not start with \(otherEngine), either: \(error.text)")
+            throw OperationError(.stopped, text: "\(name) does not start with \(otherEngine), either: \(error.text)")
         }
         let (again, back) = (Remedy.migrate(engine: engine), Remedy.migrate(engine: otherEngine))
         throw OperationError(
@@ -158,13 +158,13 @@ package struct EngineMigration: Procedure {
                 let compacted = Set(hashes.values.map(\.compacted))
                 if compacted.count == 1, compacted.allSatisfy({ $0 < revision }) {
                     let list = names.map { "\($0) \(hashes[$0]?.value ?? "")" }.joined(separator: ", ")
-                    throw OperationError(text: "the data differs at revision \(revision): \(list)", cause: .crashLoop)
+                    throw OperationError(text: "the data differs at revision \(revision): \(list)", cause: .dataDiffers)
                 }
             }
             try await operation.runtime.pause(.seconds(1), before: "comparing the members' data")
         }
         throw OperationError(
-            code: 4,
+            .stopped,
             text:
                 "could not compare the data of \(names.joined(separator: ", ")). Usually a member is unreachable, or nothing was "
                 + "written since the last compaction: write any key, then resume the operation")

@@ -20,7 +20,7 @@ package struct HostEviction: EmergencyProcedure {
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         guard let record = view.record?.content, wasEnrolled(record) || coordinator.agents.address(of: name) != nil else {
-            throw OperationError(code: 2, text: "\(name) is not a host of this cluster")
+            throw OperationError(.usage, text: "\(name) is not a host of this cluster")
         }
         let current = record.inventory.inventory
         let others = (record.membership?.voters ?? []).filter { $0.name != name }
@@ -30,8 +30,8 @@ package struct HostEviction: EmergencyProcedure {
             guard (others.count { view.agents[$0.name] != nil }) > membership.voters.count / 2 || !member.wasStarted else {
                 let file = coordinator.file == Remedy.defaultFile ? "" : " -f \(coordinator.file)"
                 throw OperationError(
-                    code: 3,
-                    text: "the other voters' hosts are no majority without \(name). Nothing was changed.\nBring them back, or continue "
+                    .refused,
+                    text: "the other voters' hosts are no majority without \(name).\nBring them back, or continue "
                         + "without \(name) and then evict it: covey recover plan --exclude \(name)\(file)", remedies: [.recover])
             }
             // The eviction goes on as long as a quorum is left.
@@ -80,7 +80,7 @@ package struct HostEviction: EmergencyProcedure {
                         // The operation is closed, because repairing the other members needs the lock.
                         let file = operation.coordinator.file
                         throw OperationError(
-                            code: 4,
+                            .stopped,
                             text: "\(error.text)\nThe certificates of \(name) are revoked, but it is still a member.\n"
                                 + "Repair the other members (covey status), then: \(Remedy.evict(host: name).command(file: file))\n"
                                 + "If they cannot regain a quorum: \(Remedy.recover.command(file: file))", cause: .rolledBack,
@@ -158,7 +158,7 @@ package struct HostEviction: EmergencyProcedure {
         guard accepting.isEmpty else {
             // The test needs certificates that the hosts consider valid.
             try CertificateProvisioner.checkOwnClock(view, operation.environment)
-            throw OperationError(code: 4, text: "the credentials of \(name) may still work: \(accepting.joined(separator: "; "))")
+            throw OperationError(.stopped, text: "the credentials of \(name) may still work: \(accepting.joined(separator: "; "))")
         }
     }
 }

@@ -38,7 +38,7 @@ package struct HostReboot: Procedure {
     package init(_ host: String, _ view: ClusterView, _ overrides: SafetyCheckOverrides) throws(OperationError) {
         guard let boot = view.agents[host]?.bootId, !boot.isEmpty else {
             let reason = view.agents[host] == nil ? view.unreachable[host] ?? "it is not a host" : "its agent does not use systemd"
-            throw OperationError(code: 3, text: "\(host) cannot be rebooted: \(reason). Nothing was changed")
+            throw OperationError(.refused, text: "\(host) cannot be rebooted: \(reason)")
         }
         arguments = [host, "--boot=\(boot)"] + overrides.arguments
     }
@@ -53,7 +53,7 @@ package struct HostReboot: Procedure {
             if !operation.hasPassed("reboot") {
                 try await MemberRestarter(operation).prepareToStop(host)
                 do throws(OperationError) { try await operation.execute(RebootCommand(bootID: boot), on: host) } catch {
-                    throw error.cause == .refused ? OperationError(code: 3, text: error.text, cause: .rolledBack) : error
+                    throw error.cause == .stepRefused ? OperationError(.refused, text: error.text, cause: .rolledBack) : error
                 }
                 // With one or two voters, nothing can be committed until the host is back.
                 if operation.voters.count > 2 { try await operation.pass("reboot") }

@@ -42,8 +42,8 @@ package struct RollingRestart: Procedure {
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         if let host = view.record?.drained.first(where: { $0 == only ?? $0 }) {
-            let text = "\(host) is drained. Nothing was changed. To start it: \(Remedy.apply.command(file: coordinator.file))"
-            throw OperationError(code: 3, text: text, remedies: [.apply])
+            let text = "\(host) is drained. To start it: \(Remedy.apply.command(file: coordinator.file))"
+            throw OperationError(.refused, text: text, remedies: [.apply])
         }
         return try await proposeStop(coordinator, view, isResuming: isResuming)
     }
@@ -51,7 +51,7 @@ package struct RollingRestart: Procedure {
     /// Checks that the members can be stopped one at a time.
     func proposeStop(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let voters = try coordinator.checking { try view.activeMembership() }.voters.map(\.name)
-        if let only, !voters.contains(only) { throw OperationError(code: 2, text: "\(only) is not a member") }
+        if let only, !voters.contains(only) { throw OperationError(.usage, text: "\(only) is not a member") }
         let (current, hosts) = (view.record?.inventory.inventory ?? coordinator.inventory, only.map { [$0] } ?? voters)
         try current.refuseToStop(hosts)
         try coordinator.checking { try view.checkEngine(of: current, on: hosts) }
@@ -88,16 +88,16 @@ package struct MoveLeaderProcedure: Procedure {
         if wanted.isEmpty {
             func applied(_ name: String) -> UInt64 { view.members[name]?.facts?.appliedIndex ?? 0 }
             guard let best = healthy.filter({ $0 != view.leader }).max(by: { (applied($0), $1) < (applied($1), $0) }) else {
-                throw OperationError(code: 3, text: "there is no other healthy voter to transfer leadership to")
+                throw OperationError(.refused, text: "there is no other healthy voter to transfer leadership to")
             }
             return best
         }
         guard voters.contains(wanted) else {
             throw OperationError(
-                code: 2, text: "\(wanted) is not a member of \(ledger.cluster); members: \(voters.joined(separator: ", "))")
+                .usage, text: "\(wanted) is not a member of \(ledger.cluster); members: \(voters.joined(separator: ", "))")
         }
         guard healthy.contains(wanted) else {
-            throw OperationError(code: 3, text: "\(wanted) is not a healthy voter; nothing was changed. See: covey status")
+            throw OperationError(.refused, text: "\(wanted) is not a healthy voter. See: covey status")
         }
         return view.leader == wanted ? nil : wanted
     }
@@ -112,7 +112,7 @@ package struct MoveLeaderProcedure: Procedure {
         return [
             .unlisted {
                 guard let leader = await operation.probeMembers().leader else {
-                    throw OperationError(code: 4, text: "the cluster has no leader")
+                    throw OperationError(.stopped, text: "the cluster has no leader")
                 }
                 if leader != target {
                     try await LeadershipTransfer(operation).transfer(from: leader, to: target, "\(target) has not become the leader") {
@@ -262,7 +262,7 @@ package struct AdoptionProcedure: Procedure {
                 let (cluster, ids) = try await Bootstrap(operation).identify(names)
                 for name in names where view.agents[name]?.data?.memberId != ids[name] || view.agents[name]?.data?.clusterId != cluster {
                     throw OperationError(
-                        code: 3,
+                        .refused,
                         text:
                             "the data of \(name) is not in \(inventory.dataDirectory): "
                             + "correct spec.storage.dataDir, and adopt the cluster again"

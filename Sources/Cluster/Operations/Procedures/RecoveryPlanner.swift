@@ -155,9 +155,9 @@ package struct RecoveryPlanner: Sendable {
         if objection == nil, hasQuorum(view) { objection = "the cluster has quorum" }
         if let objection {
             throw OperationError(
-                code: 6,
+                .outdatedPlan,
                 text:
-                    "the plan is out of date: \(objection).\nNothing was changed. "
+                    "the plan is out of date: \(objection).\n"
                     + "Create a new plan: \(Remedy.recover.command(file: coordinator.file))"
                     + plan.excluded.map { " --exclude \($0)" }.joined(),
                 remedies: [.recover])
@@ -175,7 +175,7 @@ package struct RecoveryPlanner: Sendable {
         let highest = max(RevisionBump.isPlausible(seen) ? seen : 0, view.record?.revisionFloor ?? 0)
         guard restored < RevisionBump.revisionMax, let bump = RevisionBump.bump(restored: restored, seen: highest) else {
             throw OperationError(
-                code: 3, text: "the data has revision \(restored), which only tampering can explain; use other data, such as a backup",
+                .refused, text: "the data has revision \(restored), which only tampering can explain; use other data, such as a backup",
                 remedies: [.restore])
         }
         return bump
@@ -199,7 +199,7 @@ package struct RecoveryPlanner: Sendable {
         DisasterRecovery, revision: Int64
     ) {
         guard try await quarantine(on: host).contains(where: { $0.name == entry }) else {
-            throw OperationError(code: 2, text: "\(host) has no quarantined data named \(entry); see: covey quarantine ls")
+            throw OperationError(.usage, text: "\(host) has no quarantined data named \(entry); see: covey quarantine ls")
         }
         let state = try await offlineState(host, quarantined: entry)
         let revision = state.revisionMax ?? 1

@@ -152,7 +152,7 @@ package struct CertificateProvisioner: Sendable {
             .filter { $0 > RenewalRules.clockOffsetMax }
         guard ahead.count * 2 > view.agents.count, let offset = ahead.min() else { return }
         throw OperationError(
-            code: 3,
+            .refused,
             text: "CLOCK: this machine's clock is \(CertificateExpiryWarning.span(offset)) ahead of most hosts', so it cannot issue "
                 + "certificates. Synchronize the clocks: timedatectl set-ntp true")
     }
@@ -171,13 +171,13 @@ package struct CertificateProvisioner: Sendable {
         let remedy = Remedy.synchronizeClock(host: host)
         guard clocks.count > 1 else {
             return OperationError(
-                code: 3,
+                .refused,
                 text:
                     "CLOCK: the clocks of \(host) and of this machine differ by \(CertificateExpiryWarning.span(abs(own - others[0]))), so "
                     + "no certificate can be issued. Synchronize the one that is wrong: timedatectl set-ntp true", remedies: [remedy])
         }
         return OperationError(
-            code: 3, text: "CLOCK: \(host) cannot issue certificates, because \(problem): \(remedy.command(file: ""))", remedies: [remedy])
+            .refused, text: "CLOCK: \(host) cannot issue certificates, because \(problem): \(remedy.command(file: ""))", remedies: [remedy])
     }
 
     /// The CAs of this machine, provided that most members trust them. A host with certificates from other CAs would be isolated.
@@ -186,7 +186,7 @@ package struct CertificateProvisioner: Sendable {
     {
         guard let issuer = environment.certificates else {
             throw OperationError(
-                code: 3,
+                .refused,
                 text:
                     "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Run the command on the machine "
                     + "that has them, or restore them here: covey kit import FILE")
@@ -201,7 +201,7 @@ package struct CertificateProvisioner: Sendable {
             let trusting = bundles.count { $0.contains(own) }
             guard trusting * 2 < bundles.count else { continue }
             throw OperationError(
-                code: 3,
+                .refused,
                 text:
                     "CERT: the members of \(inventory.name) do not trust the \(role.rawValue) CA on this machine "
                     + "(sha256:\(own.prefix(16))...): only \(trusting) of \(bundles.count) do. "
@@ -229,9 +229,9 @@ package struct CertificateProvisioner: Sendable {
     /// Checks that a running member presents the certificates on its disk, and that it and another member accept each other's.
     package func verifyServedCertificates(_ name: String) async throws(OperationError) {
         let view = await operation.observe(.hosts)
-        guard let report = view.agents[name] else { throw OperationError(code: 4, text: "the agent on \(name) is unreachable") }
+        guard let report = view.agents[name] else { throw OperationError(.stopped, text: "the agent on \(name) is unreachable") }
         if let bad = report.certificates.first(where: { !$0.problem.isEmpty }) {
-            throw OperationError(code: 4, text: "\(name): certificate \(bad.name) \(bad.problem)")
+            throw OperationError(.stopped, text: "\(name): certificate \(bad.name) \(bad.problem)")
         }
         guard report.unit?.active == "active" else {
             return operation.console.log(
@@ -254,11 +254,11 @@ package struct CertificateProvisioner: Sendable {
         if let failed = (there + (await prober.probe(from: name, prober.ports(of: witness)))).first(where: { !$0.handshake.failure.isEmpty }
         ) {
             throw OperationError(
-                code: 4,
+                .stopped,
                 text: "\(failed.from) and \(failed.target.host) do not accept each other's certificates: \(failed.handshake.failure)")
         }
         guard there.map(\.handshake.serial) == wanted else {
-            throw OperationError(code: 4, text: "the certificates that \(name) presents to \(witness.name) differ from those on its disk")
+            throw OperationError(.stopped, text: "the certificates that \(name) presents to \(witness.name) differ from those on its disk")
         }
     }
 }

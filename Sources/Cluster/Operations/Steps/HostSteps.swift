@@ -130,7 +130,7 @@ package struct HostSteps: Sendable {
         }
         guard member?.isHealthy != true else { return }
         throw OperationError(
-            code: 4, text: "the data on \(host) has authentication enabled. \(MemberView.loginAdvice(operation.inventory.name))")
+            .stopped, text: "the data on \(host) has authentication enabled. \(MemberView.loginAdvice(operation.inventory.name))")
     }
 
     /// Sends a file in chunks, from where an earlier attempt stopped.

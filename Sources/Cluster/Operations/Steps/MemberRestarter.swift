@@ -35,10 +35,10 @@ package struct MemberRestarter: Sendable {
         let voters = operation.voters
         let unhealthy = voters.filter { view.members[$0]?.isHealthy != true }
         guard unhealthy.count <= 1 else {
-            throw OperationError(code: 3, text: "MARGIN: \(unhealthy.joined(separator: ", ")) are not healthy; nothing is restarted")
+            throw OperationError(.refused, text: "MARGIN: \(unhealthy.joined(separator: ", ")) are not healthy; nothing is restarted")
         }
         if let broken = unhealthy.first, !names.contains(broken) {
-            throw OperationError(code: 3, text: "MARGIN: \(broken) is not healthy, so no other member is restarted")
+            throw OperationError(.refused, text: "MARGIN: \(broken) is not healthy, so no other member is restarted")
         }
         let healthy = voters.filter { !unhealthy.contains($0) }
         return (unhealthy + healthy.filter { $0 != view.leader } + healthy.filter { $0 == view.leader }).filter(names.contains)
@@ -65,7 +65,7 @@ package struct MemberRestarter: Sendable {
             phases.append(
                 Phase("restart \(name)", what) {
                     do throws(OperationError) { try await restart(name, activating: activates ? .some(release) : nil) } catch {
-                        guard error.cause == .crashLoop, let rollback else { throw error }
+                        guard error.isMemberBroken, let rollback else { throw error }
                         try await rollBack(name, rollback, error.text)
                     }
                     try await operation.pass("restart \(name)")
@@ -91,8 +91,8 @@ package struct MemberRestarter: Sendable {
             try await SafetyChecker(operation).run(context, operation.overrides, view)
             try await roll(Set(changed), into: operation.inventory.artifact.file == nil ? .inventory : .unchanged)
         } catch {
-            let reason = error.text.replacing("refused, nothing was changed.", with: "the restart was refused.")
-            throw OperationError(code: 4, text: "\(changed.joined(separator: ", ")) still run with their previous settings: \(reason)")
+            let reason = error.kind == .refused ? "the restart was refused.\n\(error.text)" : error.text
+            throw OperationError(.stopped, text: "\(changed.joined(separator: ", ")) still run with their previous settings: \(reason)")
         }
     }
 
@@ -108,7 +108,7 @@ package struct MemberRestarter: Sendable {
         }
         let running = view.members.compactMapValues { $0.facts?.version }
         let check = EtcdUpgradeCheck(from: running, to: wanted, cluster: await operation.agents.clusterVersion(operation.voters))
-        if let obstacle = check.obstacle { throw OperationError(code: 3, text: "ENGINE: \(obstacle)\nNo member was restarted.") }
+        if let obstacle = check.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)\nNo member was restarted.") }
         if let note = check.note { operation.console.log("! \(note)") }
     }
 
@@ -236,15 +236,15 @@ package struct MemberRestarter: Sendable {
         if operation.inventory.engine.binary != nil, case let version = await operation.agents.clusterVersion(operation.voters),
             let obstacle = EtcdUpgradeCheck(from: [name: version], to: [name: former], cluster: version).obstacle
         {
-            throw OperationError(code: 4, text: "\(reason). The member cannot be rolled back: \(obstacle)")
+            throw OperationError(.stopped, text: "\(reason). The member cannot be rolled back: \(obstacle)")
         }
         operation.console.log(name, "\(reason); rolling back to \(rollback.release)")
         var isDown = false
         do throws(OperationError) { try await restart(name, activating: rollback.release) } catch {
             // No release serves data that differs from the others', so such a member has to be replaced.
-            isDown = error.cause == .crashLoop && error.text.contains("found data inconsistency")
+            isDown = error.cause == .dataDiffers
             guard isDown else {
-                throw OperationError(code: 4, text: "\(reason); the member does not start with its previous release either: \(error.text)")
+                throw OperationError(.stopped, text: "\(reason); the member does not start with its previous release either: \(error.text)")
             }
         }
         try await operation.execute(RollbackTargetCommand(to: rollback.before), on: name)

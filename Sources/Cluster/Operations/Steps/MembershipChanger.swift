@@ -49,10 +49,10 @@ package struct MembershipChanger: Sendable {
             let view = await operation.probeMembers(isDetailed: true)
             var attempt = Attempt.wait("too few voters agree on the member list")
             do { if let list = view.agreedMembers { attempt = try await next(view, list) } } catch { throw OperationError(error) }
-            var reason = "the member list has not changed"
+            var obstacle: String?
             switch attempt {
             case .done: return
-            case .wait(let why): reason = why
+            case .wait(let why): obstacle = why
             case .call(let action, let id, let url):
                 // The leader comes first, because etcd cannot forward a promotion when authentication is on.
                 let healthy = operation.voters.filter { $0 != avoiding && view.members[$0]?.isHealthy == true }
@@ -63,13 +63,14 @@ package struct MembershipChanger: Sendable {
                         action, step, on: candidates[failures % 2 == 0 ? 0 : (failures / 2 + 1) % candidates.count], id: id, url: url)
                 } catch {
                     if error.cause == .fenced { try await confirmLock(step) }
-                    reason = error.text
+                    obstacle = error.text
                 }
                 failures += 1
-                if failures == 1, reason == "the member list has not changed" { continue }
+                if failures == 1, obstacle == nil { continue }
             }
+            let reason = obstacle ?? "the member list has not changed"
             let now = runtime.monotonic
-            guard now < end else { throw OperationError(code: 4, text: "\(what): \(reason)", cause: .catchUpFailed) }
+            guard now < end else { throw OperationError(.stopped, text: "\(what): \(reason)", cause: .catchUpFailed) }
             if let line = reporter.line("\(what) yet, \(reason)", at: now) { operation.console.log(line) }
             try runtime.checkInterruption(before: "\(step); \(reason)")
             await runtime.sleep(max(.milliseconds(200), min(.seconds(5), .nanoseconds((now - began) / 10))))
@@ -115,20 +116,20 @@ package struct MembershipChanger: Sendable {
         let timeout = operation.environment.catchUpTimeout + .seconds(operation.storeTimeout(seconds: 0))
         try await converge("member-promote", "\(name) is not a voter", timeout: timeout) { view, list in
             guard let member = list.first(where: { $0.id == id }) else {
-                throw OperationError(code: 4, text: "\(name) is no longer a member; it was removed outside this operation")
+                throw OperationError(.stopped, text: "\(name) is no longer a member; it was removed outside this operation")
             }
             if !member.isLearner { return .done }
             // Nobody would interrupt an agent that waits for a dead host.
             if view.members[name]?.isUnknown != true { lastSeen = operation.runtime.monotonic }
             if operation.record.operation?.maintenance != nil, operation.runtime.monotonic - lastSeen > Duration.seconds(60).nanoseconds {
-                throw OperationError(code: 4, text: "\(name) is unreachable")
+                throw OperationError(.stopped, text: "\(name) is unreachable")
             }
             var reason = view.members[name]?.health.text ?? "unreachable"
             // A server that responds may still crash each time at the same point.
             if operation.runtime.monotonic >= nextPoll, let unit = await operation.unit(of: name) {
                 nextPoll = operation.runtime.deadline(.seconds(1))
                 if let why = startup.failureReason(unit) {
-                    throw OperationError(code: 4, text: "\(name) failed to join: \(why)", cause: .catchUpFailed)
+                    throw OperationError(.stopped, text: "\(name) failed to join: \(why)", cause: .catchUpFailed)
                 }
                 reason = "the server is \(unit.summary)\(unit.lastLogSuffix)"
                 if view.members.lag(of: name) ?? .max > MemberView.lagMax, let progress = await operation.snapshotProgress(of: name) {
@@ -185,7 +186,7 @@ package struct MembershipChanger: Sendable {
                 obstacle(view, list).map { .wait($0) } ?? .done
             }
         } catch {
-            throw OperationError(code: operation.hasMadeChanges ? 4 : 3, text: "QUORUM: \(error.text)")
+            throw OperationError(.refused, text: "QUORUM: \(error.text)")
         }
         if isRecorded { try await operation.commit { $0.membership?.update(name) { $0.isLeaving = true } } }
         try await converge("member-remove", "\(name) has not been removed", avoiding: name) { view, list in
@@ -230,7 +231,7 @@ package struct MembershipChanger: Sendable {
         let view = await operation.probeMembers(isDetailed: true)
         guard operation.environment.signatures.principal.isOperator,
             let learner = Self.unfinished(view).first(where: { $0.name == name && !$0.wasStarted })
-        else { throw OperationError(code: 4, text: "\(name) was not removed again") }
+        else { throw OperationError(.stopped, text: "\(name) was not removed again") }
         let losses = [Loss.removeMember(name: name, id: learner.memberID), .quarantine(host: name)].map(\.key)
         try await operation.commit { $0.operation?.losses += losses }
         try await remove(name, id: learner.memberID, tolerance: 0, reason: "aborted")
@@ -299,7 +300,7 @@ package struct LeadershipTransfer: Sendable {
             (operation.inventory.voters.contains { $0.name == host } ? 1 : 0, view.members[host]?.facts?.appliedIndex ?? 0)
         }
         guard let target = candidates.filter({ view.members[$0]?.isHealthy == true }).max(by: { rank($0) < rank($1) }) else {
-            throw OperationError(code: 4, text: "\(name) is the leader, and there is no other healthy voter to transfer leadership to")
+            throw OperationError(.stopped, text: "\(name) is the leader, and there is no other healthy voter to transfer leadership to")
         }
         try await transfer(from: name, to: target, "leadership has not moved away from \(name)") { $0 != nil && $0 != name }
     }
@@ -308,7 +309,7 @@ package struct LeadershipTransfer: Sendable {
         guard let id = operation.record.membership?.member(named: target)?.memberID else { return }
         do throws(OperationError) { try await MembershipChanger(operation).call(.moveLeader, "move-leader", on: leader, id: id) } catch {
             // After a timeout, the transfer may still happen.
-            if error.cause == .fenced || error.cause == .refused { throw error }
+            if error.cause == .fenced || error.cause == .stepRefused { throw error }
         }
         try await operation.wait(seconds: 15, what) { isDone(await operation.probeMembers().leader) }
     }

@@ -20,18 +20,14 @@ package struct ReleaseDistributor: Sendable {
         if let release, release.signature.isEmpty {
             operation.console.log("! \(release.manifest.directoryName) is not signed; the inventory allows this")
         }
-        do throws(OperationError) {
-            let names = try await hosts.concurrently { host in
-                if let release { try await upload(release, to: host) }
-                return try await operation.step(
-                    "install", on: host, RPC.Agent.installRelease, returning: AgentPB.InstallReleaseResponse.self, seconds: 30,
-                    changesHost: false
-                ) { AgentPB.InstallReleaseRequest(header: $0, sha256: release?.manifest.sha256 ?? "") }.release.reported
-            }
-            return Dictionary(zip(hosts, names)) { first, _ in first }
-        } catch {
-            throw error.code == 3 ? OperationError(code: 3, text: "\(error.text)\nNothing was changed.") : error
+        let names = try await hosts.concurrently { host in
+            if let release { try await upload(release, to: host) }
+            return try await operation.step(
+                "install", on: host, RPC.Agent.installRelease, returning: AgentPB.InstallReleaseResponse.self, seconds: 30,
+                changesHost: false
+            ) { AgentPB.InstallReleaseRequest(header: $0, sha256: release?.manifest.sha256 ?? "") }.release.reported
         }
+        return Dictionary(zip(hosts, names)) { first, _ in first }
     }
 
     private func upload(_ release: LocalRelease, to host: String) async throws(OperationError) {
@@ -71,7 +67,7 @@ extension Coordinator {
         guard let path = wanted.artifact.file else { return nil }
         guard path == inventory.artifact.file else {
             throw OperationError(
-                code: 3,
+                .refused,
                 text:
                     "the operation installs \(path), which \(file) does not specify. "
                     + "If that is correct, set spec.server.artifact.file to it"

@@ -39,19 +39,16 @@ package struct MemberView: Sendable, Equatable {
         package var isLeader: Bool { leaderID != 0 && leaderID == memberID }
     }
 
-    /// The start of the reason that an agent reports if it cannot log in to its member.
-    package static let loginRefused = "the member does not accept this client as the user root"
-
     package static func loginAdvice(_ cluster: String) -> String {
         "Write USER:PASSWORD of a user with the role root to /etc/covey/backup/\(cluster).login on each host (owner covey, mode 0600; "
             + "create the directory). If an attacker has changed every such password, restore other data"
     }
 
-    package var isLoginRefused: Bool { if case .unknown(let reason) = health { reason.hasPrefix(Self.loginRefused) } else { false } }
-
+    package var isLoginRefused: Bool { isUnknown && rejection == .login }
     /// A learner accepts no login, so without client certificates it may not even report its status.
-    package var isLearnerWithoutLogin: Bool { facts == nil && health.text.hasSuffix("not supported for learner") }
+    package var isLearnerWithoutLogin: Bool { facts == nil && rejection == .learner }
 
+    private var rejection = AgentPB.MemberReport.Rejection.notRejected
     package var health: Health
     /// Nil if the member did not report its status.
     package var facts: Facts?
@@ -75,6 +72,7 @@ package struct MemberView: Sendable, Equatable {
         case .down: health = .down(reason)
         default: health = .unknown(reason)
         }
+        rejection = report.rejection
         guard report.memberId != 0 else { return }
         facts = Facts(
             memberID: report.memberId, clusterID: report.clusterId, leaderID: report.leaderId, version: report.version.reported,

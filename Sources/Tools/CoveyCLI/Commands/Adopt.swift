@@ -44,12 +44,8 @@ extension Subcommand {
                 Option("yes", .bool, "Adopt the cluster instead of only showing what would be done."),
             ])
     ) { typed in
-        do { return try AdoptCommand(typed).run() } catch let error as OperationError {
-            TerminalOutput.problem(error.text, of: "adopt")
-            return error.code
-        } catch {
-            TerminalOutput.problem("\(error)", of: "adopt")
-            return 1
+        do { return try AdoptCommand(typed).run() } catch {
+            return CommandFailure.report(error, of: "adopt")
         }
     }
 }
@@ -67,7 +63,7 @@ private struct AdoptCommand {
         credentials = TLSCredentials(
             trustedCA: typed.values.text("cacert"), certificate: typed.values.text("cert"), key: typed.values.text("key"))
         guard !endpoints.isEmpty else {
-            throw OperationError(code: 2, text: "specify an endpoint of the cluster, such as https://10.0.0.11:2379")
+            throw OperationError(.usage, text: "specify an endpoint of the cluster, such as https://10.0.0.11:2379")
         }
         // http:// is for members that have no certificates.
         if !endpoints.allSatisfy({ $0.hasPrefix("http://") }) { try requireCredentials() }
@@ -77,7 +73,7 @@ private struct AdoptCommand {
         let missing = ["cacert", "cert", "key"].filter { values.text($0).isEmpty }
         guard missing.isEmpty else {
             throw OperationError(
-                code: 2,
+                .usage,
                 text: "missing \(missing.map { "--" + $0 }.joined(separator: ", ")): a TLS cluster requires a client certificate; "
                     + "pass the same files as to etcdctl. For a cluster without TLS, use http:// endpoints")
         }
@@ -86,7 +82,7 @@ private struct AdoptCommand {
     func run() throws -> Int32 {
         let existing = try FileSystem.exists(path) ? InventoryFile.read(path).inventory : nil
         let name = existing?.name ?? values.text("name")
-        guard ValidatedName(name) != nil else { throw OperationError(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
+        guard ValidatedName(name) != nil else { throw OperationError(.usage, text: "\"\(name)\" is not a valid name for a cluster") }
         let (settings, sshLine) = try sshSettings(existing)
         let ssh = SSHTransport(settings, inventoryPath: path, remoteShell: values.text("remote-shell"))
         let members = try members(ssh)
@@ -122,11 +118,11 @@ private struct AdoptCommand {
         let settings: SSHSettings
         do throws(InventoryFile.Failure) { settings = try InventoryFile.parse(Array(sample.text.utf8), "SSH options").inventory.ssh } catch
         {
-            throw OperationError(code: 2, text: error.description)
+            throw OperationError(.usage, text: error.description)
         }
         guard existing == nil || existing?.ssh == settings else {
             throw OperationError(
-                code: 2, text: "the SSH options differ from spec.ssh in \(path). Omit them, or set there:\n\(sample.sshLine)")
+                .usage, text: "the SSH options differ from spec.ssh in \(path). Omit them, or set there:\n\(sample.sshLine)")
         }
         return (settings, sample.sshLine)
     }
@@ -177,9 +173,8 @@ private struct AdoptCommand {
         do throws(InventoryDocument.Failure) { inventory = try InventoryDocument(parsing: draft.text, name: path).inventory } catch {
             let reasons = draft.refusals + error.lines
             throw OperationError(
-                code: 3,
-                text: "cannot generate a valid inventory for this cluster:\n" + reasons.map { "  \($0)\n" }.joined()
-                    + "Nothing was changed.")
+                .refused,
+                text: "cannot generate a valid inventory for this cluster:\n" + reasons.map { "  \($0)\n" }.joined())
         }
         if draft.refusals.isEmpty { try FileSystem.write(Array(draft.text.utf8), to: path, mode: 0o644) }
         return inventory
@@ -220,7 +215,7 @@ private struct AdoptCommand {
         let inventory = file.inventory
         if let unknown = inventory.voters.first(where: { $0.unit == nil }), inventory.engine.binary != nil {
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "cannot determine which service runs the member on \(unknown.name): set unit: NAME.service for that host in \(path)")
         }
         let command = try ClusterCommand(name: "adopt", words: [], values: values, file: file).withUID(nil)
@@ -235,6 +230,7 @@ private struct AdoptCommand {
                     .init("cluster", .string(inventory.name)), .init("peerPort", .number(host.peerPort)),
                     .init("files", .object(files.map { .init($0.key, .string($0.value)) })),
                 ]))
+            CommandFailure.note(.preparations)
         }
         let enrolled = try EnrollCommand(
             file: command.file, directory: command.directory, hosts: [], remoteShell: values.text("remote-shell"), release: ""

@@ -55,7 +55,7 @@ extension ClusterCommand {
         session.console.show(found.summary)
         guard found.contains(where: { $0.check.verdict == .fail }) else { return }
         throw OperationError(
-            code: 3, text: "the hosts failed the checks above, so no cluster was created. Fix that, or add --skip-preflight")
+            .refused, text: "the hosts failed the checks above, so no cluster was created. Fix that, or add --skip-preflight")
     }
 
     /// Plans and executes the changes with the command's options, and returns the exit code.
@@ -72,7 +72,7 @@ extension ClusterCommand {
         let timeline = session.reader.record?.activeMembership?.token
         switch try await ApplyProcedure.run(session.coordinator, options) {
         case .upToDate: return 0
-        case .cannotRepair: return 3
+        case .cannotRepair: return CommandFailure.exitCode(.refused)
         case .wouldChange: return flag("detailed-exitcode") ? 10 : 0
         case .changed:
             if session.reader.record?.activeMembership?.token != timeline { writeKitIfCreated(session) }

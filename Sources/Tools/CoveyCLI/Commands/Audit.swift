@@ -81,7 +81,7 @@ private struct AuditCommand {
 
     func run(_ session: OperatorSession) async throws(OperationError) -> Int32 {
         guard host.isEmpty || session.agents.hosts.contains(host) else {
-            throw OperationError(code: 2, text: "\(host) is not a host in \(session.coordinator.file)")
+            throw OperationError(.usage, text: "\(host) is not a host in \(session.coordinator.file)")
         }
         let names = host.isEmpty ? session.agents.hosts : [host]
         return verifies ? await verify(session, names) : await list(session, names)

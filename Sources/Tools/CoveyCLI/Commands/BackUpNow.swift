@@ -26,7 +26,7 @@ extension Subcommand {
         )
     ) { command, session throws(OperationError) in
         guard command.inventory.backup != nil else {
-            throw OperationError(code: 3, text: "the inventory has no backup target; add one to spec.backup.targets")
+            throw OperationError(.refused, text: "the inventory has no backup target; add one to spec.backup.targets")
         }
         for _ in 0..<5 {
             let tracker = try await session.backUp(command)
@@ -82,7 +82,7 @@ private struct BackupRequest: Procedure {
                     try await operation.execute(BackupNowCommand(pins: pins, number: number), on: host)
                 } catch {
                     // Close the operation, even if the archive was stored: nothing is left half done.
-                    throw OperationError(code: 3, text: error.text, cause: .rolledBack)
+                    throw OperationError(.refused, text: error.text, cause: .rolledBack)
                 }
             }
         ]
@@ -131,7 +131,7 @@ extension OperatorSession {
                 last = "no host is taking backups right now; try again in a few seconds, or run: covey doctor"
             } catch { last = error.text }
         }
-        throw OperationError(code: 3, text: last)
+        throw OperationError(.refused, text: last)
     }
 }
 

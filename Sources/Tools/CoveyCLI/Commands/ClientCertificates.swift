@@ -44,7 +44,7 @@ extension Subcommand {
 extension ClusterCommand {
     fileprivate func applicationName() throws(OperationError) -> String {
         guard let name = words.first, isPlainName(name) else {
-            throw OperationError(code: 2, text: "specify the application's name: letters, digits and dashes")
+            throw OperationError(.usage, text: "specify the application's name: letters, digits and dashes")
         }
         return name
     }
@@ -53,7 +53,7 @@ extension ClusterCommand {
         let (name, seconds) = (try applicationName(), try CommonOptions.lifetimeSeconds(values.text("lifetime")))
         let output = StateDirectory.absolute(values.isSet("output-dir") ? values.text("output-dir") : name)
         guard try flag("overwrite") || !FileSystem.exists(output + "/client.key") else {
-            throw OperationError(code: 3, text: "\(output)/client.key exists. Choose another --output-dir, or add --overwrite")
+            throw OperationError(.refused, text: "\(output)/client.key exists. Choose another --output-dir, or add --overwrite")
         }
         guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let view = await session.reader.observe(.full)
@@ -64,7 +64,7 @@ extension ClusterCommand {
         template.setUnits(uid: inventory.uid)
         let issuer = try caSet.issuer(.client)
         guard !values.isSet("lifetime") || seconds <= issuer.certificate.notAfter - caSet.now else {
-            throw OperationError(code: 2, text: "--lifetime ends after the CA, which expires \(UTCTime.text(issuer.certificate.notAfter))")
+            throw OperationError(.usage, text: "--lifetime ends after the CA, which expires \(UTCTime.text(issuer.certificate.notAfter))")
         }
         let leaf = try issuer.issue(template, for: key)
         try caSet.recordIssued(leaf, .client, CertificateOwners.applicationPrefix + name)

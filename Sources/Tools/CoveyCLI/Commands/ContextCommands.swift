@@ -59,15 +59,14 @@ extension Subcommand {
     private static func withContexts(_ definition: Command, _ act: @escaping @Sendable (Contexts, String) throws -> Void) -> Subcommand {
         Subcommand(definition) { typed in
             do {
-                guard let contexts = Contexts() else { throw OperationError(code: 2, text: "contexts need HOME to be set") }
+                guard let contexts = Contexts() else { throw OperationError(.usage, text: "contexts need HOME to be set") }
                 guard definition.arguments.isEmpty || typed.arguments.count == 1 else {
-                    throw OperationError(code: 2, text: "specify a context; see: covey context ls")
+                    throw OperationError(.usage, text: "specify a context; see: covey context ls")
                 }
                 try act(contexts, typed.arguments.first ?? "")
                 return 0
             } catch {
-                TerminalOutput.problem(OperationError(error).text, of: typed.name)
-                return OperationError(error).code
+                return CommandFailure.report(error, of: typed.name)
             }
         }
     }

@@ -24,7 +24,7 @@ extension Subcommand {
             let uninstalls = command.flag("uninstall")
             if uninstalls, command.inventory.supervisor == .processes {
                 throw OperationError(
-                    code: 2, text: "a cluster of `covey up` is not installed; to remove it, delete \(command.directory.root)")
+                    .usage, text: "a cluster of `covey up` is not installed; to remove it, delete \(command.directory.root)")
             }
             // An installation that failed midway has created no credentials. No UID matches, so hosts that are enrolled refuse.
             if uninstalls, !FileSystem.mayExist(ClusterCAs.operatorDirectory(command.directory)) {
@@ -61,7 +61,7 @@ private struct Decommissioner: Sendable {
         guard !command.flag("yes") else { return }
         let hosts = inventory.hosts.map { "\($0.name) (\($0.address))" }.joined(separator: ", ")
         throw OperationError(
-            code: 3,
+            .refused,
             text: "no cluster record was found. To remove Covey from those of these hosts that have no member, add --yes: \(hosts)")
     }
 
@@ -74,7 +74,7 @@ private struct Decommissioner: Sendable {
             events.log(host.name, String(decoding: output.prefix { $0 != 0x0a }, as: UTF8.self).reported)
         }
         do { _ = try results.values(otherwise: "These hosts were not uninstalled. The command can be run again.") } catch {
-            throw OperationError(code: 4, text: OperationError(error).text)
+            throw OperationError(.stopped, text: OperationError(error).text)
         }
     }
 }

@@ -25,10 +25,10 @@ extension Subcommand {
 
 extension ClusterCommand {
     fileprivate func evict(_ session: OperatorSession) async throws(OperationError) -> Int32 {
-        guard let name = words.first else { throw OperationError(code: 2, text: "specify the host to evict") }
+        guard let name = words.first else { throw OperationError(.usage, text: "specify the host to evict") }
         let rotates = values.bool("rotate-cas")
         if rotates, session.identity.caSet == nil {
-            throw OperationError(code: 3, text: "--rotate-cas needs the CA keys. Nothing was changed. To evict \(name) from here, omit it")
+            throw OperationError(.refused, text: "--rotate-cas needs the CA keys. To evict \(name) from here, omit it")
         }
         try await HostEviction.run(name, session.coordinator)
         let roles = [CARole.peer, .client].filter { rotates && CARotationProcedure.obstacle(CAKind($0), inventory) == nil }

@@ -103,16 +103,16 @@ struct BackupDownloader {
         let stored = files.first { $0.name == OperatorBundleFile.uid }.map { String(decoding: $0.bytes, as: UTF8.self) }
         guard let origin = stored?.filter({ !$0.isWhitespace }).reported, !origin.isEmpty else {
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "\(backup) does not name its cluster's UID. To restore it anyway, write it to a file: covey backup get --to FILE")
         }
         let named = command.values.text("from-cluster")
         guard named.isEmpty || named == origin else {
-            throw OperationError(code: 3, text: "\(backup) is a backup of cluster \(origin), not \(named). Nothing was changed.")
+            throw OperationError(.refused, text: "\(backup) is a backup of cluster \(origin), not \(named).")
         }
         if let own = command.inventory.uid, own != origin, named.isEmpty {
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "\(backup) is a backup of cluster \(origin), but \(command.file.path) describes cluster \(own). Nothing was "
                     + "changed.\nTo restore another cluster's data, add: --from-cluster \(origin)")
         }
@@ -146,8 +146,8 @@ struct BackupDownloader {
         let foreign = hosts.filter { !isConfirmed || !confirming.contains($0) }.map(\.name)
         guard !foreign.isEmpty else { return isConfirmed }
         throw OperationError(
-            code: 3,
-            text: "the agents on \(foreign.joined(separator: ", ")) belong to a CA that this machine does not have. Nothing was changed.\n"
+            .refused,
+            text: "the agents on \(foreign.joined(separator: ", ")) belong to a CA that this machine does not have.\n"
                 + "\(Self.reclaimAdvice)\nTo restore without these hosts, add: --exclude \(foreign.joined(separator: ","))")
     }
 
@@ -225,7 +225,7 @@ struct BackupDownloader {
         enrollment.excluded = command.values.list("exclude")
         do throws(OperationError) { _ = try enrollment.run() } catch {
             throw OperationError(
-                code: error.code,
+                error.kind,
                 text: "\(error.text)\nnot all of \(names.joined(separator: ", ")) could be enrolled; remove unreachable hosts from "
                     + "the inventory, or run: covey enroll")
         }

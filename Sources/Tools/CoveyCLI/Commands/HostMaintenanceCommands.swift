@@ -12,7 +12,7 @@ extension Subcommand {
             description: "The member is not replaced automatically, and stays stopped after a reboot. `covey apply` starts it again.",
             options: CommonOptions.standard + CommonOptions.overrides + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
-        guard let name = command.words.first else { throw OperationError(code: 2, text: "specify the host to drain") }
+        guard let name = command.words.first else { throw OperationError(.usage, text: "specify the host to drain") }
         try await session.coordinator.run(HostDrain(recorded: [name] + command.overrides().arguments))
         session.console.log("\(name) is drained; to bring it back: \(Remedy.apply.command(file: command.file.path))")
         return 0
@@ -23,7 +23,7 @@ extension Subcommand {
             "reboot", "NAME", "reboot a member's host if the quorum allows it, and wait until it is back",
             options: CommonOptions.standard + CommonOptions.overrides + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
-        guard let name = command.words.first else { throw OperationError(code: 2, text: "specify the host to reboot") }
+        guard let name = command.words.first else { throw OperationError(.usage, text: "specify the host to reboot") }
         let view = await session.reader.observe(.full)
         try await session.coordinator.run(HostReboot(name, view, command.overrides()), view: view)
         return 0

@@ -45,9 +45,7 @@ extension Subcommand {
             let file = try InventoryFile.read(typed.values.text("file"))
             return try KitImport.finishAgentRotation(ClusterCommand(name: typed.name, words: [], values: typed.values, file: file))
         } catch {
-            let failure = OperationError(error)
-            TerminalOutput.problem(failure.text, of: typed.name)
-            return failure.code
+            return CommandFailure.report(error, of: typed.name)
         }
     }
 }
@@ -59,7 +57,7 @@ extension ClusterCommand {
         let recipients = try values.list("to").map { text throws(OperationError) in
             guard let recipient = AgeRecipient(text) else {
                 throw OperationError(
-                    code: 2, text: "\"\(text)\" is not a public key; expected age1 followed by 58 characters, as printed by `age-keygen`")
+                    .usage, text: "\"\(text)\" is not a public key; expected age1 followed by 58 characters, as printed by `age-keygen`")
             }
             return recipient
         }
@@ -102,7 +100,7 @@ extension ClusterCommand {
             let lost = (session.coordinator.environment.certificates?.lostCAs ?? []).map(\.rawValue)
             guard lost.isEmpty else {
                 throw OperationError(
-                    code: 3,
+                    .refused,
                     text: "the current \(lost.joined(separator: " and ")) CA's key is not on this machine, so no kit from here has it. "
                         + "Export the kit where the key is, or replace the CA: covey certs rotate-ca \(lost[0])")
             }
@@ -117,9 +115,9 @@ private struct KitImport {
     let values: OptionValues
 
     func run(_ arguments: [String]) throws {
-        guard let source = arguments.first else { throw OperationError(code: 2, text: "specify one file written by covey kit export") }
+        guard let source = arguments.first else { throw OperationError(.usage, text: "specify one file written by covey kit export") }
         let identities: [AgeIdentity]
-        do { identities = try AgeIdentity.load(values.text("identity")) } catch { throw OperationError(code: 2, text: "\(error)") }
+        do { identities = try AgeIdentity.load(values.text("identity")) } catch { throw OperationError(.usage, text: "\(error)") }
         let path = values.text("file")
         let existing: InventoryDocument?, document: InventoryDocument, directory: StateDirectory
         do {
@@ -128,7 +126,7 @@ private struct KitImport {
             document = try inventory(existing, kit)
             directory = try StateDirectory(values.text("state-dir"), cluster: document.inventory.name, uid: kit.uid)
             try kit.install(in: directory, of: document.inventory)
-        } catch { throw OperationError(code: 3, text: "\(error). Nothing was changed") }
+        } catch { throw OperationError(.refused, text: "\(error)") }
         TerminalOutput.error("Imported the CAs of \(document.inventory.name) into \(directory.pki).\n")
         if let existing {
             if existing != document {

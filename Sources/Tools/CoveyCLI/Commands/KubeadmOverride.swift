@@ -34,7 +34,7 @@ struct KubeadmOverride {
         let state = try ClusterLocation.find(inventory: path)?.stateDirectory ?? command.values.text("state-dir")
         let directory = try StateDirectory(state, of: file.inventory)
         guard !file.inventory.clientCA.isNone else {
-            throw OperationError(code: 3, text: "\(path) has no TLS for clients, but the API server has one setting for all clusters")
+            throw OperationError(.refused, text: "\(path) has no TLS for clients, but the API server has one setting for all clusters")
         }
         (self.resource, self.file, endpoints) = (resource, file, try directory.memberHosts(file).map(\.clientURL))
         trusted = try Certificate.chain(pem: ClusterCAs(directory, file.inventory).bundle(.client), source: "the client CA of \(path)")

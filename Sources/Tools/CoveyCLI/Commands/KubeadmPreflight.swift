@@ -40,7 +40,7 @@ struct KubeadmPreflight: Sendable {
             return refusals
         } catch {
             let advice = ". Create the user kube-apiserver-etcd-client there, and grant it the role root"
-            return ["\(endpoints.joined(separator: ", ")): \(error)" + (error.message.contains("permission denied") ? advice : "")]
+            return ["\(endpoints.joined(separator: ", ")): \(error)" + (error.code == .permissionDenied ? advice : "")]
         }
     }
 

@@ -36,8 +36,8 @@ extension Subcommand {
         // With external CAs there is nothing to issue, but an unattended bootstrap still needs the first record.
         guard command.inventory.renewsOnHosts, !CARole.inUse(command.inventory).isEmpty else {
             throw OperationError(
-                code: 3,
-                text: "hosts hold intermediate CAs only with spec.tls.renewal: hosts, and a CA that Covey manages. Nothing was changed.")
+                .refused,
+                text: "hosts hold intermediate CAs only with spec.tls.renewal: hosts, and a CA that Covey manages.")
         }
         try await session.coordinator.run(CADistribution())
         return 0

@@ -44,9 +44,9 @@ extension Subcommand {
         command, session throws(OperationError) in
         let view = await session.reader.observe(.hosts)
         try session.coordinator.checking { try view.checkRecordIsKnown() }
-        guard let operation = view.operation else { throw OperationError(code: 3, text: "no operation was recorded") }
+        guard let operation = view.operation else { throw OperationError(.refused, text: "no operation was recorded") }
         if let id = command.words.first, id != operation.id {
-            throw OperationError(code: 3, text: "\(id) is not the cluster's current or last operation; see: covey audit --op \(id)")
+            throw OperationError(.refused, text: "\(id) is not the cluster's current or last operation; see: covey audit --op \(id)")
         }
         let responses = await session.agents.hosts.concurrentMap { host -> (String, AgentPB.ReadJournalResponse?) in
             guard view.agents[host] != nil else { return (host, nil) }

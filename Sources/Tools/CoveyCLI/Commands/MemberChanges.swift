@@ -25,10 +25,10 @@ extension Subcommand {
             options: CommonOptions.standard + CommonOptions.membership + [HostInstaller.option])
     ) { command in
         let words = command.words
-        guard words.count == 2 else { return command.report(OperationError(code: 2, text: "specify two hosts: OLD NEW")) }
+        guard words.count == 2 else { return command.report(OperationError(.usage, text: "specify two hosts: OLD NEW")) }
         guard words[0] != words[1] else {
             let rebuild = Remedy.rebuild(host: words[0]).command(file: command.file.path)
-            return command.report(OperationError(code: 2, text: "to replace a member on the same host: \(rebuild)"))
+            return command.report(OperationError(.usage, text: "to replace a member on the same host: \(rebuild)"))
         }
         return command.apply(adding: [words[1]], removing: [words[0]])
     }
@@ -45,7 +45,7 @@ extension Subcommand {
 
 extension ClusterCommand {
     fileprivate func hostArguments() throws(OperationError) -> [String] {
-        guard !words.isEmpty else { throw OperationError(code: 2, text: "specify at least one host") }
+        guard !words.isEmpty else { throw OperationError(.usage, text: "specify at least one host") }
         return words
     }
 }

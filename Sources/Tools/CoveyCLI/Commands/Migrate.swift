@@ -27,7 +27,7 @@ extension Subcommand {
     ) { command, session throws(OperationError) in
         let engine = command.values.text("to")
         guard engine == "covey" || engine == "etcd" else {
-            throw OperationError(code: 2, text: "specify the engine to migrate to: --to covey, or --to etcd")
+            throw OperationError(.usage, text: "specify the engine to migrate to: --to covey, or --to etcd")
         }
         let plan = try await MigrationPlan(to: engine, session, await session.reader.observe(.full))
         TerminalOutput.data(plan.text)
@@ -58,7 +58,7 @@ private struct MigrationPlan {
         try session.inventory.refuseToStop(ledger.members.map(\.name))
         try Self.requireNoOtherChange(coordinator, view)
         let fit = try await Self.fit(wanted, session, ledger)
-        if let obstacle = fit.obstacle { throw OperationError(code: 3, text: "ENGINE: \(obstacle)\nNothing was changed.") }
+        if let obstacle = fit.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
         isIrreversible = fit.isIrreversible
         var list = TableOutput(["HOST", "NOW", "THEN", "ACTION"])
         let hosts = session.inventory.hosts.filter(ledger.has)
@@ -100,9 +100,9 @@ private struct MigrationPlan {
         }
         guard digest != current.digest else { return }
         throw OperationError(
-            code: 3,
+            .refused,
             text: "\(coordinator.file) changes more than the engine: it differs from the inventory in effect.\nFirst apply the other "
-                + "changes with the current engine: \(Remedy.apply.command(file: coordinator.file)). Nothing was changed.")
+                + "changes with the current engine: \(Remedy.apply.command(file: coordinator.file)).")
     }
 
     private static func fit(_ wanted: Inventory, _ session: OperatorSession, _ ledger: Ledger) async throws(OperationError)

@@ -93,18 +93,17 @@ extension ClusterCommand {
     /// Every operation adds new certificates to the cluster record, so that they can be revoked after this machine is lost. A failure does
     /// not withhold the grant, because a second operator may be needed just when the cluster is down.
     private func recordGrant(of name: String) {
-        let code = run { _, session throws(OperationError) in
+        let isRecorded = AtomicFlag()
+        _ = run { _, session throws(OperationError) in
             let view = await session.reader.observe(.hosts, policy: .probe)
-            guard view.record != nil else { return 1 }
+            guard view.record != nil else { return 0 }
             do throws(OperationError) {
                 try await session.coordinator.run(RecordUpdate(["operator", "add", name]) { _ in }, view: view)
-                return 0
-            } catch {
-                session.console.log(error.text)
-                return error.code
-            }
+                isRecorded.set()
+            } catch { session.console.log(error.text) }
+            return 0
         }
-        guard code != 0 else { return }
+        guard !isRecorded.isSet else { return }
         TerminalOutput.error("! The grant is not in the cluster record yet. The next operation from this machine adds it.\n")
     }
 

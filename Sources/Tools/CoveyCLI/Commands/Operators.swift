@@ -25,10 +25,10 @@ extension Subcommand {
             "revoke", "NAME", "revoke an operator's access to agents and members", options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
         guard let name = command.words.first, command.words.count == 1 else {
-            throw OperationError(code: 2, text: "specify an operator; see: covey operator ls")
+            throw OperationError(.usage, text: "specify an operator; see: covey operator ls")
         }
         guard name != OperatorCertificateGrant.root else {
-            throw OperationError(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
+            throw OperationError(.usage, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
         }
         let unknown = "there is no operator called \(name): covey operator ls"
         return try await CertificateOwners(session: session).revoke(
@@ -84,7 +84,7 @@ struct CertificateOwners {
         let theirs = try issued(by: caSet, view.record).filter { $0.owner == owner }
         guard !theirs.isEmpty else {
             try session.coordinator.checking { try view.checkRecordIsKnown() }
-            throw OperationError(code: 2, text: unknown)
+            throw OperationError(.usage, text: unknown)
         }
         // If the update below fails, the next operation from this machine commits the revocation.
         let now = caSet.now

@@ -22,6 +22,6 @@ extension Subcommand {
         do throws(SettingExplanation.Failure) {
             TerminalOutput.data(try SettingExplanation.of(key, in: command.inventory, file: command.file.path).text)
             return 0
-        } catch { return command.report(OperationError(code: 2, text: "\(error)")) }
+        } catch { return command.report(OperationError(.usage, text: "\(error)")) }
     }
 }

@@ -59,13 +59,13 @@ extension Subcommand {
                 """, options: CommonOptions.standard + [CommonOptions.yes, CommonOptions.exclude, CommonOptions.catchUpTimeout])
     ) { command, session throws(OperationError) in
         guard command.words.count == 2 else {
-            throw OperationError(code: 2, text: "specify HOST ENTRY, as `covey quarantine ls` prints them")
+            throw OperationError(.usage, text: "specify HOST ENTRY, as `covey quarantine ls` prints them")
         }
         let (host, entry, planner) = (command.words[0], command.words[1], RecoveryPlanner(session.coordinator))
         try session.exclude(command.values.list("exclude"))
         let view = try await session.observeForRecovery()
         guard session.agents.hosts.contains(host) else {
-            throw OperationError(code: 2, text: "\(host) is not a host in \(command.file.path)")
+            throw OperationError(.usage, text: "\(host) is not a host in \(command.file.path)")
         }
         let (recovery, revision) = try await planner.recovery(from: entry, on: host, view)
         let current = await planner.lastRevision(view).map { "The cluster's current data, at revision \($0), is quarantined." }

@@ -30,7 +30,7 @@ extension Subcommand {
         let plan = try RecoveryPlan(reading: path)
         guard plan.cluster == session.inventory.name else {
             throw OperationError(
-                code: 2, text: "\(path) is for cluster \(plan.cluster), but \(session.coordinator.file) is for \(session.inventory.name)")
+                .usage, text: "\(path) is for cluster \(plan.cluster), but \(session.coordinator.file) is for \(session.inventory.name)")
         }
         try session.exclude(plan.excluded + command.values.list("exclude"))
         let view = try await session.observeForRecovery()
@@ -58,7 +58,7 @@ extension Subcommand {
             try await session.coordinator.run(DisasterRecovery(spec), view: view)
         } catch {
             // An operation that stopped midway still needs the file to continue.
-            if error.code != 4 { FileSystem.removeBestEffort(file) }
+            if error.kind != .stopped { FileSystem.removeBestEffort(file) }
             throw error
         }
         FileSystem.removeBestEffort(file)
@@ -81,9 +81,9 @@ extension RecoveryPlan.Backup {
         }
         guard case .failure(let error) = result else { return }
         throw OperationError(
-            code: 3,
+            .refused,
             text:
-                "\((error as? ArchiveError)?.cause ?? "\(error)")\nNothing was changed. Plan again with another target (--target NAME), or "
+                "\((error as? ArchiveError)?.cause ?? "\(error)")\nPlan again with another target (--target NAME), or "
                 + "without the backups, and lose more: \(Remedy.recover.command(file: file.path)) --ignore-backups")
     }
 }
@@ -103,12 +103,12 @@ extension RecoveryPlan {
     var source: String { backup.map { "its backups, up to revision \($0.revision)" } ?? "the data of \(best.name)" }
 
     fileprivate init(reading path: String) throws(OperationError) {
-        guard !path.isEmpty else { throw OperationError(code: 2, text: "specify a plan file; covey recover plan writes one") }
+        guard !path.isEmpty else { throw OperationError(.usage, text: "specify a plan file; covey recover plan writes one") }
         let bytes: [UInt8]
-        do throws(SystemError) { bytes = try FileSystem.read(path) } catch { throw OperationError(code: 2, text: "\(error)") }
+        do throws(SystemError) { bytes = try FileSystem.read(path) } catch { throw OperationError(.usage, text: "\(error)") }
         // A file that is not JSON is not a plan.
         guard let plan = (try? JSONValue(parsing: bytes)).flatMap({ RecoveryPlan($0) }) else {
-            throw OperationError(code: 2, text: "\(path) is not a recovery plan, or was written by another version")
+            throw OperationError(.usage, text: "\(path) is not a recovery plan, or was written by another version")
         }
         self = plan
     }

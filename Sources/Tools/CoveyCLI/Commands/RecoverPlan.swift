@@ -71,7 +71,7 @@ private struct RecoverPlanCommand {
         if !view.invalidRecords.isEmpty { try session.coordinator.checking { try view.checkRecordIsKnown() } }
         let others = view.unreachable.isEmpty ? "" : "; \(view.unreachable.keys.sorted().joined(separator: ", ")) did not respond"
         throw OperationError(
-            code: 3,
+            .refused,
             text: "no reachable host has a record of cluster \(cluster)\(others).\nIf its hosts are lost, restore from a backup: "
                 + Remedy.restore.command(file: command.file.path))
     }
@@ -119,7 +119,7 @@ private struct RecoverPlanCommand {
         {
             TerminalOutput.data(survey.text(current: ClusterID(newest.timeline.id), chosen: nil))
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "the reachable hosts have missed a restore or a recovery at \(newest.started), so their data is outdated.\n"
                     + "Bring back a host of timeline \(newest.timeline.short), or continue from its backups: covey restore latest "
                     + "\(fileArgument)\(backupArguments)\nTo lose everything since then instead, add: --ignore-backups")

@@ -43,14 +43,14 @@ extension OperatorSession {
     fileprivate func selectedMembers(_ words: [String], _ view: ClusterView) throws(OperationError) -> [String] {
         let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
         if let name = words.first(where: { !members.contains($0) }) {
-            throw OperationError(code: 2, text: "\(name) is not a member of \(inventory.name)")
+            throw OperationError(.usage, text: "\(name) is not a member of \(inventory.name)")
         }
         return words.isEmpty ? members : words
     }
 
     fileprivate func renewCertificates(of names: [String], _ view: ClusterView, outcome: String) async throws(OperationError) {
         if let name = names.first(where: { view.agents[$0] == nil }) {
-            throw OperationError(code: 3, text: "the agent on \(name) is unreachable; nothing was \(outcome)")
+            throw OperationError(.refused, text: "the agent on \(name) is unreachable; nothing was \(outcome)")
         }
         try await coordinator.run(CertificateRenewal(recorded: names), view: view)
     }

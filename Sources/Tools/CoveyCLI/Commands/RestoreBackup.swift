@@ -66,12 +66,12 @@ extension Subcommand {
         var downloader = BackupDownloader(command)
         guard BackupDownloader.isRequested(command) else {
             guard !command.values.isSet("from-cluster") else {
-                return command.report(OperationError(code: 2, text: "--from-cluster has no effect with a snapshot file, which has no UID"))
+                return command.report(OperationError(.usage, text: "--from-cluster has no effect with a snapshot file, which has no UID"))
             }
             guard downloader.hasOperatorIdentity else {
-                let text = "this machine has no certificate for cluster \(command.inventory.name). Nothing was changed.\n"
+                let text = "this machine has no certificate for cluster \(command.inventory.name).\n"
                 return command.report(
-                    OperationError(code: 3, text: text + "\(BackupDownloader.reclaimAdvice)\nFor new hosts: covey enroll"))
+                    OperationError(.refused, text: text + "\(BackupDownloader.reclaimAdvice)\nFor new hosts: covey enroll"))
             }
             return command.run { command, session throws(OperationError) in
                 try await RestoreBackupCommand(command: command, session: session, fetched: nil, began: began).run()
@@ -81,6 +81,7 @@ extension Subcommand {
         let backup: FetchedBackup
         do { backup = try downloader.run(isForAll: isForAll) } catch { return command.report(OperationError(error)) }
         let code: Int32
+        let isStopped = AtomicFlag()
         if command.values.bool("dry-run") && !downloader.hasOperatorIdentity {
             // This machine cannot query the hosts yet.
             if TerminalOutput.isJSONMode.isSet {
@@ -93,11 +94,16 @@ extension Subcommand {
             code = 0
         } else {
             code = downloader.command.run { command, session throws(OperationError) in
-                try await RestoreBackupCommand(command: command, session: session, fetched: backup, began: began).run()
+                do throws(OperationError) {
+                    return try await RestoreBackupCommand(command: command, session: session, fetched: backup, began: began).run()
+                } catch {
+                    isStopped.set(error.kind == .stopped)
+                    throw error
+                }
             }
         }
         // An operation that stopped midway still needs the file to continue.
-        if code != 4 { backup.remove() }
+        if !isStopped.isSet { backup.remove() }
         return code
     }
 }
@@ -114,13 +120,13 @@ private struct RestoreBackupCommand {
     func run() async throws(OperationError) -> Int32 {
         guard let path = fetched?.path ?? command.words.first else {
             throw OperationError(
-                code: 2, text: "specify a snapshot file, or restore from a backup target: covey restore --identity KEY-FILE")
+                .usage, text: "specify a snapshot file, or restore from a backup target: covey restore --identity KEY-FILE")
         }
         for option in ["key", "prefix"] where command.values.isSet(option) {
             return try await restoreKeys(command.values.text(option), isPrefix: option == "prefix", from: path)
         }
         guard !command.values.isSet("overwrite") else {
-            throw OperationError(code: 2, text: "--overwrite requires --key or --prefix; a full restore always replaces everything")
+            throw OperationError(.usage, text: "--overwrite requires --key or --prefix; a full restore always replaces everything")
         }
         return try await restore(path)
     }
@@ -131,7 +137,7 @@ private struct RestoreBackupCommand {
         let evicted = try command.directory.evictedHosts()
         guard let host = session.inventory.hosts.first(where: { evicted.contains($0.name) }) else { return }
         throw OperationError(
-            code: 3,
+            .refused,
             text: "\(host.name) was evicted, and its name cannot be used again. Nothing was restored.\n"
                 + "Remove it from \(command.file.path), or give a reinstalled host a new name, and run the command again")
     }
@@ -145,7 +151,7 @@ private struct RestoreBackupCommand {
         let absent = view.unreachable.keys.sorted()
         guard let host = session.inventory.voters.first(where: { view.agents[$0.name] != nil }) else {
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "no voter's agent is reachable, so there is no host to restore to. Enroll new hosts first: covey enroll -f "
                     + "\(session.coordinator.file)\n\(BackupDownloader.reclaimAdvice)")
         }
@@ -207,10 +213,10 @@ private struct RestoreBackupCommand {
             ["get", path, key, "-w", "json"] + (isPrefix ? ["--prefix"] : []))
         // The output is not JSON when the command failed.
         guard response.succeeded, let json = try? JSONValue(parsing: response.output), let keys = KeyRestore(json) else {
-            throw OperationError(code: 2, text: "\(path): \(response.errorMessage)")
+            throw OperationError(.usage, text: "\(path): \(response.errorMessage)")
         }
         guard !keys.pairs.isEmpty else {
-            throw OperationError(code: 3, text: "\(path) has no key \(isPrefix ? "that begins with " : "")\(key)")
+            throw OperationError(.refused, text: "\(path) has no key \(isPrefix ? "that begins with " : "")\(key)")
         }
         let client = try await healthyMembersClient()
         defer { client.close() }
@@ -293,10 +299,10 @@ struct SnapshotFileInfo {
     init(_ path: String) throws(OperationError) {
         written = try FileChunkReader(path).modified
         let facts: FileDigest.Summary
-        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw OperationError(code: 2, text: "\(error)") }
+        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw OperationError(.usage, text: "\(error)") }
         guard SnapshotFileLayout.layout(fileBytes: Int(clamping: facts.size)).hasDigest else {
             throw OperationError(
-                code: 2,
+                .usage,
                 text: "\(path) is not a complete snapshot: the trailing SHA-256 is missing. It is truncated, or is not an etcd snapshot")
         }
         guard let binary = MemberProcess.ownBinary() else {
@@ -307,7 +313,7 @@ struct SnapshotFileInfo {
         // The output is not JSON when the command failed.
         guard response.succeeded, let json = try? JSONValue(parsing: response.output), let revision = json["revision"]?.int64,
             let records = json["totalKey"]?.int64
-        else { throw OperationError(code: 2, text: "\(path): \(response.errorMessage)") }
+        else { throw OperationError(.usage, text: "\(path): \(response.errorMessage)") }
         (self.revision, self.records, bytes, sha256) = (revision, records, facts.size, facts.sha256)
     }
 }

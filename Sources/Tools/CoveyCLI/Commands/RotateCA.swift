@@ -34,7 +34,7 @@ extension Subcommand {
             ])
     ) { command, session throws(OperationError) in
         guard let role = command.words.first.flatMap({ CAKind(rawValue: $0) }), command.words.count == 1 else {
-            throw OperationError(code: 2, text: "specify a CA: peer, client or agent")
+            throw OperationError(.usage, text: "specify a CA: peer, client or agent")
         }
         return try await command.rotate(role, session)
     }
@@ -54,7 +54,7 @@ extension Subcommand {
 extension ClusterCommand {
     fileprivate func rotate(_ role: CAKind, _ session: OperatorSession) async throws(OperationError) -> Int32 {
         guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
-        if let obstacle = CARotationProcedure.obstacle(role, inventory) { throw OperationError(code: 3, text: obstacle) }
+        if let obstacle = CARotationProcedure.obstacle(role, inventory) { throw OperationError(.refused, text: obstacle) }
         var rotation = try CARotationProcedure(
             role, in: directory, quietPeriod: values.duration("quiet-period") / GoDuration.second, waived: Set(values.list("waive")),
             isCompromised: values.bool("compromised"))

@@ -34,8 +34,7 @@ extension Subcommand {
         do { return try UpCommand(typed).run() } catch let error as InventoryFile.Failure {
             return reportUnreadableInventory(error, isNamed: true)
         } catch {
-            TerminalOutput.problem(OperationError(error).text, of: "up")
-            return OperationError(error).code
+            return CommandFailure.report(error, of: "up")
         }
     }
 }
@@ -46,14 +45,14 @@ private struct UpCommand {
 
     init(_ typed: ParsedCommand) throws {
         let named = typed.arguments + (typed.values.isSet("file") ? [typed.values.text("file")] : [])
-        guard named.count < 2 else { throw OperationError(code: 2, text: "the inventory is given twice: \(named[1]) and \(named[0])") }
+        guard named.count < 2 else { throw OperationError(.usage, text: "the inventory is given twice: \(named[1]) and \(named[0])") }
         let file = try InventoryFile.read(named.first ?? Self.defaultInventory(in: typed.values.text("state-dir")))
         guard file.inventory.supervisor == .processes else {
             throw OperationError(
-                code: 3, text: "\(file.path) is for hosts with systemd; a cluster on this machine needs spec.supervisor: processes")
+                .refused, text: "\(file.path) is for hosts with systemd; a cluster on this machine needs spec.supervisor: processes")
         }
         guard Set(file.inventory.hosts.map(\.address)).count == file.inventory.hosts.count else {
-            throw OperationError(code: 3, text: "each host in \(file.path) needs an address of its own, such as 127.0.0.11, for its agent")
+            throw OperationError(.refused, text: "each host in \(file.path) needs an address of its own, such as 127.0.0.11, for its agent")
         }
         command = try ClusterCommand(name: typed.name, words: [], values: typed.values, file: file)
     }
@@ -83,7 +82,7 @@ private struct UpCommand {
         let lock: StateDirectoryLock
         do throws(StateDirectoryLock.Failure) { lock = try StateDirectoryLock(command.directory.lock) } catch {
             switch error {
-            case .held(let pid): throw OperationError(code: 5, text: "cluster \(command.inventory.name) is already up (pid \(pid))")
+            case .held(let pid): throw OperationError(.locked, text: "cluster \(command.inventory.name) is already up (pid \(pid))")
             case .system(let error): throw error
             }
         }
@@ -130,7 +129,7 @@ private struct UpCommand {
         if case let address = command.values.text("status-page"), address != "off" {
             let feed = StatusPageFeed(loop, memberHTTP, observer, reader: try observer.reader(), source: "covey up")
             do throws(StatusPageFeed.Refusal) { try feed.listen(address, .thisMachine) } catch {
-                throw OperationError(code: 3, text: "--status-page \(address): \(error.text)")
+                throw OperationError(.refused, text: "--status-page \(address): \(error.text)")
             }
             feed.begin()
             page = feed.address

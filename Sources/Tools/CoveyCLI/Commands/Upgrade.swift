@@ -46,12 +46,12 @@ extension Subcommand {
         let former = reverted.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
         guard !former.isEmpty else {
             throw OperationError(
-                code: 3, text: "there is nothing to roll back to: no member has a previous release, or covey finalize has removed it")
+                .refused, text: "there is nothing to roll back to: no member has a previous release, or covey finalize has removed it")
         }
         let results = Set(members.compactMap { reverted[$0] ?? view.agents[$0]?.activeRelease }).subtracting([""])
         guard results.count == 1 else {
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "a rollback would leave the members on different releases: \(results.sorted().joined(separator: ", ")). Nothing was "
                     + "changed.\nName the binary that you want in spec.server.artifact, and run: covey upgrade")
         }
@@ -76,9 +76,9 @@ extension Subcommand {
         let binaries = Set(members.compactMap { view.agents[$0.name]?.runningRelease })
         guard binaries.count == 1, members.allSatisfy({ view.members[$0.name]?.isHealthy == true }) else {
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "all members must be healthy and run the same release, but they run "
-                    + "\(binaries.sorted().joined(separator: ", ")). Nothing was changed. See: covey status")
+                    + "\(binaries.sorted().joined(separator: ", ")). See: covey status")
         }
         var formats: [String: StorageFormat] = [:]
         for member in members { formats[member.name] = await session.agents.storageFormat(of: member.name) }

@@ -40,7 +40,7 @@ private struct HandshakeMatrix {
         let hosts = (view.record?.hosts ?? []).filter { membership.member(named: $0.name) != nil }
         let inventory = view.record?.inventory.inventory ?? session.inventory
         guard !CARole.inUse(inventory).isEmpty else {
-            throw OperationError(code: 3, text: "nothing to test: \(inventory.unencryptedTrafficWarning ?? "")")
+            throw OperationError(.refused, text: "nothing to test: \(inventory.unencryptedTrafficWarning ?? "")")
         }
         let checks = await handshakes(hosts, ConnectivityProber(session.agents, inventory))
         var rows = [["FROM", "TO", "PORT", "SERIAL", "RESIDUAL TIME", "RESULT"]]

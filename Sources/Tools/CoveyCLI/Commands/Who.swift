@@ -57,12 +57,8 @@ private struct WhoChangedCommand: Sendable {
             }
             loop.run()
             return outcome.code
-        } catch let error as OperationError {
-            TerminalOutput.problem(error.text, of: "who")
-            return error.code
         } catch {
-            TerminalOutput.problem("\(error)", of: "who")
-            return 1
+            return CommandFailure.reportReading(error, of: "who")
         }
     }
 

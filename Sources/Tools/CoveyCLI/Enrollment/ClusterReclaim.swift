@@ -25,8 +25,8 @@ struct ClusterReclaim: Sendable {
         // The file may be a host's copy, and hooks run beside the new CA keys.
         guard command.inventory.hooks.isEmpty else {
             throw OperationError(
-                code: 3,
-                text: "\(command.file.path) has hooks, which a compromised host may have added. Nothing was changed.\n"
+                .refused,
+                text: "\(command.file.path) has hooks, which a compromised host may have added.\n"
                     + "Delete spec.hooks from it, and afterwards add only those that you wrote yourself.")
         }
         guard command.inventory.uid == nil else { return try ClusterReclaim(command: command).run() }
@@ -37,9 +37,9 @@ struct ClusterReclaim: Sendable {
         let hasCAs = ClusterCAs.areOnThisMachine(command.directory)
         guard try !hasCAs || PKIFileSystem.exists(marker) else {
             throw OperationError(
-                code: 3,
+                .refused,
                 text:
-                    "this machine has the CAs of \(inventory.name), so there is nothing to reclaim. Nothing was changed.\nTo enroll a host "
+                    "this machine has the CAs of \(inventory.name), so there is nothing to reclaim.\nTo enroll a host "
                     + "again: covey enroll HOST\(fileOption). If the agents no longer accept these CAs, "
                     + "move \(command.directory.root) aside."
             )
@@ -77,10 +77,10 @@ struct ClusterReclaim: Sendable {
         guard !reports.isEmpty, !reports.isMajority({ $0.value == listed }) else { return }
         let release = (["covey agent release"] + inventory.instance.arguments).joined(separator: " ")
         throw OperationError(
-            code: 3,
+            .refused,
             text: "the voters in \(command.file.path) are \(listed), but the hosts report:\n"
                 + reports.map { "  \($0.key): \($0.value.reported)\n" }.joined()
-                + "Nothing was changed. Correct the file. A host that has missed a change can be released there: "
+                + "Correct the file. A host that has missed a change can be released there: "
                 + release)
     }
 
@@ -98,9 +98,9 @@ struct ClusterReclaim: Sendable {
         let voters = inventory.voters.map(\.name)
         guard let value = reports.values.first(where: { value in voters.isMajority { reports[$0] == value } }) else {
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "--reclaim needs the hosts of \(inventory.quorum) of \(voters.count) voters to agree on \(what), but "
-                    + "\(voters.count { reports[$0] != nil }) responded, and no majority agrees. Nothing was changed.\nCheck that the "
+                    + "\(voters.count { reports[$0] != nil }) responded, and no majority agrees.\nCheck that the "
                     + "inventory lists the current voters, and that you can become root there over SSH.")
         }
         return value
@@ -148,7 +148,7 @@ struct ClusterReclaim: Sendable {
         let reachable = inventory.voters.map(\.name).filter { view.agents[$0] != nil }
         guard reachable.count >= inventory.quorum else {
             throw OperationError(
-                code: 4,
+                .stopped,
                 text: "the agents of \(inventory.quorum) voters must run with their new certificates, but only \(reachable.count) do:\n"
                     + view.unreachable.sorted { $0.key < $1.key }.map { "  \($0.key): \($0.value)\n" }.joined()
                     + "Start them, and run again: covey enroll --reclaim\(fileOption)")

@@ -76,7 +76,7 @@ extension ClusterCommand {
         if flag("token") {
             let seconds = values.duration("ttl") / GoDuration.second
             guard (1...86_400).contains(seconds) else {
-                throw OperationError(code: 2, text: "--ttl must be at least a second and at most a day")
+                throw OperationError(.usage, text: "--ttl must be at least a second and at most a day")
             }
             enrollment.token = .init(listen: values.text("listen"), advertise: values.text("advertise"), seconds: Int64(seconds))
         }
@@ -118,7 +118,7 @@ struct EnrollCommand: Sendable {
         do {
             let wanted = try selectedHosts()
             guard release.isEmpty || wanted.count == 1 else {
-                throw OperationError(code: 2, text: "--release applies to exactly one host; specify it")
+                throw OperationError(.usage, text: "--release applies to exactly one host; specify it")
             }
             try checkNotEnrolledElsewhere(wanted)
             // The hosts are contacted first, so that no CA is created for a cluster that already has one.
@@ -141,7 +141,7 @@ struct EnrollCommand: Sendable {
 
     func selectedHosts() throws(OperationError) -> [Inventory.Host] {
         if let unknown = hosts.first(where: { name in !file.inventory.hosts.contains { $0.name == name } }) {
-            throw OperationError(code: 2, text: "\(unknown) is not a host in \(file.path)")
+            throw OperationError(.usage, text: "\(unknown) is not a host in \(file.path)")
         }
         let wanted = file.inventory.hosts.filter { hosts.isEmpty || hosts.contains($0.name) }
         let evicted = try directory.evictedHosts()
@@ -178,9 +178,9 @@ struct EnrollCommand: Sendable {
                 running != serial(host), !isSameMachine(host)
             else { continue }
             throw OperationError(
-                code: 3,
+                .refused,
                 text: """
-                    \(host.name) is at \(host.address) in \(file.path), but its agent still runs at \(old.address). Nothing was changed.
+                    \(host.name) is at \(host.address) in \(file.path), but its agent still runs at \(old.address).
                     If the file is a copy that should describe another cluster, delete its metadata.uid and change its name.
                     To replace the host, give the new one another name. If it is the same host, stop its agent first.
                     """)
@@ -197,10 +197,10 @@ struct EnrollCommand: Sendable {
                 shown.commonName.hasPrefix(AgentIdentity.commonName(""))
             else { continue }
             throw OperationError(
-                code: 3,
+                .refused,
                 text: """
                     cluster \(file.inventory.name) already exists: the agent on \(host.name) is enrolled with \(shown.issuer), and this \
-                    machine does not have that CA (\(directory.pki)). Nothing was changed.
+                    machine does not have that CA (\(directory.pki)).
                     To manage the cluster from here: covey operator request. To enroll hosts, use the machine that has the CA.
                     If that machine is lost: covey kit import FILE, or without a recovery kit: covey enroll --reclaim
                     """)
@@ -257,13 +257,17 @@ struct EnrollCommand: Sendable {
 
     private func join(_ host: Inventory.Host, _ phase: String, _ input: [JSONValue.Member]) throws -> JSONValue {
         let authorization: [JSONValue.Member] = [.init("release", .string(release)), .init("reclaim", .bool(isReclaiming))]
-        return try ssh.run(host, ["join", phase], .object(input + authorization))
+        let response = try ssh.run(host, ["join", phase], .object(input + authorization))
+        CommandFailure.note(.preparations)
+        return response
     }
 }
 
 extension HostRecord {
     init(_ host: Inventory.Host, in inventory: Inventory) throws(OperationError) {
-        guard let uid = inventory.uid else { throw OperationError(code: 3, text: "the inventory of \(inventory.name) has no metadata.uid") }
+        guard let uid = inventory.uid else {
+            throw OperationError(.refused, text: "the inventory of \(inventory.name) has no metadata.uid")
+        }
         self.init(name: host.name, address: host.address, port: inventory.instance.agentPort, cluster: inventory.name, uid: uid)
     }
 }

@@ -31,7 +31,7 @@ struct HostInstaller: Sendable {
             let bytes = try FileSystem.read(path, bytesMax: 1 << 30)
             // The ELF header's e_machine.
             guard bytes.starts(with: [0x7f, 0x45, 0x4c, 0x46]), bytes.count > 20, let name = [62: "x86_64", 183: "aarch64"][Int(bytes[18])]
-            else { throw OperationError(code: 2, text: "\(path) is not a Linux binary for amd64 or arm64") }
+            else { throw OperationError(.usage, text: "\(path) is not a Linux binary for amd64 or arm64") }
             (self.path, architecture, sha256, size) = (path, name, Hexadecimal.encode(SHA256Digest.hash(bytes)), bytes.count)
         }
     }
@@ -59,7 +59,7 @@ struct HostInstaller: Sendable {
         events.log("connecting to \(hosts.map(\.name).joined(separator: ", ")) over SSH")
         var inspected = hosts.mapOnThreads(inspect)
         for (index, host) in hosts.enumerated() {
-            guard case .failure(let error) = inspected[index], SSHTransport.hasUnknownHostKey(error) else { continue }
+            guard case .failure(let error) = inspected[index], OperationError(error).cause == .unknownHostKey else { continue }
             if try ssh.askAboutHostKey(of: host) { inspected[index] = Result { try inspect(host) } }
         }
         let candidates = try (binaries.isEmpty ? [FileSystem.linkTarget("/proc/self/exe")] : binaries).map(Binary.init)
@@ -93,12 +93,12 @@ struct HostInstaller: Sendable {
         ].filter { !$0.1 }.map(\.0)
         guard unmet.isEmpty else {
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "\(host.name) (\(host.address)): \(system) is not supported. Covey needs \(unmet.joined(separator: ", and ")).")
         }
         guard let binary else {
             throw OperationError(
-                code: 3,
+                .refused,
                 text:
                     "\(host.name) (\(host.address)): there is no binary for its architecture, \(architecture). Name one with --binary FILE."
             )
@@ -123,6 +123,7 @@ struct HostInstaller: Sendable {
             reporter.join()
         }
         _ = try ssh.run(host, ["sh", "-c", Self.installation, "sh", binary.sha256], inputFile: descriptor)
+        CommandFailure.note(.preparations)
         events.log(host.name, "installed /usr/bin/covey, sha256 \(binary.sha256.prefix(12))")
     }
 }
@@ -131,7 +132,7 @@ extension Array {
     /// The results' values. If any has failed, throws one error that lists all failures, followed by `advice`.
     func values<Value>(otherwise advice: String = "") throws -> [Value] where Element == Result<Value, any Error> {
         let errors = compactMap { result -> OperationError? in if case .failure(let error) = result { OperationError(error) } else { nil } }
-        guard let code = errors.map(\.code).min() else { return try map { try $0.get() } }
-        throw OperationError(code: code, text: (errors.map(\.text) + (advice.isEmpty ? [] : [advice])).joined(separator: "\n"))
+        guard let kind = errors.map(\.kind).min() else { return try map { try $0.get() } }
+        throw OperationError(kind, text: (errors.map(\.text) + (advice.isEmpty ? [] : [advice])).joined(separator: "\n"))
     }
 }

@@ -69,7 +69,7 @@ struct SSHTransport: Sendable {
             guard runsScripts else { return result.output }
             let parts = result.output.split(separator: Array(Self.delimiter.utf8), omittingEmptySubsequences: false)
             if parts.count == 3 { return Array(parts[1]) }
-            throw OperationError(code: 3, text: "\(host.name) (\(host.address)): the user's shell did not run the command")
+            throw OperationError(.refused, text: "\(host.name) (\(host.address)): the user's shell did not run the command")
         }
         throw failure(host, result.outcome, lines.filter { !$0.hasPrefix("@") }.suffix(6).map { String($0).reported })
     }
@@ -85,7 +85,7 @@ struct SSHTransport: Sendable {
     private func validated(_ host: Inventory.Host) throws -> (name: ValidatedName, address: ValidatedAddress) {
         if let name = ValidatedName(host.name), let address = ValidatedAddress(host.address) { return (name, address) }
         throw OperationError(
-            code: 3, text: "\(QuotedScalar.text(host.name)) at \(QuotedScalar.text(host.address)) is not a valid host name and address")
+            .refused, text: "\(QuotedScalar.text(host.name)) at \(QuotedScalar.text(host.address)) is not a valid host name and address")
     }
 
     private func command(_ host: Inventory.Host, _ words: [String]) throws -> [String] {
@@ -119,26 +119,24 @@ struct SSHTransport: Sendable {
         return common + ["-T"] + (proxy ?? []) + (settings.user.map { ["-l", $0] } ?? []) + (settings.port.map { ["-p", "\($0)"] } ?? [])
     }
 
-    static func hasUnknownHostKey(_ error: any Error) -> Bool { OperationError(error).text.contains(unknownHostKey) }
-    private static let unknownHostKey = "its SSH host key, or that of the jump host, is not known"
-
     private func failure(_ host: Inventory.Host, _ outcome: ChildProcess.Outcome, _ lines: [String]) -> OperationError {
-        func error(_ what: String, _ next: String = "", code: Int32 = 1) -> OperationError {
+        func error(_ what: String, _ next: String = "", as kind: OperationError.Kind = .failed) -> OperationError {
             let details = lines.map { "\n    \($0)" }.joined()
-            return OperationError(code: code, text: "\(host.name) (\(host.address)): \(what)\(details)\(next.isEmpty ? "" : "\n  " + next)")
+            return OperationError(kind, text: "\(host.name) (\(host.address)): \(what)\(details)\(next.isEmpty ? "" : "\n  " + next)")
         }
         if lines.contains(where: { $0.contains("unknown flag: --instance") }) {
             return error(
-                "its release of Covey is too old for spec.instance", "Upgrade Covey there first: docs/how-to/rolling-upgrade.md", code: 3)
+                "its release of Covey is too old for spec.instance", "Upgrade Covey there first: docs/how-to/rolling-upgrade.md",
+                as: .refused)
         }
-        if outcome == .exited(3) { return error("it refused the request", code: 3) }
+        if outcome == .exited(3) { return error("it refused the request", as: .refused) }
         guard case .ssh(let settings) = route else {
             return error(
                 "the remote shell failed (\(outcome))", "Check that it reaches the host as root, and that Covey is installed there.")
         }
         if outcome == .exited(Self.sudoFailure) {
             return error(
-                "the user may not use sudo without a password", "Allow that in /etc/sudoers.d, or set spec.ssh.user: root.", code: 3)
+                "the user may not use sudo without a password", "Allow that in /etc/sudoers.d, or set spec.ssh.user: root.", as: .refused)
         }
         // sudo exits with 1 instead.
         if outcome == .exited(127) || lines.contains(where: { $0.hasPrefix("sudo: ") && $0.hasSuffix("command not found") }) {
@@ -150,17 +148,22 @@ struct SSHTransport: Sendable {
         let login = "ssh \(options)\(settings.user.map { $0 + "@" } ?? "")\(host.address)"
         if says("has changed") {
             return error(
-                "its SSH host key has changed", "If the host was reinstalled: ssh-keygen -R \(host.address). Then: \(login)", code: 3)
+                "its SSH host key has changed", "If the host was reinstalled: ssh-keygen -R \(host.address). Then: \(login)", as: .refused)
         }
         if says("Host key verification failed") {
-            return error(Self.unknownHostKey, "Log in once, and compare the fingerprint: \(login)", code: 3)
+            var unknown = error(
+                "its SSH host key, or that of the jump host, is not known", "Log in once, and compare the fingerprint: \(login)",
+                as: .refused)
+            unknown.cause = .unknownHostKey
+            return unknown
         }
         if says("Permission denied", "Too many authentication") {
             let names = settings.jump == nil ? "spec.ssh.user" : "spec.ssh.user, the user in spec.ssh.jump,"
-            return error("SSH refused the login", "Check \(names) and spec.ssh.key, or add the key to your SSH agent.", code: 3)
+            return error("SSH refused the login", "Check \(names) and spec.ssh.key, or add the key to your SSH agent.", as: .refused)
         }
         if says("connect to host", "Could not resolve", "forwarding failed") {
-            return error("its SSH server cannot be reached", "Check the address, spec.ssh.port, spec.ssh.jump and the firewall.", code: 3)
+            return error(
+                "its SSH server cannot be reached", "Check the address, spec.ssh.port, spec.ssh.jump and the firewall.", as: .refused)
         }
         return error("the SSH connection was lost", "Run the command again. If it fails again, check that this works: \(login)")
     }

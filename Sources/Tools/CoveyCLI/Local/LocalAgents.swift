@@ -32,7 +32,7 @@ final class LocalAgents {
             for (kind, address, port) in ports {
                 guard let reason = try Self.obstacle(address, port) else { continue }
                 throw OperationError(
-                    code: 3,
+                    .refused,
                     text: "\(host.name) cannot listen on \(kind) port \(port) of \(address): \(reason). Is another local cluster "
                         + "running? Otherwise choose another address or port in \(command.file.path):\(host.place.line)")
             }
@@ -46,7 +46,7 @@ final class LocalAgents {
             if let line = reporter.line("agents or members are still stopping", at: Clock.monotonic()) { events.log(line) }
         }
         guard let lock else {
-            throw OperationError(code: 5, text: "processes that `covey up` started do not end; list them with: fuser -v \(path)")
+            throw OperationError(.locked, text: "processes that `covey up` started do not end; list them with: fuser -v \(path)")
         }
         return lock
     }

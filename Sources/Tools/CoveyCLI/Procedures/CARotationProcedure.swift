@@ -58,10 +58,10 @@ struct CARotationProcedure: Procedure {
     /// Why Covey cannot rotate this CA; nil if it can.
     static func obstacle(_ role: CAKind, _ inventory: Inventory) -> String? {
         guard let settings = CARole(rawValue: role.rawValue)?.settings(inventory) else { return nil }
-        if settings.isNone { return "spec.tls.\(role.rawValue)CA has mode none: there is no CA to rotate. Nothing was changed." }
+        if settings.isNone { return "spec.tls.\(role.rawValue)CA has mode none: there is no CA to rotate." }
         guard settings.files != nil || settings.externalDirectory != nil else { return nil }
         return "spec.tls.\(role.rawValue)CA has mode \(settings.externalDirectory == nil ? "files" : "external"): this CA is managed "
-            + "externally. Nothing was changed. To rotate it, put both CAs into the bundle, reissue the certificates, then remove the old "
+            + "externally. To rotate it, put both CAs into the bundle, reissue the certificates, then remove the old "
             + "CA from the bundle"
     }
 
@@ -77,9 +77,9 @@ struct CARotationProcedure: Procedure {
                 members.isEmpty
                 ? "delete them from \(coordinator.file) and apply it" : Remedy.remove(hosts: members).command(file: coordinator.file)
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "the agents on \(unreachable.joined(separator: ", ")) are unreachable, but every host must receive the new CA. "
-                    + "Nothing was changed.\nStart the agents. If the hosts are lost: \(removal)")
+                    + "Start the agents. If the hosts are lost: \(removal)")
         }
         try CertificateProvisioner.checkOwnClock(view, coordinator.environment)
         if role != .agent {
@@ -193,7 +193,7 @@ private struct CARotationSteps: Sendable {
             }
             guard step != previous else {
                 throw OperationError(
-                    code: 4, text: "the CA rotation is stuck: step \(step) ran, but the hosts report no change. Run `covey doctor`")
+                    .stopped, text: "the CA rotation is stuck: step \(step) ran, but the hosts report no change. Run `covey doctor`")
             }
             previous = step
             try operation.runtime.checkInterruption(before: "the next step of the rotation")
@@ -258,7 +258,7 @@ private struct CARotationSteps: Sendable {
         let names = role == .agent ? operation.agents.hosts : members
         let reports = try await names.concurrently { name -> CARotation.Host in
             guard let host = CARotation.Host(try await operation.agents.query(TrustedCAsQuery(role), of: name)) else {
-                throw OperationError(code: 4, text: "\(name) did not report which CAs it trusts")
+                throw OperationError(.stopped, text: "\(name) did not report which CAs it trusts")
             }
             return host
         }

@@ -23,7 +23,7 @@ extension ClusterCAs {
 
 extension OperatorCertificateGrant {
     package static let missingCAKeysFailure = OperationError(
-        code: 3,
+        .refused,
         text:
             "this command needs the CA keys; run it on the machine where `covey enroll` was first run, "
             + "or restore them here: covey kit import FILE"

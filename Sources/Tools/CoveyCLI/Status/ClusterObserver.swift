@@ -73,12 +73,12 @@ struct ClusterObserver: Sendable {
         try directory.checkOwner(file)
         switch vantagePoint {
         case .outside where inventory.supervisor == .processes && inventory.uid == nil:
-            throw OperationError(code: 3, text: "there is no cluster \(inventory.name) yet; create it: covey up \(file.path)")
+            throw OperationError(.refused, text: "there is no cluster \(inventory.name) yet; create it: covey up \(file.path)")
         case .operator: ClusterCAs.renewOperator(directory, inventory)
-        case .waiting(let note): throw OperationError(code: 3, text: "there is no cluster \(inventory.name) yet. \(note)")
+        case .waiting(let note): throw OperationError(.refused, text: "there is no cluster \(inventory.name) yet. \(note)")
         case .outside where !credentials.isPlaintext && !FileSystem.isAccessible(credentials.certificate):
             throw OperationError(
-                code: ClusterReport.HealthLevel.unknown.exitCode,
+                .unobservable,
                 text: "this machine has no certificate for cluster \(inventory.name) in \(directory.root).\n\(ClusterCAs.noAccessAdvice)")
         case .host, .outside: break
         }
@@ -155,7 +155,7 @@ struct ClusterObserver: Sendable {
             direct[host.name] = if let task { await task.value } else { await probes.probe(host, credentials) }
         }
         // A failed TLS handshake shows that the member runs, and its reason explains more than the agent's timeout.
-        func isRejected(_ report: AgentPB.MemberReport) -> Bool { report.reason.contains("handshake failed") }
+        func isRejected(_ report: AgentPB.MemberReport) -> Bool { report.rejection == .handshake }
         // An agent beside a running member may only be busy, so it gets a second chance.
         if direct.values.contains(where: { MemberView($0).isReachable || isRejected($0) }) {
             view = await reader.observe(.full, policy: .probe)
@@ -170,12 +170,12 @@ struct ClusterObserver: Sendable {
         }
         if view.record?.endedTimelines.isEmpty == false {
             throw OperationError(
-                code: 3,
+                .refused,
                 text: "cluster \(inventory.name) has no members. To bring its data back: covey quarantine ls. To create an empty cluster: "
                     + Remedy.apply.command(file: file.path))
         }
         let next = inventory.hasAdoptedUnits ? "finish its adoption: covey adopt" : "create it: " + Remedy.apply.command(file: file.path)
-        throw OperationError(code: 3, text: "no agent has a record of cluster \(inventory.name); \(next)\(notes.joined())")
+        throw OperationError(.refused, text: "no agent has a record of cluster \(inventory.name); \(next)\(notes.joined())")
     }
 
     /// Agents do not accept a caller without an operator certificate, so their public pages are read instead.
@@ -194,7 +194,7 @@ struct ClusterObserver: Sendable {
             case let host = String(decoding: name.prefix { $0 != 0x0A }, as: UTF8.self), ledger.member(named: host) == nil
         else { return report }
         throw OperationError(
-            code: report.level.exitCode,
+            .unobservable,
             text: "\(host) is not a member of cluster \(inventory.name), and cannot reach one. Run the command on a member's host")
     }
 
@@ -225,7 +225,7 @@ struct ClusterObserver: Sendable {
                 // `prepare` has reported the error. Reading needs no CA while the certificate is valid.
                 guard let leaf = try Certificate.load(path).first, leaf.notAfter > now else { throw error }
             }
-        } catch { throw OperationError(code: 3, text: "\(error)") }
+        } catch { throw OperationError(.refused, text: "\(error)") }
     }
 }
 

@@ -32,7 +32,7 @@ extension Subcommand {
         do {
             let login = values.isSet("login-file") ? try readLogin(values.text("login-file")) : nil
             guard values.text("cert").isEmpty == values.text("key").isEmpty else {
-                throw OperationError(code: 2, text: "--cert and --key must be given together")
+                throw OperationError(.usage, text: "--cert and --key must be given together")
             }
             let given = TLSCredentials(trustedCA: "", certificate: values.text("cert"), key: values.text("key"))
             let observer = ClusterObserver(file, try StateDirectory(values.text("state-dir"), of: file.inventory), credentials: given)
@@ -58,8 +58,7 @@ extension Subcommand {
             _ = consume signals
             return 0
         } catch let error as OperationError {
-            TerminalOutput.problem(error.text, of: "ui")
-            return error.code
+            return CommandFailure.reportReading(error, of: "ui")
         } catch let error as StatusPageFeed.Refusal {
             TerminalOutput.problem("--listen \(values.text("listen")): \(error.text)", of: "ui")
             return 2
@@ -72,6 +71,6 @@ extension Subcommand {
 
 private func readLogin(_ path: String) throws -> ClientConfiguration.Credentials {
     let parts = String(decoding: try FileSystem.read(path), as: UTF8.self).prefix { !$0.isNewline }.split(separator: ":", maxSplits: 1)
-    guard parts.count == 2 else { throw OperationError(code: 2, text: "--login-file \(path): expected USER:PASSWORD") }
+    guard parts.count == 2 else { throw OperationError(.usage, text: "--login-file \(path): expected USER:PASSWORD") }
     return ClientConfiguration.Credentials(user: String(parts[0]), password: String(parts[1]))
 }

@@ -77,12 +77,8 @@ private struct StatusCommand {
             memberHTTP.stop()
             _ = consume signals
             return screen.code
-        } catch let error as OperationError {
-            TerminalOutput.problem(error.text, of: "status")
-            return error.code
         } catch {
-            TerminalOutput.problem("\(error)", of: "status")
-            return 1
+            return CommandFailure.reportReading(error, of: "status")
         }
     }
 }

@@ -37,7 +37,7 @@ final class StatusScreen: @unchecked Sendable {
     func show(_ result: Result<ClusterReport, OperationError>) {
         switch result {
         case .failure(let refused):
-            code = refused.code
+            code = CommandFailure.exitCode(refused.kind)
             if refused.text != lastFailure { TerminalOutput.problem(refused.text, of: "status") }
             lastFailure = refused.text
             last = nil

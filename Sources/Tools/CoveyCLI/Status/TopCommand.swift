@@ -40,8 +40,7 @@ extension Subcommand {
         do throws(OperationError) {
             observer = ClusterObserver(file, try StateDirectory(values.text("state-dir"), of: file.inventory))
         } catch {
-            TerminalOutput.problem(error.text, of: "top")
-            return error.code
+            return CommandFailure.reportReading(error, of: "top")
         }
         return TopCommand(
             observer: observer, asJSON: values.asJSON,
@@ -75,8 +74,8 @@ private struct TopCommand {
                 do throws(OperationError) {
                     try await command.show(isLive: isLive, memberHTTP, reader, changes)
                 } catch {
-                    TerminalOutput.problem(error.text, of: "top")
-                    mailbox.post { outcome.code = error.code }
+                    let code = CommandFailure.reportReading(error, of: "top")
+                    mailbox.post { outcome.code = code }
                 }
                 mailbox.post { outcome.loop.stop() }
             }
@@ -84,12 +83,8 @@ private struct TopCommand {
             memberHTTP.stop()
             _ = consume signals
             return outcome.code
-        } catch let error as OperationError {
-            TerminalOutput.problem(error.text, of: "top")
-            return error.code
         } catch {
-            TerminalOutput.problem("\(error)", of: "top")
-            return 1
+            return CommandFailure.reportReading(error, of: "top")
         }
     }
 
@@ -168,7 +163,7 @@ private final class KeyChangeCounter: Sendable {
     func begin() async throws(OperationError) {
         let watch: Watch
         do throws(ClientError) { watch = try await client.watch(.all) } catch {
-            throw OperationError(code: 1, text: "cannot watch the keys: \(error)")
+            throw OperationError(.failed, text: "cannot watch the keys: \(error)")
         }
         Task {
             // The watch continues elsewhere by itself. When it ends for good, there is nothing more to count.

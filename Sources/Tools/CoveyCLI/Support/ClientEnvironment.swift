@@ -29,7 +29,7 @@ package struct ClientEnvironment {
                 ClusterCAs.areOnThisMachine(directory)
                 ? "If the key of the client CA was lost, replace that CA: covey certs rotate-ca client" : ClusterCAs.noAccessAdvice
             throw OperationError(
-                code: 3, text: "this machine has no certificate for cluster \(file.inventory.name) (\(directory.client)).\n\(advice)")
+                .refused, text: "this machine has no certificate for cluster \(file.inventory.name) (\(directory.client)).\n\(advice)")
         }
         self.init(file.inventory, credentials, members)
     }
@@ -88,7 +88,7 @@ package struct ClientEnvironment {
             !Set(given.split(separator: ",")).isSubset(of: found.endpoints.split(separator: ","))
         {
             throw OperationError(
-                code: 2,
+                .usage,
                 text: "COVEY_CONTEXT selects \(name), but ETCDCTL_ENDPOINTS names other servers. Unset one, or add --context \(name)")
         }
         // These endpoints may have nothing to do with the cluster, so its problems matter only if it was named.

@@ -33,13 +33,13 @@ struct ClusterCommand: Sendable {
         guard values.option("override") != nil else { return SafetyCheckOverrides() }
         do throws(SafetyCheckOverrides.UsageError) {
             return try SafetyCheckOverrides(values.list("override"), reason: values.text("reason"))
-        } catch { throw OperationError(code: 2, text: error.text) }
+        } catch { throw OperationError(.usage, text: error.text) }
     }
 
     /// The same command with the inventory file as it is now.
     func reloaded() throws(OperationError) -> ClusterCommand {
         let current: InventoryFile
-        do { current = try InventoryFile.read(file.path) } catch { throw OperationError(code: 2, text: "\(error)") }
+        do { current = try InventoryFile.read(file.path) } catch { throw OperationError(.usage, text: "\(error)") }
         return try ClusterCommand(name: name, words: words, values: values, file: current)
     }
 
@@ -53,7 +53,7 @@ struct ClusterCommand: Sendable {
     func withUID(_ given: String?) throws(OperationError) -> ClusterCommand {
         if let uid = inventory.uid {
             guard let given, given != uid else { return self }
-            throw OperationError(code: 3, text: "\(file.path) describes cluster \(uid), not \(given). Nothing was changed.")
+            throw OperationError(.refused, text: "\(file.path) describes cluster \(uid), not \(given).")
         }
         guard directory.uid == nil || directory.uid == given else { throw directory.missingUID(in: file) }
         let uid = given ?? Self.newUID()
@@ -79,10 +79,7 @@ struct ClusterCommand: Sendable {
         do throws(OperationError) { return try body() } catch { return report(error) }
     }
 
-    func report(_ failure: OperationError) -> Int32 {
-        TerminalOutput.problem(failure.text, of: name)
-        return failure.code
-    }
+    func report(_ failure: OperationError) -> Int32 { CommandFailure.report(failure, of: name) }
 }
 
 extension Subcommand {
@@ -124,8 +121,7 @@ extension Subcommand {
                 if code == 0, !command.flag("dry-run"), commandsWithContext.contains(typed.name) { command.registerContext() }
                 return code
             } catch {
-                TerminalOutput.problem(error.text, of: typed.name)
-                return error.code
+                return CommandFailure.report(error, of: typed.name)
             }
         }.locatingCluster
     }

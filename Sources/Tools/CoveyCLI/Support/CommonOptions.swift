@@ -42,7 +42,7 @@ enum CommonOptions {
 
     static func lifetimeSeconds(_ text: String) throws(OperationError) -> Int64 {
         guard let lifetime = DurationText.parse(text), lifetime >= GoDuration.second else {
-            throw OperationError(code: 2, text: "--lifetime must be a duration of at least a second, such as 12h, 30d or 1y")
+            throw OperationError(.usage, text: "--lifetime must be a duration of at least a second, such as 12h, 30d or 1y")
         }
         return lifetime / GoDuration.second
     }

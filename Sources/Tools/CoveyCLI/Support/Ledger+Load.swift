@@ -12,7 +12,7 @@ extension Ledger {
     static func load(_ path: String) throws(OperationError) -> Ledger? {
         let bytes: [UInt8]
         do throws(SystemError) { bytes = try FileSystem.read(path) } catch {
-            throw OperationError(code: 1, text: "\(error)")
+            throw OperationError(.failed, text: "\(error)")
         }
         // Whatever is wrong inside, the file is not a ledger.
         guard let json = try? JSONValue(parsing: bytes) else { return nil }

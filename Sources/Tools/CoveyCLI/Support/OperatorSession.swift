@@ -54,16 +54,16 @@ struct OperatorSession: Sendable {
         for (host, report) in zip(silent, reports) where report.state == .healthy { view.add(report, of: host.name) }
         // A member that rejects this machine's login or certificate runs, too.
         let running = zip(silent, reports).filter { _, report in
-            report.memberId != 0 || MemberView(report).isLoginRefused || report.reason.contains("handshake failed")
+            report.memberId != 0 || report.rejection == .login || report.rejection == .handshake
         }.map { $0.0.name }
         guard !reports.contains(where: { $0.state == .healthy }), view.ledger?.voters.map(\.name).isMajority(running.contains) == true
         else {
             return view
         }
         throw OperationError(
-            code: 3,
+            .refused,
             text: "the members on \(running.joined(separator: ", ")) are running and may have a quorum, but their agents are unreachable. "
-                + "Nothing was changed.\nStart their agents, or switch the hosts off.")
+                + "Start their agents, or switch the hosts off.")
     }
 
     /// These hosts are neither contacted nor believed. An unknown name is refused, because the intended host would be trusted.
@@ -73,7 +73,7 @@ struct OperatorSession: Sendable {
         let former = try (certificates?.issued() ?? []) + (certificates?.revoked() ?? [])
         let known = Set(former.filter(\.belongsToHost).map(\.owner)).union(agents.excluded)
         if let unknown = hosts.first(where: { agents.address(of: $0) == nil && !known.contains($0) }) {
-            throw OperationError(code: 2, text: "\(unknown) is not a host in \(coordinator.file)")
+            throw OperationError(.usage, text: "\(unknown) is not a host in \(coordinator.file)")
         }
         agents.exclude(hosts)
     }
@@ -84,7 +84,7 @@ struct OperatorSession: Sendable {
         var reporter = WaitReporter(since: began)
         while !(await condition()) {
             guard (runtime.monotonic - began) / 1_000_000_000 < seconds else {
-                throw OperationError(code: 4, text: "\(what) (waited \(seconds) s)")
+                throw OperationError(.stopped, text: "\(what) (waited \(seconds) s)")
             }
             if let line = reporter.line("\(what) yet", at: runtime.monotonic) { console.log(line) }
             await runtime.sleep(.milliseconds(250))

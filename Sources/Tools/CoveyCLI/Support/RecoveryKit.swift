@@ -65,7 +65,7 @@ struct RecoveryKit {
         do {
             var export = Export(path: try path ?? unusedPath(command), recipients: recipients)
             guard try !PKIFileSystem.exists(export.path) else {
-                throw OperationError(code: 3, text: "\(export.path) already exists and will not be overwritten")
+                throw OperationError(.refused, text: "\(export.path) already exists and will not be overwritten")
             }
             if recipients.isEmpty { export.recipients = (command.inventory.backup?.caRecipients ?? []).compactMap { AgeRecipient($0) } }
             if export.recipients.isEmpty {

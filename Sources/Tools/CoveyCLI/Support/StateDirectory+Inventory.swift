@@ -36,13 +36,13 @@ extension StateDirectory {
         guard let pinned = uid else {
             let enroll = "covey enroll" + (file.path == Remedy.defaultFile ? "" : " -f \(file.path)")
             return OperationError(
-                code: 3,
+                .refused,
                 text: "\(file.path) has no metadata.uid, and this machine has not enrolled the hosts of \(name).\nFor a new cluster, "
                     + "run: \(enroll)\nFor an existing cluster, use its inventory, or: covey kit import FILE")
         }
         return OperationError(
-            code: 3,
-            text: "\(file.path) has no metadata.uid, and \(root) belongs to an existing cluster named \(name). Nothing was changed.\n"
+            .refused,
+            text: "\(file.path) has no metadata.uid, and \(root) belongs to an existing cluster named \(name).\n"
                 + "If the file describes that cluster, add `uid: \(pinned)` under metadata. For a new cluster, add "
                 + "`uid: \(ClusterCommand.newUID())`.")
     }
