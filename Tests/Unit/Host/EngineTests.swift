@@ -45,7 +45,9 @@ struct EngineTests {
             ("3.5.1", "3.5.26", "3.5.0", nil, nil), ("3.5.26", "3.6.14", "3.5.0", nil, "the cluster version is 3.6"),
             ("3.5.1", "3.6.14", "3.5.0", "Upgrade to 3.5.26 or later first", nil), ("3.6.2", "3.7.1", "3.6.0", "3.6.11 or later", nil),
             ("3.5.26", "3.7.1", "3.5.0", "Upgrade to 3.6 first", nil), ("3.6.14", "3.5.26", "3.6.0", "downgrade enable 3.5", nil),
-            ("3.6.14", "3.5.26", "3.5.0", nil, nil), ("", "3.7.1", "3.5.0", nil, nil),
+            ("3.6.14", "3.5.26", "3.5.0", nil, nil), ("", "3.5.26", "3.5.0", nil, nil),
+            ("", "3.7.1", "3.5.0", "does not report its version", nil), ("3.5.26", "", "3.5.0", "would run is unknown", nil),
+            ("3.6.14", "3.5.26", "", "do not report the cluster's version", nil),
         ] as [(String, String, String, String?, String?)])
     func `an etcd upgrade needs the previous minor version at a recent enough patch`(
         _ now: String, _ next: String, _ cluster: String, _ obstacle: String?, _ note: String?

@@ -36,6 +36,15 @@ import Testing
         try host.end()
     }
 
+    /// A rotation retires the old CA as soon as no host reports a certificate from it.
+    @Test(arguments: ["server.crt", "client-ca.crt"]) func `a certificate that cannot be read is not reported as absent`(name: String)
+        throws
+    {
+        #expect(try host.machine.trust(.client).issuers.isEmpty == false)
+        try FileSystem.write(Array("damaged".utf8), to: "\(host.paths.tls)/\(name)", mode: 0o644)
+        #expect(failure { try host.machine.trust(.client) }?.message.contains(name) == true)
+    }
+
     private func installIntermediate(_ role: CARole, bundle: [UInt8]? = nil) throws {
         let request = try host.step(GenerateCAKeyStep.self, .init(header: host.header, role: role.rawValue))
         let pem = try cas.issueIntermediateCA(role, cas.inventory.hosts[0], request.pem).pem

@@ -27,6 +27,19 @@ import Testing
         #expect(at == 30 && verdict == .passed("p99 5.0 ms on b, 4.0 ms on the other members, hashes equal 31 times"), "\(verdict)")
     }
 
+    @Test func `a canary whose metrics cannot be read does not pass`() {
+        func unreadable(during seconds: Range<Int64>) -> (Int64) -> Sample {
+            { now in
+                // Its failures are old, and must not count as new when the metrics return.
+                var sample = seconds.contains(now) ? Sample() : Sample(calls: 1_000 + UInt64(now), failures: 500)
+                sample.hasCounts = !seconds.contains(now)
+                return sample
+            }
+        }
+        #expect(run(unreadable(during: 0..<900)) == (.rollBack("b has not served its metrics for 60 s"), 60))
+        #expect(run(unreadable(during: 0..<40)) == (.passed("b: too few requests to measure latency"), 40))
+    }
+
     @Test func `two exits, a hash mismatch or an alarm cause an immediate rollback`() {
         #expect(run { now in Sample(ends: now < 10 ? 1 : 2) } == (.rollBack("the server of b exited 2 times"), 10))
         #expect(run(hashes: ["a": "1f", "b": "2e", "c": "1f"], quick) == (.rollBack("data hash mismatch: b has 2e, a has 1f"), 0))

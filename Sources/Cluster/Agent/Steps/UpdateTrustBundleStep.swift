@@ -164,16 +164,22 @@ extension Machine {
 
     /// What this host trusts and accepts, and who issued its certificates, for the rotation of a CA.
     func trust(_ role: CAKind) throws(AgentError) -> CARotation.Host {
-        // A file that cannot be read names no trusted CA.
-        func names(_ path: String?) -> Set<String>? { path.flatMap { try? Certificate.load($0) }.map { Set($0.map(\.commonName)) } }
-        func issuer(_ path: String) -> String? { (try? Certificate.load(path).first).map { DistinguishedName.common($0.issuer) } }
-        var issuers: [String?] = [issuer("\(paths.intermediatesDirectory)/\(role.rawValue).crt")]
-        if let role = CARole(rawValue: role.rawValue) {
-            issuers += CertificateKind.allCases.filter { $0.ca == role }.map { issuer("\(paths.tls)/\($0.rawValue).crt") }
-        } else {
-            issuers.append(issuer(paths.certificate))
+        // The old CA is retired once no host names it, so a file that cannot be read must not pass for a missing one.
+        func certificates(_ path: String?) throws(AgentError) -> [Certificate]? {
+            guard let path, let pem = try perform({ try FileSystem.readIfExists(path) }) else { return nil }
+            return try perform { try Certificate.chain(pem: pem, source: path) }
         }
-        return CARotation.Host(
-            trusts: names(trustFile(role)), accepts: try acceptedCAs(role), issuers: Set(issuers.compactMap { $0 }))
+        var files = ["\(paths.intermediatesDirectory)/\(role.rawValue).crt"]
+        if let role = CARole(rawValue: role.rawValue) {
+            files += CertificateKind.allCases.filter { $0.ca == role }.map { "\(paths.tls)/\($0.rawValue).crt" }
+        } else {
+            files.append(paths.certificate)
+        }
+        var issuers: Set<String> = []
+        for file in files {
+            if let leaf = try certificates(file)?.first { issuers.insert(DistinguishedName.common(leaf.issuer)) }
+        }
+        let trusted = try certificates(trustFile(role)).map { Set($0.map(\.commonName)) }
+        return CARotation.Host(trusts: trusted, accepts: try acceptedCAs(role), issuers: issuers)
     }
 }

@@ -41,8 +41,11 @@ package struct EngineMigration: Procedure {
         var proposal = Proposal(
             impact: try await coordinator.checkRestart(
                 view, inventory: target.inventory, checks: checks, arguments: arguments, isResuming: isResuming), target: target)
-        if engine == "covey", EngineMigrationCheck.toCovey(await coordinator.agents.clusterVersion(voters)).isIrreversible {
-            proposal.impact.losses.append(.leaveEtcd34)
+        // A migration that is resumed has had its losses confirmed, and its only member may be down.
+        if engine == "covey", !isResuming {
+            let check = EngineMigrationCheck.toCovey(await coordinator.agents.clusterVersion(voters))
+            if let obstacle = check.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
+            if check.isIrreversible { proposal.impact.losses.append(.leaveEtcd34) }
         }
         proposal.requiresAllHosts = true
         return proposal

@@ -106,7 +106,9 @@ package struct MemberRestarter: Sendable {
                 wanted[name] = try await operation.agents.describe(name, binary: binary, operation.runtime).facts.engineVersion
             }
         }
-        let running = view.members.compactMapValues { $0.facts?.version }
+        // A member that is down last ran the release that is selected on its host.
+        let selected = view.agents.mapValues { ArtifactManifest.version(ofRelease: $0.activeRelease) }
+        let running = selected.merging(view.members.compactMapValues { $0.facts?.version }) { _, reported in reported }
         let check = EtcdUpgradeCheck(from: running, to: wanted, cluster: await operation.agents.clusterVersion(operation.voters))
         if let obstacle = check.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)\nNo member was restarted.") }
         if let note = check.note { operation.console.log("! \(note)") }
@@ -220,11 +222,12 @@ package struct MemberRestarter: Sendable {
                 let report = await agents.probeMember(name, isDetailed: false)
                 if report.state == .healthy { sample.delays.append(report.readTime.bounded) } else { sample.lost += 1 }
             }
-            // Without the page, only the reads above are compared.
-            if let page = try? await agents.memberPage("/metrics", of: name) {
-                let counts = RPCCallCounts(page: String(decoding: page, as: UTF8.self))
-                (sample.calls, sample.failures) = (counts.calls, counts.failures)
-            }
+            // The monitor treats a page that cannot be read like one without the calls above.
+            let page = try? await agents.memberPage("/metrics", of: name)
+            let counts = RPCCallCounts(page: String(decoding: page ?? [], as: UTF8.self))
+            sample.hasCounts = counts.calls > 0
+            sample.calls = counts.calls
+            sample.failures = counts.failures
             return sample
         }
         return Dictionary(zip(names, samples)) { first, _ in first }
@@ -233,7 +236,9 @@ package struct MemberRestarter: Sendable {
     /// Always throws, because the requested change did not happen.
     private func rollBack(_ name: String, _ rollback: Rollback, _ reason: String, dataDiffers: Bool = false) async throws(OperationError) {
         let former = ArtifactManifest.version(ofRelease: rollback.release)
+        // If no member serves, trying is the only way back. It is safe, because etcd refuses the data of a newer cluster version.
         if operation.inventory.engine.binary != nil, case let version = await operation.agents.clusterVersion(operation.voters),
+            !version.isEmpty,
             let obstacle = EtcdUpgradeCheck(from: [name: version], to: [name: former], cluster: version).obstacle
         {
             throw OperationError(.stopped, text: "\(reason). The member cannot be rolled back: \(obstacle)")

@@ -1,8 +1,8 @@
 // Compares a canary member on the new release with the members on the old one, about once a second. The caller supplies the time.
 //
 // The canary is rolled back immediately if it has crashed twice, its data hash differs, or it raised an alarm. It is rolled back after a
-// minute without serving (two minutes at startup), or when its p99 latency has been 1.5 times that of the others for five minutes. The soak
-// period does not end while one of these conditions is building up.
+// minute without serving requests or its metrics (two minutes at startup), or when its p99 latency has been 1.5 times that of the others
+// for five minutes. The soak period does not end while one of these conditions is building up.
 
 package struct CanaryMonitor: Sendable {
     package static let exitsMax: UInt32 = 2
@@ -25,6 +25,8 @@ package struct CanaryMonitor: Sendable {
         /// The calls served since the member started, and how many of them failed with a server-side error.
         package var calls: UInt64
         package var failures: UInt64
+        /// False if these two could not be read from its metrics.
+        package var hasCounts = true
         /// How long the test requests took, in nanoseconds.
         package var delays: [UInt64]
         /// Test requests that failed. The server's own metrics miss requests that it never responded to.
@@ -72,10 +74,11 @@ package struct CanaryMonitor: Sendable {
         samples.removeAll { $0.at <= now - Self.window }
         guard let own = members[canary] else { return .shouldContinue("no sample from \(canary)") }
         if let reason = immediateRollbackReason(own, members, hashes) { return .rollBack(reason) }
-        downSince = own.isHealthy ? nil : downSince ?? now
+        downSince = own.isHealthy && own.hasCounts ? nil : downSince ?? now
         began = began ?? (own.isHealthy ? now : nil)
+        let what = own.isHealthy ? " its metrics" : ""
         if let downSince, now - downSince >= (began == nil ? Self.startMax : Self.downMax) {
-            return .rollBack("\(canary) has not served for \(now - downSince) s")
+            return .rollBack("\(canary) has not served\(what) for \(now - downSince) s")
         }
         let slow = slowness()
         slowSince = slow.isSlow ? slowSince ?? now : nil
@@ -86,7 +89,7 @@ package struct CanaryMonitor: Sendable {
         if downSince != nil || slowSince != nil, let began, now - began - Self.slowMax - Self.downMax >= soak {
             return .rollBack("\(canary) is still down or slow after \(now - began) s")
         }
-        if downSince != nil { return .shouldContinue("\(canary) is not serving") }
+        if downSince != nil { return .shouldContinue("\(canary) is not serving\(what)") }
         if slowSince != nil { return .shouldContinue(slow.text) }
         guard let began, now - began >= soak else { return .shouldContinue(nil) }
         return .passed(slow.text + (hashesSeen > 0 ? ", hashes equal \(hashesSeen) times" : ""))
@@ -123,7 +126,7 @@ package struct CanaryMonitor: Sendable {
 
     /// The failed calls within the window.
     private func failures(_ member: String) -> Failures {
-        let own = samples.compactMap { $0.members[member] }
+        let own = samples.compactMap { $0.members[member] }.filter { $0.isHealthy && $0.hasCounts }
         guard let first = own.first, let last = own.last, last.calls > first.calls, last.failures >= first.failures else { return (0, 0) }
         let count = last.failures - first.failures
         return (count, min(1, Double(count) / Double(last.calls - first.calls)))

@@ -33,12 +33,26 @@ package struct EtcdUpgradeCheck: Sendable, Equatable {
     /// `running` and `wanted`: the current and the next version, by host. `cluster`: the cluster version.
     package init(from running: [String: String], to wanted: [String: String], cluster: String) {
         for (host, text) in wanted.sorted(by: { $0.key < $1.key }) {
-            // An unreachable member's version is unknown, so it is not checked.
-            guard let now = ClusterVersion(running[host] ?? ""), let next = ClusterVersion(text), now.release != next.release else {
-                continue
+            guard let next = ClusterVersion(text) else {
+                obstacle = "the version of the etcd that \(host) would run is unknown.\nInstall a working \(Self.known) there."
+                return
             }
+            let level = ClusterVersion(cluster)
+            guard let now = ClusterVersion(running[host] ?? "") else {
+                // Any member can run the cluster's own version.
+                if level?.release == next.release { continue }
+                obstacle =
+                    "\(host) does not report its version, so the change to etcd \(text) cannot be checked.\n"
+                    + "Start its member first: covey apply. If it hangs, restart it on its host with systemctl."
+                return
+            }
+            if now.release == next.release { continue }
             if next < now {
-                guard let level = ClusterVersion(cluster), level.release > next.release else { continue }
+                guard let level else {
+                    obstacle = "the members do not report the cluster's version.\nWait until they do: covey status"
+                    return
+                }
+                guard level.release > next.release else { continue }
                 obstacle =
                     "the cluster version is \(level.short), which is too new for etcd \(text) on \(host).\nDowngrade the cluster "
                     + "first, one minor version at a time: covey ctl downgrade enable \(level.major).\(level.minor - 1)"
