@@ -36,8 +36,8 @@ enum Command {
         case .evict(let host), .remedy(.evict(let host)): return try await HostEviction.run(host, coordinator)
         case .remedy(let remedy): return try await Self.follow(remedy, coordinator, process, world)
         case .restart: return try await coordinator.run(RollingRestart(only: nil, SafetyCheckOverrides()))
-        case .resume: return try await coordinator.resume(nil)
-        case .abort: return try await coordinator.abort(nil)
+        case .resume: return try await coordinator.resume(nil, among: ProcedureRegistry.all)
+        case .abort: return try await coordinator.abort(nil, among: ProcedureRegistry.all)
         case .pause: return try await coordinator.run(RecordUpdate(["pause"]) { $0.pauseReason = "maintenance" })
         case .decommission: return try await coordinator.run(ClusterDecommission())
         case .restoreQuarantine(let host):
@@ -66,8 +66,8 @@ enum Command {
     private static func follow(_ remedy: Remedy, _ coordinator: Coordinator, _ process: SimulatedProcess, _ world: World) async throws {
         switch remedy {
         case .pull: _ = try await coordinator.pull()
-        case .resume(let id): try await coordinator.resume(id)
-        case .abort(let id): try await coordinator.abort(id)
+        case .resume(let id): try await coordinator.resume(id, among: ProcedureRegistry.all)
+        case .abort(let id): try await coordinator.abort(id, among: ProcedureRegistry.all)
         case .restart(let host): try await coordinator.run(RollingRestart(only: host, SafetyCheckOverrides()))
         case .unpause: try await coordinator.run(RecordUpdate(["resume"]) { $0.pauseReason = "" })
         case .renewCertificates(let host), .repairCertificates(let host): try await coordinator.run(CertificateRenewal(recorded: [host]))

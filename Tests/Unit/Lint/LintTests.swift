@@ -252,26 +252,58 @@ private func imports(_ line: Substring) -> String? {
     }
 
     /// SwiftPM forbids cycles between modules. Within one, a directory depends on those whose top-level types it names.
-    @Test func `the server's directories have no cycles`() {
-        func path(_ file: SourceFile) -> [Substring] { file.path.split(separator: "/").dropFirst(2).dropLast() }
-        for module in Dictionary(grouping: files("Sources/Server"), by: { path($0)[0] }).values {
-            var homes: [Substring: [Substring]] = [:]
-            var names: [[Substring]: Set<Substring>] = [:]
-            for file in module {
-                for line in file.lines where !line.drop(while: { $0 == " " }).hasPrefix("//") {
-                    let code = line.split(separator: "\"", omittingEmptySubsequences: false).enumerated().filter { $0.offset % 2 == 0 }
-                    let words = code.flatMap { $0.element.split { !$0.isLetter && !$0.isNumber } }
-                    names[path(file), default: []].formUnion(words)
-                    guard line.first != " ", let kind = words.firstIndex(where: Self.kinds.contains), words[kind] != "extension" else {
-                        continue
-                    }
-                    homes[words[kind + 1]] = path(file)
-                }
-            }
-            var edges = names.mapValues { Set($0.compactMap { homes[$0] }) }
-            while let leaf = edges.first(where: { from, to in to.allSatisfy { $0 == from || edges[$0] == nil } }) { edges[leaf.key] = nil }
-            #expect(edges == [:])
+    @Test func `the directories of a module have no cycles`() throws {
+        let manifest = try String(contentsOf: root.appendingPathComponent("Package.swift"), encoding: .utf8)
+        let modules = manifest.matches(of: #/(?:module|tool)\(\s*"\w+", "(Sources/[^"]+)"/#).map { files(String($0.output.1)) }
+        #expect(modules.reduce(0) { $0 + $1.count } == everything.count { $0.path.hasPrefix("Sources/") })
+        for module in modules { #expect(cyclicDirectories(in: module) == [:]) }
+    }
+
+    @Test func `the rule on cycles finds one, and ignores members, strings and imports`() {
+        func cycles(_ line: String) -> [String: Set<String>] {
+            let texts = ["A/a.swift": ["struct First { let next: Second }"], "B/b.swift": ["struct Second {", line, "}"]]
+            return cyclicDirectories(in: texts.map { SourceFile(path: $0.key, text: "", lines: $0.value.map { $0[...] }) })
         }
+        #expect(cycles("    let next: [First]") == ["A": ["B"], "B": ["A"]])
+        #expect(["    let name = \"First\"", "    let member = Other.First", "import First"].allSatisfy { cycles($0).isEmpty })
+    }
+
+    /// The dependencies that are left when all directories that lead to no cycle are removed.
+    private func cyclicDirectories(in module: [SourceFile]) -> [String: Set<String>] {
+        let directories = Dictionary(grouping: module) { directory(of: $0.path) }
+        guard directories.count > 1 else { return [:] }
+
+        var homes: [Substring: String] = [:]
+        var names: [String: Set<Substring>] = [:]
+        for (directory, files) in directories {
+            for line in files.flatMap(\.lines) where !line.drop(while: { $0 == " " }).hasPrefix("//") && imports(line) == nil {
+                let words = leadingNames(in: line)
+                names[directory, default: []].formUnion(words)
+                guard line.first != " ", let kind = words.firstIndex(where: Self.kinds.contains), words[kind] != "extension" else {
+                    continue
+                }
+                homes[words[kind + 1]] = directory
+            }
+        }
+
+        var edges: [String: Set<String>] = [:]
+        for (directory, used) in names { edges[directory] = Set(used.compactMap { homes[$0] }).subtracting([directory]) }
+        while let leaf = edges.first(where: { $0.value.allSatisfy { edges[$0] == nil } }) { edges[leaf.key] = nil }
+        return edges
+    }
+
+    /// The identifiers outside string literals that do not follow a dot.
+    private func leadingNames(in line: Substring) -> [Substring] {
+        let code = line.split(separator: "\"", omittingEmptySubsequences: false).enumerated().filter { $0.offset % 2 == 0 }
+        return code.flatMap { $0.element.split { !$0.isLetter && !$0.isNumber && $0 != "." } }.map { $0.prefix { $0 != "." } }
+    }
+
+    /// A message is for people, and may be reworded. Errors and reports have a kind or a cause for code to look at.
+    @Test func `the control plane does not search its own messages`() {
+        let searches = ["error.text", "failure.text", ").text", ".reason", ".evidence", "health.text"].flatMap { text in
+            [".contains(", ".hasPrefix(", ".hasSuffix("].map { text + $0 }
+        }
+        #expect(controlPlane.flatMap { offenders($0, having: searches + ["exitCode ==", "exitCode !="]) } == [])
     }
 
     /// One comment may cover adjacent declarations.

@@ -99,7 +99,7 @@ package struct Coordinator: Sendable {
     }
 
     /// Continues the open operation with the inventory that it was started with. `overrides` replace the recorded ones.
-    package func resume(_ id: String?, overrides: SafetyCheckOverrides = .init(), among kinds: [any Procedure.Type] = ProcedureRegistry.all)
+    package func resume(_ id: String?, overrides: SafetyCheckOverrides = .init(), among kinds: [any Procedure.Type])
         async throws(OperationError)
     {
         var view = await reader.observe(.hosts)
@@ -138,7 +138,7 @@ package struct Coordinator: Sendable {
     }
 
     /// Undoes what can be undone, and closes the operation even if that fails, because `covey apply` plans from any state.
-    package func abort(_ id: String?, among kinds: [any Procedure.Type] = ProcedureRegistry.all) async throws(OperationError) {
+    package func abort(_ id: String?, among kinds: [any Procedure.Type]) async throws(OperationError) {
         agents.exclude(try openOperation(id, await reader.observe(.hosts, policy: .probe)).arguments.values(of: "distrust"))
         let view = await reader.observe(.full)
         let open = try openOperation(id, view)
@@ -325,8 +325,3 @@ package struct Coordinator: Sendable {
 
 /// A procedure that replaces an open operation, so its own refusals are what the operator needs to see.
 protocol EmergencyProcedure: Procedure {}
-
-extension Procedure {
-    /// The recorded kinds that this procedure resumes.
-    static var kinds: [String] { kind == ApplyProcedure.kind ? [kind, ReconcileOperationNames.kind] : [kind] }
-}

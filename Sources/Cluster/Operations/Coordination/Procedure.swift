@@ -7,6 +7,8 @@ import Planner
 package protocol Procedure: Sendable {
     /// The name under which the record lists the operation.
     static var kind: String { get }
+    /// The recorded kinds that this procedure resumes.
+    static var kinds: [String] { get }
     /// Recorded with the operation, so that any operator can resume it.
     var arguments: [String] { get }
     init(recorded arguments: [String]) throws(OperationError)
@@ -21,6 +23,8 @@ package protocol Procedure: Sendable {
 }
 
 extension Procedure {
+    package static var kinds: [String] { [kind] }
+
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         Proposal()
     }

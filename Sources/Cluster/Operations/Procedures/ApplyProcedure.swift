@@ -9,6 +9,7 @@ import Synchronization
 
 package final class ApplyProcedure: Procedure {
     package static let kind = "apply"
+    package static let kinds = [kind, ReconcileOperationNames.kind]
 
     package struct Options: Sendable {
         package var overrides = SafetyCheckOverrides()

@@ -15,7 +15,7 @@ import Recovery
 import StateMachine
 
 package struct DisasterRecovery: EmergencyProcedure {
-    package static let kind = "recover"
+    package static let kind = AgentPB.Operation.recoveryKind
 
     private let spec: ClusterRebuildSpec
 

@@ -10,6 +10,8 @@ package enum ReconcileOperationNames {
 }
 
 extension AgentPB.Operation {
+    package static let recoveryKind = "recover"
+
     /// Whether an agent owns the operation, rather than an operator who took it over.
     package var isOwnedByAgent: Bool { isReconciliation || maintenance != nil }
 
