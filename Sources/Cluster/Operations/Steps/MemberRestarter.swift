@@ -247,7 +247,7 @@ package struct MemberRestarter: Sendable {
         var isDown = false
         do throws(OperationError) { try await restart(name, activating: rollback.release) } catch {
             // No release serves data that differs from the others', so such a member has to be replaced.
-            isDown = error.cause == .dataDiffers
+            isDown = error.cause == .dataDiffers || error.cause == .crashLoop && dataDiffers
             guard isDown else {
                 throw OperationError(.stopped, text: "\(reason); the member does not start with its previous release either: \(error.text)")
             }
