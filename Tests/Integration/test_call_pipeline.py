@@ -307,6 +307,25 @@ def test_ctl_keeps_its_place_when_a_restart_voids_its_token(scenario, command):
     expect(waiter.stdout.readline().startswith("name/"), "the waiter did not take over")
 
 
+@pytest.mark.serial
+def test_ctl_renews_and_logs_in_past_members_that_hang(scenario, tmp_path):
+    """Waiting for each hung member in turn would take longer than the lease lives."""
+    (tmp_path / "key").write_text("the signing key")
+    jwt = "--auth-token=jwt,sign-method=HS256,ttl=2s,priv-key=%s/key" % tmp_path
+    c = scenario.cluster(5, flags={"all": ["--bcrypt-cost=4", "--election-timeout=3000", jwt]})
+    leader, followers = c.leader(), c.followers()
+    leader.call("Auth/UserAdd", name="root", password="secret")
+    leader.call("Auth/UserGrantRole", user="root", role="root")
+    leader.call("Auth/AuthEnable")
+    holder = start_ctl(c, "--user=root:secret", "lock", "name")
+    holder.stdout.readline()
+    until("the holder has used several members", lambda: leader.metric("etcd_debugging_lease_renewed_total") >= 2)
+    for node in followers[:2]:
+        node.pause()
+    until("the lease was renewed often", lambda: holder.poll() or leader.metric("etcd_debugging_lease_renewed_total") >= 7, 60)
+    expect(holder.poll() is None and not leader.metric("etcd_debugging_server_lease_expired_total"), "the lock was lost")
+
+
 def test_ctl_waits_for_a_lock_through_an_election(scenario):
     c = scenario.cluster(2)
     lease = new_lease(c[1])

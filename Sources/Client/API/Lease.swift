@@ -223,8 +223,16 @@ extension Deadline {
 }
 
 extension Client {
-    /// Renews a lease on a stream of its own. Only a refused token causes another attempt.
+    /// Renews a lease through the first member that responds.
     package func keepAliveOnce(_ id: Int64, _ options: CallOptions) async throws(ClientError) -> LeaseKeepAliveResponse {
+        let endpoints = options.endpoint == nil ? configuration.endpoints.count : 1
+        let share = Duration.nanoseconds((options.deadline ?? .never).remaining) / endpoints
+        return try await HedgedCall(endpoints: endpoints, delay: min(share, .milliseconds(500))).run { [self] in
+            do throws(ClientError) { return .success(try await keepAliveOnNewStream(id, options)) } catch { return .failure(error) }
+        }.get()
+    }
+
+    private func keepAliveOnNewStream(_ id: Int64, _ options: CallOptions) async throws(ClientError) -> LeaseKeepAliveResponse {
         var authentications = 0
         while true {
             let stream = leases.keepAlive(options)

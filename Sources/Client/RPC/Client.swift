@@ -73,7 +73,10 @@ public final class Client: Sendable {
         }
         tokens = AuthTokenCache(fixed: configuration.token) { [weak transport] in
             guard let transport else { return .failure(.closed) }
-            return await Client.logIn(credentials, transport)
+            // Renewals of leases wait for the login.
+            return await HedgedCall(endpoints: transport.configuration.endpoints.count, delay: .seconds(1)).run {
+                await Client.logIn(credentials, transport)
+            }
         }
     }
 
@@ -231,7 +234,7 @@ public final class Client: Sendable {
             call.avoiding = result.link
             let pause = RetryPolicy.backoff(beforeAttempt: attempt, endpoints: endpoints)
             guard pause.nanoseconds < deadline.remaining else { return .failure(result.error) }
-            // The login task is never cancelled.
+            // The next call notices a cancellation.
             try? await Task.sleep(for: pause)
         }
         return .failure(.closed)

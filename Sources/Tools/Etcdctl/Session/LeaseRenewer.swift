@@ -15,7 +15,7 @@ actor LeaseRenewer {
     private var next: ContinuousClock.Instant?
     /// The earliest moment at which the lease can expire; nil while its TTL is unknown.
     private var end: ContinuousClock.Instant?
-    /// A member that hangs must leave time to try another one.
+    /// Leaves time for more attempts before the lease expires.
     private var timeout = Duration.seconds(5)
 
     /// `ttl`: of a lease that has just been granted.
