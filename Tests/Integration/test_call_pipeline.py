@@ -341,6 +341,31 @@ def test_ctl_waits_for_a_lock_through_an_election(scenario):
     expect(waiter.stdout.readline().startswith("name/"), "the waiter did not take over")
 
 
+def test_ctl_starts_to_lock_during_an_election(scenario):
+    c = scenario.cluster(2)
+    c[2].stop()
+    until("there is no leader", lambda: not c[1].status().leader)
+    job = start_ctl(c, "lock", "name", "echo", "done")
+    until("a grant was refused", lambda: calls_started(c[1], "/LeaseGrant"))
+    c[2].start("existing")
+    expect(job.stdout.readline() == "done\n", "the command has not run")
+
+
+@pytest.mark.qualify("clients")
+def test_ctl_mirrors_after_an_outage_of_the_destination(scenario):
+    source, destination = scenario.cluster(1), scenario.cluster(1)[1]
+    mirror = start_ctl(source, "make-mirror", "%s:%d" % (destination.host, CLIENT_PORT))
+    source[1].put("before", "1")
+    until("the first key has arrived", lambda: destination.get("before"))
+    destination.stop()
+    source[1].put("during", "1")
+    # Other calls wait ten seconds for a connection.
+    with pytest.raises(subprocess.TimeoutExpired):
+        mirror.wait(15)
+    destination.start("existing")
+    until("the second key has arrived", lambda: destination.get("during"))
+
+
 # Compression
 
 

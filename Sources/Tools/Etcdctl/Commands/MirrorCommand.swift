@@ -99,7 +99,7 @@ struct KeyRangeMirror: Sendable {
             let page = try await source.kv.range(request)
             if revision == 0 { revision = page.header?.revision ?? 0 }
             for pair in page.kvs {
-                _ = try await target.kv.put(PutRequest(key: destinationKey(pair.key), value: pair.value), CallOptions(isSafe: true))
+                _ = try await target.kv.put(PutRequest(key: destinationKey(pair.key), value: pair.value), .patient)
                 total.add(1)
             }
             guard page.more, let last = page.kvs.last else { return revision }
@@ -129,7 +129,7 @@ struct KeyRangeMirror: Sendable {
     /// The transaction is idempotent, so it is safe to retry.
     private func commit(_ operations: inout [RequestOp]) async throws(ClientError) {
         guard !operations.isEmpty else { return }
-        _ = try await target.kv.txn(TxnRequest(success: operations), CallOptions(isSafe: true))
+        _ = try await target.kv.txn(TxnRequest(success: operations), .patient)
         total.add(operations.count)
         operations = []
     }

@@ -76,3 +76,8 @@ extension ToolError {
         self.init(exit, "\(error)", advice: error.detail)
     }
 }
+
+extension CallOptions {
+    /// For the idempotent calls of a command that runs until it is stopped. As in etcdctl, they outlast elections and outages.
+    static var patient: CallOptions { CallOptions(deadline: .after(.seconds(365 * 86_400)), isSafe: true) }
+}

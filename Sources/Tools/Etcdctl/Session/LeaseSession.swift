@@ -11,7 +11,8 @@ struct LeaseSession: Sendable {
     private let keeping: Task<Void, Never>
 
     init(_ client: Client, ttl: Int64) async throws(ClientError) {
-        let lease = try await client.leases.grant(LeaseGrantRequest(ttl: ttl), CallOptions(requireLeader: true))
+        // A grant that is repeated leaves at most an empty lease behind.
+        let lease = try await client.leases.grant(LeaseGrantRequest(ttl: ttl), CallOptions(requireLeader: true, isSafe: true))
         self.client = client
         id = lease.id
         let renewer = LeaseRenewer(client, id: lease.id, ttl: lease.ttl)

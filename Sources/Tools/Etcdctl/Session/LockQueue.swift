@@ -37,7 +37,7 @@ struct LockQueue: Sendable {
             let (revision, owner, header) = try await enter(value)
             if owner == revision { return AcquiredLock(revision: revision, header: header) }
             try await waitForPredecessors(createdBefore: revision)
-            let own = try await client.kv.range(RangeRequest(key: key))
+            let own = try await client.kv.range(RangeRequest(key: key), .patient)
             guard own.kvs.first != nil else { throw ClientError(EtcdError.sessionExpired) }
             return AcquiredLock(revision: revision, header: own.header ?? header)
         } catch {
@@ -59,7 +59,7 @@ struct LockQueue: Sendable {
         transaction.failure = [
             RequestOp(request: .requestRange(RangeRequest(key: key))), RequestOp(request: .requestRange(first)),
         ]
-        let response = try await client.kv.txn(transaction)
+        let response = try await client.kv.txn(transaction, .patient)
         let header = response.header ?? ResponseHeader()
         var revision = header.revision
         if !response.succeeded, case .responseRange(let own)? = response.responses.first?.response {
@@ -75,7 +75,7 @@ struct LockQueue: Sendable {
             let request = RangeRequest(
                 key: prefix, rangeEnd: rangeEnd(ofPrefix: prefix), limit: 1, sortOrder: .descend, sortTarget: .create,
                 maxCreateRevision: revision - 1)
-            let ahead = try await client.kv.range(request)
+            let ahead = try await client.kv.range(request, .patient)
             guard let other = ahead.kvs.first else { return }
             try await Self.waitForEnd(of: other.key, after: ahead.header?.revision ?? 0, client)
         }
