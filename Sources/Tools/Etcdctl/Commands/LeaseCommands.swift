@@ -61,6 +61,7 @@ enum LeaseCommands {
         if invocation.values.bool("once") { return try await keepAliveOnce(id, session) }
         let renewer = LeaseRenewer(session.client, id: id)
         while let response = await renewer.renewed() { try await session.show(.leaseKeepAlive(response)) }
+        if let error = await renewer.initialFailure { throw ToolError(error, exit: .badConnection) }
         session.console.line("lease \(id.fullHex) expired or revoked.")
     }
 

@@ -18,6 +18,9 @@ actor LeaseRenewer {
     /// Leaves time for more attempts before the lease expires.
     private var timeout = Duration.seconds(5)
 
+    /// Why renewing has stopped before it ever succeeded.
+    private(set) var initialFailure: ClientError?
+
     /// `ttl`: of a lease that has just been granted.
     init(_ client: Client, id: Int64, ttl: Int64? = nil) {
         self.client = client
@@ -29,6 +32,7 @@ actor LeaseRenewer {
 
     /// Waits until the lease is due and renews it; nil when the lease has ended or the task is cancelled.
     func renewed() async -> LeaseKeepAliveResponse? {
+        let began = ContinuousClock.now
         while !Task.isCancelled {
             if let next {
                 // The loop's condition notices a cancellation.
@@ -45,6 +49,10 @@ actor LeaseRenewer {
                 next = sent + timeout
                 return response
             } catch {
+                if end == nil, !error.isLeaseNotFound, ContinuousClock.now >= began + timeout {
+                    initialFailure = error
+                    return nil
+                }
                 if let end, ContinuousClock.now >= end { return nil }
                 if error.code == .permissionDenied || error.isLeaseNotFound { return nil }
                 next = sent + Self.retryDelay
