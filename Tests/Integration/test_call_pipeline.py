@@ -194,6 +194,15 @@ def test_calls_that_require_a_leader_end_without_one(scenario):
     until("the waiter has left", lambda: queued(node) == [holder])
 
 
+def test_a_watch_that_requires_a_leader_is_accepted_during_a_fast_failover(scenario):
+    c = scenario.cluster(2, flags=PATIENT)
+    follower = c.followers()[0]
+    c.leader().kill()
+    until("the follower has noticed", lambda: not follower.status().leader)
+    response = post(follower, "/v3/watch", {"create_request": {"key": b64("key")}}, HAS_LEADER).getresponse()
+    expect(response.status == 200, "the watch was refused: %s" % response.readline())
+
+
 # Credentials
 
 
@@ -339,6 +348,15 @@ def test_ctl_waits_for_a_lock_through_an_election(scenario):
     other.resume()
     until("the holder has left", lambda: watched.call("Lease/LeaseRevoke", ID=lease))
     expect(waiter.stdout.readline().startswith("name/"), "the waiter did not take over")
+
+
+def test_ctl_fails_if_it_cannot_keep_a_lease_alive(scenario):
+    node = scenario.cluster(1, flags={"all": ["--bcrypt-cost=4"]})[1]
+    lease = new_lease(node)
+    node.call("Auth/UserAdd", name="root", password="secret")
+    node.call("Auth/UserGrantRole", user="root", role="root")
+    node.call("Auth/AuthEnable")
+    expect(start_ctl(node.cluster, "lease", "keep-alive", "%x" % lease).wait(120) != 0, "the command has succeeded")
 
 
 def test_ctl_starts_to_lock_during_an_election(scenario):

@@ -123,7 +123,8 @@ package final class CallPipeline {
     @inline(__always)
     private func refusal(of caller: Caller) -> GRPCStatus? {
         if limiter.isEnabled, let refusal = limiter.overLimit(caller) { return refusal }
-        return caller.requiresLeader && !member.hasLeader ? EtcdError.noLeader : nil
+        // The clients of a leader that has exited reconnect during the failover, and Go's client would end their watches for good.
+        return caller.requiresLeader && !member.hasLeader && !member.peers.isFailingOver ? EtcdError.noLeader : nil
     }
 
     /// Returns the lifetime of a call that may last for as long as its client stays.

@@ -20,6 +20,7 @@ package final class Peers: ReplicaPart, PeerTransportDelegate {
     private var connected: [MemberID] = []
     /// Proposals from other members to remove this member while it is the leader.
     private var heldRemovals: [(data: Bytes, since: UInt64)] = []
+    private var failoverEnd: UInt64 = 0
 
     init(
         _ context: ReplicaContext, _ proposals: Proposals, _ leadership: Leadership, _ watermarks: AckWatermarkStore,
@@ -63,9 +64,17 @@ package final class Peers: ReplicaPart, PeerTransportDelegate {
 
     package func snapshotSent(to id: MemberID, ok: Bool) { if acceptsInput { source.sent(to: id, ok: ok) } }
     package func unreachable(_ id: MemberID) { if acceptsInput { raft.reportUnreachable(id) } }
-    package func gone(_ id: MemberID) { if acceptsInput { raft.reportGone(id) } }
     package func selfRemoved(_ reason: String) { if acceptsInput { markRemoved(reason) } }
     package func isRemoved(_ id: MemberID) -> Bool { state.membership.removed.contains(id) }
+
+    package func gone(_ id: MemberID) {
+        guard acceptsInput else { return }
+        if raft.leader == id { failoverEnd = loop.now + settings.electionTimeout }
+        raft.reportGone(id)
+    }
+
+    /// Whether the leader has exited so recently that an etcd member would not have noticed yet.
+    package var isFailingOver: Bool { loop.now < failoverEnd }
 
     package func serveEndpoint(_ endpoint: PeerEndpoint, _ respond: @escaping (PeerEndpointResponse) -> Void) {
         guard acceptsInput else { return respond(.error(503, "server stopped")) }
