@@ -57,8 +57,8 @@ def test_links_of_the_server_user_do_not_expose_the_files_of_root(testbed):
 
     plant_symbolic_links(host)
     host.run(["chown", "root:root", f"{BAIT}/a/secret"])
-    # The agent reports the links as a problem that it cannot repair.
-    operate("apply", status=3)
+    # The agent repairs the file, and reports the links as a problem that it cannot repair.
+    operate("apply", status=4)
     expect(host.text("stat", "-c", "%U", f"{BAIT}/a/secret") == "covey", "the agent does not repair ownership, so the drill tests nothing")
 
     swap = "while :; do mv -T a t; mv -T b a; mv -T t b; done"

@@ -48,7 +48,7 @@ def test_a_reboot_waits_for_a_drained_host(testbed):
     fleet.wait_for_agent(waiting)
     fleet.operate("host", "reboot", drained.name)
     expect(start_time(init_pid) is not None, f"{waiting.name} has rebooted although the quorum needs it")
-    fleet.operate("apply", status=(0, 1, 3))
+    fleet.operate("apply", status=(0, 1, 3, 4))
     waiting.wait_rebooted(init_pid)
     fleet.wait_status_healthy()
     leader = fleet.leader()

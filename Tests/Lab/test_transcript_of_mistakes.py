@@ -143,5 +143,5 @@ def test_twelve_mistakes(testbed, options):
         page.paragraph(f"Remedy: {remedy}.")
         next(steps, None)
         fleet.wait_healthy()
-        until(lambda: "Nothing to do" in fleet.operate("apply", status=(0, 3, 10)), 60, f"apply is not a no-op after {mistake.__name__}")
+        until(lambda: "Nothing to do" in fleet.operate("apply", status=(0, 3, 4, 10)), 60, f"apply is not a no-op after {mistake.__name__}")
     page.write("mistakes")
