@@ -1,5 +1,5 @@
 // Makes an idempotent call that one sick member must not delay, such as the renewal of a lease. While there is no response, it starts
-// another attempt, which the pool sends to the next endpoint. Earlier attempts go on, so that a slow cluster is not mistaken for a dead one.
+// another attempt, which the pool sends to the next endpoint. Earlier attempts go on, because the whole cluster may be slow.
 
 struct HedgedCall<Value: Sendable> {
     private enum Event: Sendable {
