@@ -93,7 +93,7 @@ package final class CallPipeline {
         let lifetime = beginLongCall(caller)
         let stream = PipelineStream(outlet, lifetime, messageBytesMax: server.limits.messageBytesMax)
         guard lifetime.isOpen else { return stream }
-        if let refusal = learners.refuses(stream: path) ? EtcdError.notSupportedForLearner : refusal(of: caller) {
+        if let refusal = learners.refuses(stream: path) ? EtcdError.notSupportedForLearner : refusal(of: caller, isStream: true) {
             lifetime.cancel(refusal)
             return stream
         }
@@ -121,10 +121,11 @@ package final class CallPipeline {
     }
 
     @inline(__always)
-    private func refusal(of caller: Caller) -> GRPCStatus? {
+    private func refusal(of caller: Caller, isStream: Bool = false) -> GRPCStatus? {
         if limiter.isEnabled, let refusal = limiter.overLimit(caller) { return refusal }
+        guard caller.requiresLeader, !member.hasLeader else { return nil }
         // The clients of a leader that has exited reconnect during the failover, and Go's client would end their watches for good.
-        return caller.requiresLeader && !member.hasLeader && !member.peers.isFailingOver ? EtcdError.noLeader : nil
+        return isStream && member.peers.isFailingOver ? nil : EtcdError.noLeader
     }
 
     /// Returns the lifetime of a call that may last for as long as its client stays.
