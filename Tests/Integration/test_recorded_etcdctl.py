@@ -141,8 +141,9 @@ class Replay:
         for option in ("--listen-client-urls", "--advertise-client-urls"):
             argv[argv.index(option) + 1] = self.with_actual_ports(argv[argv.index(option) + 1])
         argv[argv.index("--listen-peer-urls") + 1] = f"http://127.0.0.1:{free_port()}"
+        # At the default cost, a login on a busy machine takes longer than etcdctl's dial timeout.
         self.server = subprocess.Popen(
-            argv + ["--log-level", "error", "--unsafe-no-fsync"], cwd=self.directory,
+            argv + ["--log-level", "error", "--unsafe-no-fsync", "--bcrypt-cost=4"], cwd=self.directory,
             stdout=subprocess.DEVNULL, stderr=open(os.path.join(self.directory, "server.log"), "w"))
         url = argv[argv.index("--listen-client-urls") + 1]
         host, port = url.split("//")[1].split(":")
