@@ -34,7 +34,7 @@ extension JournalMessage {
                 Files in /var/lib/covey-agent on @COVEY_MEMBER@ were deleted. The agent restored the cluster record from the copy
                 in its configuration directory, and fetches any newer one from the other hosts. The member was not affected.
 
-                No action is needed. This host's step journal and audit log start over; those of the other hosts are complete.
+                No action is needed. This host's audit log starts over; those of the other hosts are complete.
                 """),
         JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a13", text: "agent: ready",

@@ -57,8 +57,10 @@ package struct AuditChain: Sendable {
     package private(set) var intactBytes = 0
     /// Descriptions of the records that concern the audit log itself.
     package private(set) var remarks: [String] = []
-    /// The number of the last step journal record that was copied into the audit log; -1 if there is none.
-    package private(set) var journal: Int64 = -1
+    /// What the log says about an earlier file that was found damaged; nil if it says nothing.
+    package private(set) var reportedDamage: String?
+    /// Marks a record that reports a damaged file.
+    package static let damagedFileField = "damaged"
     private var anchor: Anchor?
     private var pruned: UInt64?
     private var owner: LogOwner?
@@ -139,7 +141,7 @@ package struct AuditChain: Sendable {
         }
         if json["phase"]?.string == "log" { remarks.append("record \(count): \(json["result"]?.string ?? "")") }
         if let until = json["until"]?.uint64 { pruned = max(pruned ?? 0, until) }
-        journal = json["journal"]?.int64 ?? journal
+        if json[Self.damagedFileField] != nil { reportedDamage = reportedDamage ?? remarks.last }
         head = hash
         count += 1
         return true

@@ -1,8 +1,9 @@
 """Checks what must hold after every drill. No acknowledged write is lost, and all members hold the same data under one cluster
-id. The agents' journals and audit logs are intact and agree, no operation is open, and a second `apply` has nothing to do. No
+id. The agents' audit logs are intact and agree, no operation is open, and a second `apply` has nothing to do. No
 unit has failed, and the journal explains its own messages.
 """
 
+import hashlib
 import json
 from concurrent.futures import ThreadPoolExecutor
 
@@ -27,7 +28,7 @@ def check_all(testbed):
     testbed.cluster_ids |= ids
     expect(len(testbed.cluster_ids) == 1, f"more than one cluster ID was seen: {sorted(testbed.cluster_ids)}")
     for host in cluster.with_agents():
-        verify_agent_journal(host)
+        verify_audit_log(host)
     if cluster.with_agents():
         open_operations = [line for line in cluster.operate("op", "ls").splitlines() if " open " in line]
         expect(not open_operations, f"an operation is still open: {open_operations}")
@@ -101,37 +102,17 @@ def expect_journal_documented(host, *args):
     return len(covey_entries), len(ids)
 
 
-def verify_agent_journal(host):
-    """Verifies the agent journal's checksum chain, sequence numbers and epochs, independently of the agent's own reader."""
-    path = f"{AGENT_STATE}/journal"
-    text = host.run(["cat", path], check=False).stdout
-    previous, epoch = "00000000", 0
-    for number, line in enumerate(text.splitlines()):
-        checksum, rest = line[:8], line[9:]
-        if f"{crc32c(rest.encode()):08x}" != checksum:
-            raise LabError(f"{host.name}: {path} line {number + 1} does not match its checksum")
+def verify_audit_log(host):
+    """Verifies the hashes, links and epochs of the newest audit file, independently of the agent's own reader."""
+    newest = f"ls {AGENT_STATE}/audit/*.log | tail -1 | xargs -r cat"
+    previous, epoch = None, 0
+    for number, line in enumerate(host.run(["sh", "-c", newest], check=False).stdout.splitlines(), 1):
+        digest, rest = line.split(" ", 1)
+        if hashlib.sha256(rest.encode()).hexdigest() != digest:
+            raise LabError(f"{host.name}: line {number} of the audit log does not match its hash")
         record = json.loads(rest)
-        if record["previous"] != previous or record["n"] != number:
-            raise LabError(f"{host.name}: {path} line {number + 1} does not link to the previous record")
-        if record["epoch"] < epoch:
-            raise LabError(f"{host.name}: {path} line {number + 1} has epoch {record['epoch']}, which is lower than {epoch}")
-        previous, epoch = checksum, record["epoch"]
-
-
-def _table():
-    table = []
-    for value in range(256):
-        for _ in range(8):
-            value = value >> 1 ^ (0x82F63B78 if value & 1 else 0)
-        table.append(value)
-    return table
-
-
-_TABLE = _table()
-
-
-def crc32c(data):
-    value = 0xFFFFFFFF
-    for byte in data:
-        value = value >> 8 ^ _TABLE[(value ^ byte) & 0xFF]
-    return value ^ 0xFFFFFFFF
+        if previous not in (None, record["previous"]):
+            raise LabError(f"{host.name}: line {number} of the audit log does not link to the previous record")
+        if record.get("epoch", epoch) < epoch:
+            raise LabError(f"{host.name}: line {number} of the audit log has epoch {record['epoch']}, which is lower than {epoch}")
+        previous, epoch = digest, record.get("epoch", epoch)

@@ -182,16 +182,7 @@ import Testing
         #expect(lock["from"]?.string == "10.0.0.9:4000" && lock["plan"]?.string == "7d2e")
         #expect(lock["overrides"]?.array?.first?.string == "DISK" && lock["reason"]?.string == "a new disk is ordered")
         #expect(try records()[3]["result"]?.string?.contains("has lost the lock") == true)
-        #expect(try host.log.journalDamage().isEmpty && host.observe().auditCount == 5 && host.observe().auditDamage.isEmpty)
-    }
-
-    @Test func `journal records that a crash kept from the audit log are copied once`() throws {
-        var journal = try StepJournal(host.paths.journal)
-        try journal.append(.init(operation: "op-1", epoch: 1, step: "render", phase: .intent), at: 5)
-        try ManagedHost.make(directory).control([.mask])
-        #expect(try column("step") == ["lock", "render", "mask", "mask"] && records()[1]["late"]?.int64 == 5)
-        try ManagedHost.make(directory).control([.mask])
-        #expect(try column("step").count == 6)
+        #expect(try host.observe().auditCount == 5 && host.observe().auditDamage.isEmpty)
     }
 
     @Test func `a step does not run if it cannot be recorded`() throws {

@@ -97,13 +97,10 @@ private struct LongRememberStep: JSONCommandStep, LongRunningStep {
     }
 
     private var phases: [String] {
-        ((try? StepJournal.tail(host.paths.journal, 10)) ?? []).compactMap { line in
-            guard let json = try? JSONValue(parsing: line), json["step"]?.string == "remember" else { return nil }
-            return json["phase"]?.string
-        }
+        host.log.recentRecords().filter { $0["step"]?.string == "remember" && $0["epoch"] != nil }.compactMap { $0["phase"]?.string }
     }
 
-    @Test func `a step is journaled, checked, executed once and verified`() throws {
+    @Test func `a step is recorded, checked, executed once and verified`() throws {
         try host.begin()
         let first = try remember("salt")
         #expect(first.isChanged && first.evidence == "learnt salt" && first.facts["length"]?.int64 == 4)

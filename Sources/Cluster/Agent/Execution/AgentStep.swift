@@ -1,7 +1,7 @@
 // A step is one change that an operation asks an agent to make. Each has an entry in `AgentStepRegistry`, and all run in the same way:
 //
 //     authorize   the caller holds the lock of the open operation (`RecordAcceptor.authorizeStep`)
-//     intent      is written to the journal and the audit log
+//     intent      is written to the audit log
 //     check       what is already done is not done again, so every step can be repeated
 //     act
 //     verify
@@ -41,7 +41,7 @@ protocol AgentStep: SendableMetatype {
     associatedtype Response: WireMessage = AgentPB.StepResponse
 
     static var method: MethodDescriptor { get }
-    /// The name in the journal and the audit log.
+    /// The name in the audit log.
     static func name(_ request: Request) -> String
     /// False for the chunks of an upload, which another step processes as a whole.
     static var isRecorded: Bool { get }

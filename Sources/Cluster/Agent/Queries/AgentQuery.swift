@@ -29,7 +29,7 @@ protocol AgentQuery: SendableMetatype {
 enum AgentQueryRegistry {
     static let all: [any AgentQuery.Type] = [
         DescribeQuery.self, ObserveQuery.self, PromiseHandler.self, AcceptHandler.self, EndorseHandler.self, RecordQuery.self,
-        MemberProbeQuery.self, MemberHashQuery.self, MemberPageQuery.self, QuarantineQuery.self, StepJournalQuery.self, AuditLogQuery.self,
+        MemberProbeQuery.self, MemberHashQuery.self, MemberPageQuery.self, QuarantineQuery.self, AuditLogQuery.self,
         HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self, TrustedCAsQueryHandler.self, PreviousReleaseQuery.self,
         MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self, BackupFileQuery.self,
     ]

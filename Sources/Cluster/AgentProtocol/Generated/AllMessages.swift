@@ -57,8 +57,6 @@ package enum AllAgentMessages {
         AgentPB.InstallCertificatesRequest.self,
         AgentPB.QuarantineRequest.self,
         AgentPB.StepResponse.self,
-        AgentPB.ReadJournalRequest.self,
-        AgentPB.ReadJournalResponse.self,
         AgentPB.ProbeTarget.self,
         AgentPB.ProbeTLSRequest.self,
         AgentPB.Handshake.self,

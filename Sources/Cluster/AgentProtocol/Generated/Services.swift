@@ -64,9 +64,6 @@ extension RPC {
         package static let listQuarantine = MethodDescriptor(
             "/coveyagentpb.Agent/ListQuarantine",
             AgentPB.ListQuarantineRequest.descriptor, AgentPB.ListQuarantineResponse.descriptor)
-        package static let readJournal = MethodDescriptor(
-            "/coveyagentpb.Agent/ReadJournal",
-            AgentPB.ReadJournalRequest.descriptor, AgentPB.ReadJournalResponse.descriptor)
         package static let readAudit = MethodDescriptor(
             "/coveyagentpb.Agent/ReadAudit",
             AgentPB.ReadAuditRequest.descriptor, AgentPB.ReadAuditResponse.descriptor)
@@ -114,7 +111,6 @@ extension RPC {
         Agent.control,
         Agent.quarantine,
         Agent.listQuarantine,
-        Agent.readJournal,
         Agent.readAudit,
         Agent.prepareUpload,
         Agent.uploadRelease,

@@ -1,5 +1,5 @@
 // Handles Ctrl-C during an operation. Agents complete their current steps, and no new step begins. The operation stays open, to be resumed
-// or aborted. A second signal exits at once, which is also safe, because agents journal their steps.
+// or aborted. A second signal exits at once, which is also safe, because every step can be repeated.
 
 import Glibc
 import Linux

@@ -354,7 +354,7 @@ package final class MemberCertificates {
     }
 
     private func recordRenewal(
-        _ phase: StepJournal.Record.Phase, _ evidence: String
+        _ phase: StepRecord.Phase, _ evidence: String
     ) throws(AgentError) {
         try log.record(
             .init(

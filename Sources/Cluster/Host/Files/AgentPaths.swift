@@ -4,7 +4,7 @@
 //     /etc/covey/agent/intermediates/CLUSTER/   the host's own intermediate CAs: client and peer, .crt, .key and .bundle
 //     /etc/covey/inventory.yaml                 the inventory file from configuration management
 //     /etc/covey/CLUSTER/                       cluster.yaml, server.yaml, server.d/*.yaml, record, ledger.json, tls -> tls-GENERATION
-//     /var/lib/covey-agent/CLUSTER/             record, promise, journal, audit/
+//     /var/lib/covey-agent/CLUSTER/             record, promise, audit/
 //     /var/lib/covey/versions/                  one directory for each installed release
 //     /var/lib/covey/CLUSTER                    the member's data; beside it CLUSTER.identity.json and quarantine/
 //
@@ -82,7 +82,6 @@ package struct ClusterPaths: Sendable, Equatable {
     package var records: String { agent.state + "/" + cluster }
     package var record: String { records + "/record" }
     package var promise: String { records + "/promise" }
-    package var journal: String { records + "/journal" }
     package var plots: String { records + "/console" }
     var audit: String { records + "/audit" }
     var pendingRenewalFile: String { records + "/unproven-certificates.json" }

@@ -29,8 +29,6 @@ struct AuditLog {
     private let filesMax: Int
     private(set) var count: UInt64 = 0
     private(set) var head = AuditChain.start
-    /// The last record of the step journal that has been copied here.
-    private(set) var journal: Int64 = -1
     /// The damage in the previous file; nil when it is intact.
     private(set) var damage: String?
     private var segment: UInt64 = 0
@@ -52,21 +50,17 @@ struct AuditLog {
         var chain = AuditChain(of: owner)
         chain.append(segment: last, bytes, isLast: true)
         count = chain.count
-        journal = chain.journal
         head = chain.head ?? AuditChain.start
-        damage = chain.remarks.first { $0.contains(Self.damageMarker) }
+        damage = chain.reportedDamage
         if chain.head == nil, let before = segments.dropLast().last {
             // A new file knows nothing yet, so the previous one is read.
             let older = try AuditLogReader.read(directory, before)
             var olderChain = AuditChain(of: owner)
             olderChain.append(segment: before, older, isLast: true)
-            journal = olderChain.journal
             head = (olderChain.broken == nil ? olderChain.head : nil) ?? Hexadecimal.encode(SHA256Digest.hash(older))
         }
         do throws(SystemError) { try reopen(chain, bytes, now) } catch { throw .file(error) }
     }
-
-    private static let damageMarker = "does not hold"
 
     private mutating func reopen(_ chain: AuditChain, _ bytes: [UInt8], _ now: Int64) throws(SystemError) {
         let path = path(segment)
@@ -77,8 +71,9 @@ struct AuditLog {
             count = segment + UInt64(bytes.split(separator: 0x0a).count) + 1
             segment = count
             length = 0
-            damage = "the file \(name) \(Self.damageMarker): \(broken)"
-            return try append(remark("the file \(name) \(Self.damageMarker): \(broken); it is kept as it is"), at: now)
+            let text = "the file \(name) does not hold: \(broken); it is kept as it is"
+            damage = text
+            return try append(remark(text) + [.init(AuditChain.damagedFileField, .string(name))], at: now)
         }
         length = chain.intactBytes
         guard chain.tornBytes > 0 else { return }
@@ -97,23 +92,20 @@ struct AuditLog {
 
     // MARK: Writing
 
-    /// The record is on the disk when this returns. When it throws, the log is unchanged. `journal`: the number of the journal's
-    /// record that is being copied.
-    mutating func append(_ members: [JSONValue.Member], at time: Int64, journal: Int64? = nil) throws(SystemError) {
+    /// The record is on the disk when this returns. When it throws, the log is unchanged.
+    mutating func append(_ members: [JSONValue.Member], at time: Int64) throws(SystemError) {
         if length >= bytesMax { try rotate(time) }
-        let copied = journal ?? self.journal
         let json = JSONValue.object(
             [
                 .init("n", .number(count)), .init("time", .number(time)), .init("host", .string(owner.host)),
                 .init("cluster", .string(owner.cluster)),
             ] + members.map(Self.redacted)
-                + [.init("journal", .number(copied)), .init("previous", .string(head))])
+                + [.init("previous", .string(head))])
         let text = Array(json.text().utf8)
         let hash = Hexadecimal.encode(SHA256Digest.hash(text))
         try write(Array("\(hash) ".utf8) + text + [0x0a])
         head = hash
         count += 1
-        self.journal = copied
     }
 
     private mutating func write(_ line: [UInt8]) throws(SystemError) {

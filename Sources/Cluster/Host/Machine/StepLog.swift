@@ -1,4 +1,4 @@
-// Writes the step journal and the audit log. The audit log has a copy of every journal record, with the caller, and every refusal.
+// Writes steps, changes of the record and refusals to the audit log, each with its caller.
 
 import AgentCore
 import AgentProtocol
@@ -18,10 +18,21 @@ package struct Caller: Sendable, Equatable {
     package init(_ principal: Principal, address: String) { (self.principal, self.address) = (principal, address) }
 }
 
+package struct StepRecord: Sendable, Equatable {
+    package enum Phase: String, Sendable { case intent, done, failed }
+
+    var operation: String
+    var epoch: UInt64
+    var step: String
+    var phase: Phase
+    var evidence = ""
+}
+
 package final class StepLog {
     /// The sender of the current request; nil while the agent acts on its own.
     package var caller: Caller?
-    private var journal: StepJournal?
+    /// When the last step was recorded, in seconds since 1970; 0 if this process has recorded none.
+    private(set) var lastStep: Int64 = 0
     private var auditLog: AuditLog?
     /// The last records, as of this record count.
     private var auditTail: (count: UInt64, records: [JSONValue])?
@@ -29,41 +40,26 @@ package final class StepLog {
 
     package init(_ machine: Machine) { self.machine = machine }
 
-    /// Copies records that the journal has and the audit log lacks after a crash.
     private func open() throws(AgentError) {
         // The state directory may have been deleted while the agent runs.
-        if try !machine.exists(machine.paths.audit) { (auditLog, journal) = (nil, nil) }
+        if try !machine.exists(machine.paths.audit) { auditLog = nil }
         guard auditLog == nil else { return }
-        let log = try machine.perform { () throws(PKIError) in
+        auditLog = try machine.perform {
             try AuditLog(machine.paths.audit, of: .init(host: machine.name, cluster: machine.cluster), now: machine.now)
-        }
-        let missing = try machine.perform { try StepJournal.records(machine.paths.journal, after: log.journal) }
-        auditLog = log
-        for (number, json) in missing {
-            let record = StepJournal.Record(
-                operation: json["op"]?.string ?? "", epoch: json["epoch"]?.uint64 ?? 0, step: json["step"]?.string ?? "",
-                phase: json["phase"]?.string.flatMap { StepJournal.Record.Phase(rawValue: $0) } ?? .done,
-                evidence: json["evidence"]?.string ?? "")
-            let late = JSONValue.Member("late", .number(json["time"]?.int64 ?? 0))
-            try append(members(record, nil, caller: nil) + [late], journal: number)
         }
     }
 
-    private func append(_ members: [JSONValue.Member], journal: Int64? = nil) throws(AgentError) {
-        do throws(SystemError) { try auditLog?.append(members, at: machine.now, journal: journal) } catch {
+    private func append(_ members: [JSONValue.Member]) throws(AgentError) {
+        try open()
+        do throws(SystemError) { try auditLog?.append(members, at: machine.now) } catch {
             throw AgentError(.failed, "request refused: cannot write the audit log on \(machine.name): \(error)")
         }
     }
 
-    /// Appends to the journal, and copies the record to the audit log. `operation` defaults to the one in the cluster record.
-    package func record(_ record: StepJournal.Record, of operation: AgentPB.Operation? = nil) throws(AgentError) {
-        try open()
-        if journal == nil { journal = try machine.perform { try StepJournal(machine.paths.journal) } }
-        if let damage = journal?.damage { throw AgentError(.refused, damage) }
-        let number = journal?.count ?? 0
-        try machine.perform { try journal?.append(record, at: machine.now) }
-        machine.crashPoint(record.step + "/journalled")
-        try append(members(record, operation, caller: caller), journal: number)
+    /// `operation` defaults to the one in the cluster record.
+    package func record(_ record: StepRecord, of operation: AgentPB.Operation? = nil) throws(AgentError) {
+        try append(members(record, operation))
+        lastStep = machine.now
     }
 
     package func began(_ header: AgentPB.StepHeader, _ name: String) throws(AgentError) {
@@ -84,28 +80,20 @@ package final class StepLog {
         return error
     }
 
-    /// Seconds since 1970; 0 if there was none.
-    func lastStep() throws(SystemError) -> Int64 { try FileSystem.statusIfExists(machine.paths.journal)?.modified ?? 0 }
-
-    package func journalDamage() -> String {
-        do throws(PKIError) { return try StepJournal(machine.paths.journal).damage ?? "" } catch { return "\(error)" }
-    }
-
     /// Records what was refused, or what the agent did by itself.
     package func add(step: String, phase: String, _ result: String, _ operation: AgentPB.Operation? = nil)
         throws(AgentError)
     {
-        try open()
         try append(
-            header(operation, caller) + [
+            header(operation) + [
                 .init("step", .string(step)), .init("phase", .string(phase)), .init("result", .string(result)),
             ])
     }
 
-    private func members(_ record: StepJournal.Record, _ given: AgentPB.Operation?, caller: Caller?) -> [JSONValue.Member] {
+    private func members(_ record: StepRecord, _ given: AgentPB.Operation?) -> [JSONValue.Member] {
         let last = given ?? machine.knownRecord?.operation
         let operation = last?.id == record.operation ? last : nil
-        var members = header(operation, caller)
+        var members = header(operation)
         if operation == nil { members.append(.init("op", .string(record.operation))) }
         members += [.init("epoch", .number(record.epoch)), .init("step", .string(record.step))]
         members += [.init("phase", .string(record.phase.rawValue)), .init("result", .string(record.evidence))]
@@ -120,7 +108,7 @@ package final class StepLog {
         return members
     }
 
-    private func header(_ operation: AgentPB.Operation?, _ caller: Caller?) -> [JSONValue.Member] {
+    private func header(_ operation: AgentPB.Operation?) -> [JSONValue.Member] {
         var members: [JSONValue.Member] = [
             .init("who", .string(operation?.owner ?? caller?.principal.description ?? "agent:\(machine.name)")),
             .init("identity", .string(caller?.principal.description ?? "agent:\(machine.name)")),
@@ -176,7 +164,7 @@ package final class StepLog {
     }
 }
 
-extension StepJournal.Record {
+extension StepRecord {
     fileprivate init(_ header: AgentPB.StepHeader, _ step: String, _ phase: Phase, _ evidence: String) {
         self.init(operation: header.operation, epoch: header.ballot?.epoch ?? 0, step: step, phase: phase, evidence: evidence)
     }

@@ -119,7 +119,7 @@ package final class ManagedHost {
         var seen = AgentPB.ObserveResponse()
         acceptor.describe(&seen)
         if let progress, progress.operation == machine.knownRecord?.openOperation?.id { seen.progress = progress.json.text() }
-        seen.lastStep = errors.reporting(else: 0) { try log.lastStep() }
+        seen.lastStep = log.lastStep
         seen.data = MemberData(machine).read(fallback: wanted)
         seen.engine = errors.reporting(else: "") { try DataDirectoryFormat.engine(data) }
         if let usage = DiskSpace.usage(data) { (seen.diskFree, seen.diskSize) = (usage.free, usage.size) }

@@ -48,21 +48,28 @@ extension Subcommand {
         if let id = command.words.first, id != operation.id {
             throw OperationError(.refused, text: "\(id) is not the cluster's current or last operation; see: covey audit --op \(id)")
         }
-        let responses = await session.agents.hosts.concurrentMap { host -> (String, AgentPB.ReadJournalResponse?) in
-            guard view.agents[host] != nil else { return (host, nil) }
-            let request = AgentPB.ReadJournalRequest(cluster: session.inventory.name, limit: 200)
+        let logs = await session.agents.hosts.concurrentMap { host in
             // A host that fails is shown as unreachable.
-            return (host, try? await session.agents.call(host, RPC.Agent.readJournal, request, seconds: 4))
+            (host, view.agents[host] == nil ? nil : try? await session.agents.recentSteps(on: host, seconds: 4))
         }
-        OperationJournal(operation: operation, responses: responses).show(asJSON: command.values.asJSON)
+        OperationSteps(operation: operation, logs: logs).show(asJSON: command.values.asJSON)
         return 0
     }
 }
 
-private struct OperationJournal {
+extension AgentPool {
+    /// The records of steps among the last ones of the host's audit log, oldest first.
+    func recentSteps(on host: String, seconds: Int = 15) async throws(OperationError) -> [JSONValue] {
+        let request = AgentPB.ReadAuditRequest(cluster: cluster, last: 500)
+        let response: AgentPB.ReadAuditResponse = try await call(host, RPC.Agent.readAudit, request, seconds: seconds)
+        return response.data.split(separator: 0x0a).compactMap { AuditChain.read($0)?.json }.filter { $0["epoch"] != nil }
+    }
+}
+
+private struct OperationSteps {
     let operation: AgentPB.Operation
     /// By host; nil if it is unreachable.
-    let responses: [(String, AgentPB.ReadJournalResponse?)]
+    let logs: [(String, [JSONValue]?)]
 
     func show(asJSON: Bool) {
         if !asJSON {
@@ -78,15 +85,13 @@ private struct OperationJournal {
             }
         }
         var steps: [JSONValue] = []
-        for (host, response) in responses {
-            guard let response else {
+        for (host, records) in logs {
+            guard let records else {
                 TerminalOutput.data("\(host): unreachable\n")
                 continue
             }
-            if !response.damage.isEmpty { TerminalOutput.data("\(host): DAMAGED: \(response.damage.reported)\n") }
-            for record in response.records {
-                guard let json = try? JSONValue(parsing: record), json["op"]?.string == operation.id else { continue }
-                let texts = ["step", "phase", "evidence"].map { json[$0]?.string?.reported ?? "" }
+            for json in records where json["op"]?.string == operation.id {
+                let texts = ["step", "phase", "result"].map { json[$0]?.string?.reported ?? "" }
                 let time = json["time"]?.int64 ?? 0
                 if asJSON {
                     steps.append(

@@ -96,10 +96,7 @@ private struct SupportBundle: Sendable {
             ])
         }
         let steps = await part {
-            let request = AgentPB.ReadJournalRequest(cluster: agents.cluster, limit: 500)
-            let journal: AgentPB.ReadJournalResponse = try await agents.call(name, RPC.Agent.readJournal, request)
-            return .array(
-                try journal.records.map { Self.select(["time", "op", "epoch", "step", "phase"], of: try JSONValue(parsing: $0)) })
+            .array(try await agents.recentSteps(on: name).map { Self.select(["time", "op", "epoch", "step", "phase"], of: $0) })
         }
         let metrics = await part {
             guard view.members[name] != nil else { return .null }
