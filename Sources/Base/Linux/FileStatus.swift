@@ -19,7 +19,7 @@ package struct FileStatus: Sendable {
     package var isDirectory: Bool { mode & S_IFMT == S_IFDIR }
     package var isRegularFile: Bool { mode & S_IFMT == S_IFREG }
 
-    init(_ status: stat) {
+    package init(_ status: stat) {
         (mode, user, group) = (status.st_mode, status.st_uid, status.st_gid)
         size = Int(status.st_size)
         allocatedBytes = Int(status.st_blocks) * 512

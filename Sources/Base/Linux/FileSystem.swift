@@ -137,6 +137,10 @@ package enum FileSystem {
         /// Zero if the file system reports no size, as ramfs and some FUSE drivers do.
         package var sizeBytes: UInt64
         package var isMountedNoexec: Bool
+
+        package init(freeBytes: UInt64, sizeBytes: UInt64, isMountedNoexec: Bool) {
+            (self.freeBytes, self.sizeBytes, self.isMountedNoexec) = (freeBytes, sizeBytes, isMountedNoexec)
+        }
     }
 
     package static func volume(of path: String) throws(SystemError) -> Volume {
@@ -182,6 +186,8 @@ package enum FileSystem {
         package var bytes: [UInt8]
         /// The `st_mode` of the file that was read.
         package var mode: UInt32
+
+        package init(bytes: [UInt8], mode: UInt32) { (self.bytes, self.mode) = (bytes, mode) }
     }
 
     /// Enough for any certificate, configuration file or record.

@@ -29,7 +29,7 @@ package struct CallerIdentity: Sendable {
     /// On a machine with the CAs, this also renews the operator's certificates. Other machines get theirs with `covey operator`.
     package static func ofOperator(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) -> CallerIdentity {
         var caSet: ClusterCAs?
-        let hasGrant = try PKIFileSystem.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
+        let hasGrant = try PKIFileSystem.local.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
         if ClusterCAs.areOnThisMachine(directory) || !hasGrant {
             caSet = try ClusterCAs(directory, inventory)
         } else {

@@ -20,6 +20,7 @@ package struct CAStore: Sendable {
     private let directory: String
     private let name: String
     private let role: CAKind
+    private let files: PKIFileSystem
 
     package private(set) var current: Certificate
     package private(set) var next: Certificate?
@@ -29,27 +30,27 @@ package struct CAStore: Sendable {
     package private(set) var crossCertificate: [UInt8] = []
 
     /// `directory` contains the CA of this role.
-    package init(_ directory: String, _ role: CAKind) throws(PKIError) {
+    package init(_ directory: String, _ role: CAKind, on disk: any Disk = LinuxDisk()) throws(PKIError) {
+        files = disk.pki
         self.directory = directory
         self.role = role
         name = "\(role.rawValue)-ca"
-        try Self.finishRenames(directory, name)
-        current = try Self.certificate("\(directory)/\(name).crt")
+        try Self.finishRenames(directory, name, files)
+        current = try files.certificates("\(directory)/\(name).crt")[0]
         try reload()
     }
 
     private mutating func reload() throws(PKIError) {
         func certificate(_ place: String) throws(PKIError) -> Certificate? {
-            try PKIFileSystem.exists(path(place, "crt")) ? Self.certificate(path(place, "crt")) : nil
+            try files.exists(path(place, "crt")) ? files.certificates(path(place, "crt"))[0] : nil
         }
-        current = try Self.certificate(path("", "crt"))
+        current = try files.certificates(path("", "crt"))[0]
         next = try certificate(".next")
         previous = try certificate(".former")
-        inherited = try PKIFileSystem.exists(path(".inherited", "crt")) ? Certificate.load(path(".inherited", "crt")) : []
-        crossCertificate = try PKIFileSystem.readIfExists(path(".bridge", "crt")) ?? []
+        inherited = try files.exists(path(".inherited", "crt")) ? files.certificates(path(".inherited", "crt")) : []
+        crossCertificate = try files.readIfExists(path(".bridge", "crt")) ?? []
     }
 
-    private static func certificate(_ path: String) throws(PKIError) -> Certificate { try Certificate.load(path)[0] }
     private func path(_ place: String, _ ending: String) -> String { "\(directory)/\(name)\(place).\(ending)" }
 
     // MARK: Reading
@@ -62,25 +63,24 @@ package struct CAStore: Sendable {
 
     /// The current CA with its key. Nil if the key was lost (`covey enroll --reclaim`); such a CA can only be rotated away.
     package func issuer() throws(PKIError) -> CertificateAuthority? {
-        guard try PKIFileSystem.exists(path("", "key")) else { return nil }
-        return try CertificateAuthority(certificate: current, key: try PrivateKey.load(path("", "key"), mustBePrivate: true))
+        guard try files.exists(path("", "key")) else { return nil }
+        return try CertificateAuthority(certificate: current, key: try files.key(path("", "key"), mustBePrivate: true))
     }
 
     /// The CAs of this role that were rotated away.
     package func retired() throws(PKIError) -> [Certificate] {
-        let files = try PKIFileSystem.perform { () throws(SystemError) in try FileSystem.namesIfExists(in: directory + "/retired") }
-        return try files.filter { $0.hasPrefix(name + "-") && $0.hasSuffix(".crt") }.map { file throws(PKIError) in
-            try Self.certificate("\(directory)/retired/\(file)")
+        try files.names(in: directory + "/retired").filter { $0.hasPrefix(name + "-") && $0.hasSuffix(".crt") }.map { file throws(PKIError) in
+            try files.certificates("\(directory)/retired/\(file)")[0]
         }
     }
 
     package func backupCAs() throws(PKIError) -> [Certificate] {
-        try PKIFileSystem.exists(path(".backups", "crt")) ? Certificate.load(path(".backups", "crt")) : []
+        try files.exists(path(".backups", "crt")) ? files.certificates(path(".backups", "crt")) : []
     }
 
     private func setBackupCAs(_ cas: [Certificate]) throws(PKIError) {
-        guard !cas.isEmpty else { return try PKIFileSystem.remove(path(".backups", "crt")) }
-        try PKIFileSystem.write(cas.flatMap(\.pem), to: path(".backups", "crt"), mode: 0o644)
+        guard !cas.isEmpty else { return try files.remove(path(".backups", "crt")) }
+        try files.write(cas.flatMap(\.pem), to: path(".backups", "crt"), mode: 0o644)
     }
 
     private var all: [Certificate] { [current, next, previous].compactMap { $0 } + inherited }
@@ -99,7 +99,7 @@ package struct CAStore: Sendable {
     /// The serial numbers of the operators' certificates that the previous CA had issued when it was replaced.
     package func previousOperatorSerials() throws(PKIError) -> Set<String> {
         // A missing file means that there were none.
-        let bytes = try PKIFileSystem.readIfExists(path(".former", "operators")) ?? []
+        let bytes = try files.readIfExists(path(".former", "operators")) ?? []
         return Set(String(decoding: bytes, as: UTF8.self).split(separator: "\n").map(String.init))
     }
 
@@ -110,9 +110,8 @@ package struct CAStore: Sendable {
         let made = try CertificateAuthority.root(
             role, name: CARotation.successor(of: current.commonName), organizations: current.organizations, uid: current.clusterUID,
             now: now, seconds: seconds)
-        try PKIFileSystem.write(made.key.pem, to: path(".next", "key"), mode: 0o600)
-        try PKIFileSystem.write(made.certificate.pem, to: path(".next", "crt"), mode: 0o644)
-        try PKIFileSystem.syncParent(of: path(".next", "crt"))
+        try files.write(made.key.pem, to: path(".next", "key"), mode: 0o600)
+        try files.write(made.certificate.pem, to: path(".next", "crt"), mode: 0o644)
         try reload()
     }
 
@@ -127,21 +126,20 @@ package struct CAStore: Sendable {
             profile.units = next.units
             profile.backdate(for: role)
             profile.notAfter = min(current.notAfter, next.notAfter)
-            let key = try PrivateKey.load(path(".next", "key"), mustBePrivate: true)
-            try PKIFileSystem.write(try old.issue(profile, for: key).pem, to: path(".bridge", "crt"), mode: 0o644)
+            let key = try files.key(path(".next", "key"), mustBePrivate: true)
+            try files.write(try old.issue(profile, for: key).pem, to: path(".bridge", "crt"), mode: 0o644)
         } else {
-            try PKIFileSystem.remove(path(".bridge", "crt"))
+            try files.remove(path(".bridge", "crt"))
         }
         if role == .agent { try setBackupCAs(isBridged ? backupCAs().filter { $0.pem != current.pem } + [current] : []) }
-        try PKIFileSystem.write(Array(operators.joined(separator: "\n").utf8), to: path(".former", "operators"), mode: 0o600)
+        try files.write(Array(operators.joined(separator: "\n").utf8), to: path(".former", "operators"), mode: 0o600)
         if let old {
-            try PKIFileSystem.write(old.key.pem, to: path(".former", "key"), mode: 0o600)
+            try files.write(old.key.pem, to: path(".former", "key"), mode: 0o600)
         } else {
-            try PKIFileSystem.remove(path(".former", "key"))
+            try files.remove(path(".former", "key"))
         }
-        try PKIFileSystem.write(current.pem, to: path(".former", "crt"), mode: 0o644)
-        try PKIFileSystem.syncParent(of: path(".former", "crt"))
-        try Self.finishRenames(directory, name)
+        try files.write(current.pem, to: path(".former", "crt"), mode: 0o644)
+        try Self.finishRenames(directory, name, files)
         try reload()
     }
 
@@ -149,8 +147,8 @@ package struct CAStore: Sendable {
     package mutating func retirePrevious() throws(PKIError) {
         guard let previous else { return }
         try archive(previous, from: ".former")
-        try PKIFileSystem.remove(path(".former", "crt"))
-        try PKIFileSystem.remove(path(".former", "operators"))
+        try files.remove(path(".former", "crt"))
+        try files.remove(path(".former", "operators"))
         try reload()
     }
 
@@ -160,15 +158,14 @@ package struct CAStore: Sendable {
         try retirePrevious()
         if next?.pem == successor { return try promoteNext(isBridged: false, operators: [], now: now) }
         try setInherited(older)
-        try PKIFileSystem.remove(path(".bridge", "crt"))
+        try files.remove(path(".bridge", "crt"))
         try archive(current, from: "")
         if let next {
             // Without its key, the certificate would look like an interrupted promotion, so it is removed first.
-            try PKIFileSystem.remove(path(".next", "crt"))
+            try files.remove(path(".next", "crt"))
             try archive(next, from: ".next")
         }
-        try PKIFileSystem.write(successor, to: path("", "crt"), mode: 0o644)
-        try PKIFileSystem.syncParent(of: path("", "crt"))
+        try files.write(successor, to: path("", "crt"), mode: 0o644)
         try reload()
     }
 
@@ -184,40 +181,35 @@ package struct CAStore: Sendable {
 
     private mutating func setInherited(_ cas: [Certificate]) throws(PKIError) {
         if cas.isEmpty {
-            try PKIFileSystem.remove(path(".inherited", "crt"))
+            try files.remove(path(".inherited", "crt"))
         } else {
-            try PKIFileSystem.write(cas.flatMap(\.pem), to: path(".inherited", "crt"), mode: 0o644)
+            try files.write(cas.flatMap(\.pem), to: path(".inherited", "crt"), mode: 0o644)
         }
         try reload()
     }
 
     /// Copies the certificate to retired/, and moves its key there.
     private func archive(_ ca: Certificate, from place: String) throws(PKIError) {
-        try PKIFileSystem.makeDirectories("\(directory)/retired")
+        try files.makeDirectories("\(directory)/retired")
         let kept = "\(directory)/retired/\(name)-\(Hexadecimal.encode(ca.serial).prefix(16))"
-        try PKIFileSystem.write(ca.pem, to: kept + ".crt", mode: 0o644)
-        if try PKIFileSystem.exists(path(place, "key")) { try Self.move(path(place, "key"), kept + ".key") }
+        try files.write(ca.pem, to: kept + ".crt", mode: 0o644)
+        if try files.exists(path(place, "key")) { try files.rename(path(place, "key"), to: kept + ".key") }
     }
 
     // MARK: Crash recovery
 
     /// Completes an interrupted promotion. The previous CA's files are written before the next CA's are renamed, and the key is renamed
     /// before the certificate.
-    private static func finishRenames(_ directory: String, _ name: String) throws(PKIError) {
+    private static func finishRenames(_ directory: String, _ name: String, _ files: PKIFileSystem) throws(PKIError) {
         let next = "\(directory)/\(name).next", current = "\(directory)/\(name)"
-        guard try PKIFileSystem.exists(next + ".crt") else { return }
-        if try PKIFileSystem.exists(next + ".key") {
+        guard try files.exists(next + ".crt") else { return }
+        if try files.exists(next + ".key") {
             // A previous CA that is not a copy of the current one is left from an earlier rotation.
-            guard try PKIFileSystem.exists(current + ".former.crt"),
-                try certificate(current + ".former.crt").fingerprint == certificate(current + ".crt").fingerprint
+            guard try files.exists(current + ".former.crt"),
+                try files.certificates(current + ".former.crt")[0].fingerprint == files.certificates(current + ".crt")[0].fingerprint
             else { return }
-            try move(next + ".key", current + ".key")
+            try files.rename(next + ".key", to: current + ".key")
         }
-        try move(next + ".crt", current + ".crt")
-    }
-
-    private static func move(_ from: String, _ to: String) throws(PKIError) {
-        try PKIFileSystem.rename(from, to: to)
-        try PKIFileSystem.syncParent(of: to)
+        try files.rename(next + ".crt", to: current + ".crt")
     }
 }

@@ -17,6 +17,8 @@ package struct ClusterCAs: Sendable {
     private static let second: Int64 = 1_000_000_000
     private static let year: Int64 = 365 * 86_400
 
+    package static var wallSeconds: Int64 { Int64(Clock.wall()) / second }
+
     package let directory: StateDirectory
     package let inventory: Inventory
     package let now: Int64
@@ -32,25 +34,26 @@ package struct ClusterCAs: Sendable {
     package static func operatorDirectory(_ directory: StateDirectory) -> String { directory.root + "/operator" }
 
     /// Whether this machine has the CA keys.
-    package static func areOnThisMachine(_ directory: StateDirectory) -> Bool { FileSystem.mayExist(directory.pki + "/agent-ca.key") }
+    package static func areOnThisMachine(_ directory: StateDirectory) -> Bool { directory.disk.mayExist(directory.pki + "/agent-ca.key") }
 
     /// Creates missing CAs. Only enrollment may do this, because existing hosts would not trust a new CA.
-    package static func creatingIfMissing(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) -> ClusterCAs {
-        try ClusterCAs(directory, inventory, makesMissing: true)
+    package static func creatingIfMissing(_ directory: StateDirectory, _ inventory: Inventory, now: Int64 = wallSeconds) throws(PKIError) -> ClusterCAs {
+        try ClusterCAs(directory, inventory, now: now, makesMissing: true)
     }
 
     /// Loads the CAs.
-    package init(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) {
-        try self.init(directory, inventory, makesMissing: false)
+    package init(_ directory: StateDirectory, _ inventory: Inventory, now: Int64 = wallSeconds) throws(PKIError) {
+        try self.init(directory, inventory, now: now, makesMissing: false)
     }
 
-    private init(_ directory: StateDirectory, _ inventory: Inventory, makesMissing: Bool) throws(PKIError) {
+    private init(_ directory: StateDirectory, _ inventory: Inventory, now: Int64, makesMissing: Bool) throws(PKIError) {
         self.directory = directory
         self.inventory = inventory
-        now = Int64(Clock.wall() / 1_000_000_000)
+        self.now = now
+        let files = directory.disk.pki
         if makesMissing {
             try directory.create()
-            try PKIFileSystem.makeDirectories(directory.pki)
+            try files.makeDirectories(directory.pki)
         }
         var issuing: [CAKind: CertificateAuthority] = [:]
         var current: [CAKind: Certificate] = [:]
@@ -58,30 +61,29 @@ package struct ClusterCAs: Sendable {
         var crossCertificates: [CAKind: [UInt8]] = [:]
         for kind in [CAKind.agent, .client, .peer] {
             let settings = CARole(rawValue: kind.rawValue)?.settings(inventory)
-            if let settings, let external = try ExternalCA(settings, now: now) {
+            if let settings, let external = try ExternalCA(settings, now: now, files) {
                 (issuing[kind], current[kind], bundles[kind]) = (external.ca, external.ca.certificate, external.bundle)
                 continue
             }
             if let settings, settings.externalDirectory != nil || settings.isNone { continue }
             let path = "\(directory.pki)/\(kind.rawValue)-ca"
-            if try !PKIFileSystem.exists(path + ".crt") {
-                guard try !PKIFileSystem.exists(path + ".key") else { throw Self.incompletePair(missing: path + ".crt") }
+            if try !files.exists(path + ".crt") {
+                guard try !files.exists(path + ".key") else { throw Self.incompletePair(missing: path + ".crt") }
                 guard makesMissing else { throw Self.missingCA(path + ".crt") }
                 let ca = try CertificateAuthority.root(
                     kind, name: "\(inventory.name) \(kind.rawValue) CA", organizations: [inventory.name], uid: inventory.uid, now: now,
                     seconds: settings.map { $0.lifetime / Self.second } ?? 10 * Self.year)
-                try PKIFileSystem.write(ca.key.pem, to: path + ".key", mode: 0o600)
-                try PKIFileSystem.write(ca.certificate.pem, to: path + ".crt", mode: 0o644)
-                try PKIFileSystem.syncParent(of: path)
+                try files.write(ca.key.pem, to: path + ".key", mode: 0o600)
+                try files.write(ca.certificate.pem, to: path + ".crt", mode: 0o644)
                 events.append("created the \(kind.rawValue) CA in \(directory.pki)")
             }
-            let store = try CAStore(directory.pki, kind)
+            let store = try CAStore(directory.pki, kind, on: directory.disk)
             try Self.check(store.current, kind, path: path + ".crt", uid: inventory.uid, now: now)
             (issuing[kind], current[kind]) = (try store.issuer(), store.current)
             (bundles[kind], crossCertificates[kind]) = (store.bundle, store.crossCertificate)
         }
         guard let agents = issuing[.agent] else { throw Self.incompletePair(missing: directory.pki + "/agent-ca.key") }
-        if let external = try ExternalOperatorCertificate(inventory, to: directory.client, now: now) { bundles[.client] = external.bundle }
+        if let external = try ExternalOperatorCertificate(inventory, to: directory.client, now: now, on: directory.disk) { bundles[.client] = external.bundle }
         (self.agents, self.issuing, self.current) = (agents, issuing, current)
         (self.bundles, self.crossCertificates) = (bundles, crossCertificates)
         try renewOperatorCertificates()
@@ -121,20 +123,21 @@ package struct ClusterCAs: Sendable {
 
     /// Any command renews the operator's certificates once two thirds of their lifetime have passed.
     private mutating func renewOperatorCertificates() throws(PKIError) {
+        let files = directory.disk.pki
         // With authentication on, the common name of the client certificate is the user.
         let identities: [(kind: CAKind, directory: String, name: String, seconds: Int64)] = [
             (.agent, Self.operatorDirectory(directory), Principal.operator("").description, Self.year),
             (.client, directory.client, OperatorCertificateGrant.root, inventory.leafLifetime / Self.second),
         ]
         for (kind, place, name, seconds) in identities where current[kind] != nil {
-            try PKIFileSystem.makeDirectories(place)
-            if try PKIFileSystem.readIfExists(place + "/ca.crt") != bundle(kind) {
-                try PKIFileSystem.write(bundle(kind), to: place + "/ca.crt", mode: 0o644)
+            try files.makeDirectories(place)
+            if try files.readIfExists(place + "/ca.crt") != bundle(kind) {
+                try files.write(bundle(kind), to: place + "/ca.crt", mode: 0o644)
             }
             guard let ca = issuing[kind] else { continue }
             let path = "\(place)/\(kind.rawValue)"
             // A certificate or key that cannot be read is replaced.
-            if let old = try? Certificate.load(path + ".crt")[0], let key = try? PrivateKey.load(path + ".key"), old.belongs(to: key),
+            if let old = try? files.certificates(path + ".crt")[0], let key = try? files.key(path + ".key"), old.belongs(to: key),
                 old.secondsLeft(now: now) > seconds / 3,
                 CertificateChainVerifier.verificationError([old], trusted: [ca.certificate], usages: [.client], at: now) == nil
             {
@@ -147,16 +150,16 @@ package struct ClusterCAs: Sendable {
             profile.backdate(for: kind)
             let leaf = try ca.issue(profile, for: key)
             try recordIssued(leaf, kind, OperatorCertificateGrant.owner(OperatorCertificateGrant.root))
-            try PKIFileSystem.write(key.pem, to: path + ".key", mode: 0o600)
-            try PKIFileSystem.write(leaf.pem, to: path + ".crt", mode: 0o644)
+            try files.write(key.pem, to: path + ".key", mode: 0o600)
+            try files.write(leaf.pem, to: path + ".crt", mode: 0o644)
             events.append("issued the operator's \(kind.rawValue) certificate")
         }
     }
 
     // MARK: CAs and indexes
 
-    package var issuedIndex: IssuedCertificateIndex { IssuedCertificateIndex(directory.pki + "/issued") }
-    package var revoked: IssuedCertificateIndex { IssuedCertificateIndex(directory.pki + "/revoked") }
+    package var issuedIndex: IssuedCertificateIndex { IssuedCertificateIndex(directory.pki + "/issued", on: directory.disk) }
+    package var revoked: IssuedCertificateIndex { IssuedCertificateIndex(directory.pki + "/revoked", on: directory.disk) }
 
     /// The CAs that hosts must trust for this role; empty if hosts get them from an external directory.
     package func bundle(_ role: CAKind) -> [UInt8] { bundles[role] ?? [] }

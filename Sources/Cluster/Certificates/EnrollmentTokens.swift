@@ -48,8 +48,8 @@ package struct EnrollmentTokens: Sendable {
         let json = JSONValue.object([
             .init("host", .string(host)), .init("expires", .number(now + lifetimeSeconds)), .init("hash", .string(Self.hash(secret))),
         ])
-        try PKIFileSystem.makeDirectories(directory)
-        try PKIFileSystem.write(Array(json.text().utf8), to: "\(directory)/\(id).json", mode: 0o600)
+        try PKIFileSystem.local.makeDirectories(directory)
+        try PKIFileSystem.local.write(Array(json.text().utf8), to: "\(directory)/\(id).json", mode: 0o600)
         return "\(id).\(secret)"
     }
 

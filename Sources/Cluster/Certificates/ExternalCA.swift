@@ -9,15 +9,15 @@ package struct ExternalCA {
     package let bundle: [UInt8]
 
     /// Nil unless the settings name such files.
-    package init?(_ settings: Inventory.CASettings, now: Int64) throws(PKIError) {
+    package init?(_ settings: Inventory.CASettings, now: Int64, _ disk: PKIFileSystem) throws(PKIError) {
         guard let files = settings.files else { return nil }
-        bundle = try PKIFileSystem.read(files.certificate)
+        bundle = try disk.read(files.certificate)
         let certificate = try Certificate.chain(pem: bundle, source: files.certificate)[0]
         guard certificate.isCA else {
             throw .library(what: files.certificate, reason: "is not a CA certificate, so it cannot issue certificates")
         }
         guard certificate.notAfter > now else { throw .library(what: files.certificate, reason: "the CA has expired") }
         ca = try CertificateAuthority(
-            certificate: certificate, key: try PrivateKey.load(files.key, mustBePrivate: true))
+            certificate: certificate, key: try disk.key(files.key, mustBePrivate: true))
     }
 }

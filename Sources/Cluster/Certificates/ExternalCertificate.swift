@@ -35,7 +35,7 @@ package struct ExternalCertificate: Sendable {
     }
 
     /// `root` is the agent's root directory, which is prepended to the path in the inventory.
-    package init(_ kind: CertificateKind, _ host: Inventory.Host, _ inventory: Inventory, root: String, now: Int64) throws(Refusal) {
+    package init(_ kind: CertificateKind, _ host: Inventory.Host, _ inventory: Inventory, root: String, now: Int64, on disk: any Disk) throws(Refusal) {
         let directory = root + (Self.directory(kind, inventory) ?? "")
         let path = "\(directory)/\(kind.rawValue)"
         let setting = "spec.tls.\(kind.ca.rawValue)CA"
@@ -43,11 +43,11 @@ package struct ExternalCertificate: Sendable {
         let chain: [Certificate]
         let own: PrivateKey
         do throws(PKIError) {
-            (bundle, certificate) = (try PKIFileSystem.read("\(directory)/\(kind.ca.bundle)"), try PKIFileSystem.read(path + ".crt"))
+            (bundle, certificate) = (try disk.pki.read("\(directory)/\(kind.ca.bundle)"), try disk.pki.read(path + ".crt"))
             trusted = try Certificate.chain(pem: bundle, source: "\(directory)/\(kind.ca.bundle)")
             chain = try Certificate.chain(pem: certificate, source: path + ".crt")
-            own = try PrivateKey.load(path + ".key", mustBePrivate: true)
-            key = try PKIFileSystem.read(path + ".key")
+            own = try disk.pki.key(path + ".key", mustBePrivate: true)
+            key = try disk.pki.read(path + ".key")
         } catch {
             var text = "\(error)"
             if case .file = error { text += "; \(setting) has mode external, so you must provide this file" }
@@ -61,16 +61,16 @@ package struct ExternalCertificate: Sendable {
     }
 
     /// Whether these files differ from the ones in use.
-    package func differs(_ kind: CertificateKind, than directory: String) -> Bool {
+    package func differs(_ kind: CertificateKind, than directory: String, on disk: any Disk) -> Bool {
         // Files that cannot be read count as different.
-        bestEffort { try FileSystem.read("\(directory)/\(kind.rawValue).crt") } != certificate
-            || bestEffort { try FileSystem.read("\(directory)/\(kind.ca.bundle)") } != bundle
+        bestEffort { try disk.read("\(directory)/\(kind.rawValue).crt") } != certificate
+            || bestEffort { try disk.read("\(directory)/\(kind.ca.bundle)") } != bundle
     }
 
-    package func write(_ kind: CertificateKind, to directory: String) throws(PKIError) {
-        try PKIFileSystem.write(bundle, to: "\(directory)/\(kind.ca.bundle)", mode: 0o644)
-        try PKIFileSystem.write(key, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
-        try PKIFileSystem.write(certificate, to: "\(directory)/\(kind.rawValue).crt", mode: 0o644)
+    package func write(_ kind: CertificateKind, to directory: String, on disk: any Disk) throws(PKIError) {
+        try disk.pki.write(bundle, to: "\(directory)/\(kind.ca.bundle)", mode: 0o644)
+        try disk.pki.write(key, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
+        try disk.pki.write(certificate, to: "\(directory)/\(kind.rawValue).crt", mode: 0o644)
     }
 }
 
@@ -79,27 +79,27 @@ package struct ExternalOperatorCertificate {
     package let bundle: [UInt8]
 
     /// Copies the certificate to the directory from which commands load it.
-    package init?(_ inventory: Inventory, to place: String, now: Int64) throws(PKIError) {
+    package init?(_ inventory: Inventory, to place: String, now: Int64, on disk: any Disk) throws(PKIError) {
         guard let given = inventory.clientCA.externalDirectory else { return nil }
         // For an adopted cluster, `covey adopt` has installed the files. If this machine is one of the hosts, the external directory
         // holds that host's certificate instead of the operator's.
         let isAdopted = inventory.hosts.contains { $0.unit != nil }
-        let isInPlace = isAdopted && FileSystem.mayExist(place + "/client.crt")
+        let isInPlace = isAdopted && disk.mayExist(place + "/client.crt")
         let path = (isInPlace ? place : given) + "/client"
         let ca = isInPlace ? place + "/ca.crt" : "\(given)/\(CARole.client.bundle)"
-        bundle = try PKIFileSystem.read(ca)
+        bundle = try disk.pki.read(ca)
         let trusted = try Certificate.chain(pem: bundle, source: ca)
-        let chain = try Certificate.load(path + ".crt")
-        let key = try PrivateKey.load(path + ".key", mustBePrivate: true)
+        let chain = try disk.pki.certificates(path + ".crt")
+        let key = try disk.pki.key(path + ".key", mustBePrivate: true)
         guard chain[0].belongs(to: key) else { throw .mismatch(certificate: path + ".crt", key: path + ".key") }
         if let problem = CertificateChainVerifier.verificationError(chain, trusted: trusted, usages: [.client], at: now) {
             throw .library(
                 what: path + ".crt",
                 reason: "\(problem); spec.tls.clientCA has mode external, so obtain a new operator certificate from your CA")
         }
-        try PKIFileSystem.makeDirectories(place)
-        try PKIFileSystem.write(bundle, to: place + "/ca.crt", mode: 0o644)
-        try PKIFileSystem.write(try PKIFileSystem.read(path + ".key"), to: place + "/client.key", mode: 0o600)
-        try PKIFileSystem.write(try PKIFileSystem.read(path + ".crt"), to: place + "/client.crt", mode: 0o644)
+        try disk.pki.makeDirectories(place)
+        try disk.pki.write(bundle, to: place + "/ca.crt", mode: 0o644)
+        try disk.pki.write(try disk.pki.read(path + ".key"), to: place + "/client.key", mode: 0o600)
+        try disk.pki.write(try disk.pki.read(path + ".crt"), to: place + "/client.crt", mode: 0o644)
     }
 }

@@ -5,7 +5,6 @@
 
 import AgentProtocol
 import Crypto
-import Glibc
 import JSON
 import Linux
 import Planner
@@ -15,11 +14,13 @@ import Protobuf
 package struct IssuedCertificateIndex: Sendable {
     package let path: String
 
-    package init(_ path: String) { self.path = path }
+    private let disk: any Disk
+
+    package init(_ path: String, on disk: any Disk = LinuxDisk()) { (self.path, self.disk) = (path, disk) }
 
     /// The unexpired certificates, without duplicates, oldest first. A missing index is empty.
     package func all(now: Int64) throws(PKIError) -> [AgentPB.IssuedCertificate] {
-        guard let bytes = try PKIFileSystem.readIfExists(path) else { return [] }
+        guard let bytes = try disk.pki.readIfExists(path) else { return [] }
         var seen: Set<String> = []
         var entries: [AgentPB.IssuedCertificate] = []
         let lines = Self.withoutTornLine(bytes).split(separator: 0x0a, omittingEmptySubsequences: false)
@@ -38,16 +39,13 @@ package struct IssuedCertificateIndex: Sendable {
     package func add(_ entries: [AgentPB.IssuedCertificate], now: Int64) throws(PKIError) {
         let entries = entries.filter { $0.notAfter > now }
         guard !entries.isEmpty else { return }
-        try PKIFileSystem.perform { () throws(SystemError) in
-            let file = try DiskFile(opening: path, O_WRONLY | O_CREAT | O_APPEND)
-            // Other commands may append at the same time. Closing the file releases the lock.
-            guard flock(file.descriptor, LOCK_EX) == 0 else { throw SystemError("lock", path) }
-            let kept = Self.withoutTornLine(try FileSystem.read(path))
-            guard ftruncate(file.descriptor, off_t(kept.count)) == 0 else { throw SystemError("truncate", path) }
-            let separator = kept.isEmpty || kept.last == 0x0a ? "" : "\n"
-            try file.append(Array((separator + entries.map { $0.json.text() + "\n" }.joined()).utf8))
-            try file.sync()
-            if kept.isEmpty { try FileSystem.syncParent(of: path) }
+        try disk.pki.perform { disk throws(SystemError) in
+            // Other commands may append at the same time.
+            try disk.withLock(path) { () throws(SystemError) in
+                let kept = Self.withoutTornLine(try disk.read(path))
+                let separator = kept.isEmpty || kept.last == 0x0a ? "" : "\n"
+                try disk.append(Array((separator + entries.map { $0.json.text() + "\n" }.joined()).utf8), to: path, after: kept.count)
+            }
         }
     }
 

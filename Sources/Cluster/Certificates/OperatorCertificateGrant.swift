@@ -121,8 +121,8 @@ package struct OperatorCertificateGrant: Equatable {
         var requests: [String] = []
         for place in certificateLocations(directory) {
             let key = try PrivateKey.generate()
-            try PKIFileSystem.makeDirectories(place.directory)
-            try PKIFileSystem.write(key.pem, to: "\(place.directory)/\(place.name).key.pending", mode: 0o600)
+            try PKIFileSystem.local.makeDirectories(place.directory)
+            try PKIFileSystem.local.write(key.pem, to: "\(place.directory)/\(place.name).key.pending", mode: 0o600)
             requests.append(
                 String(decoding: try CertificateSigningRequest.create(key: key, commonName: commonName(name)).pem, as: UTF8.self))
         }
@@ -144,16 +144,16 @@ package struct OperatorCertificateGrant: Equatable {
         }
         for file in ready {
             let path = "\(file.place.directory)/\(file.place.name)"
-            try PKIFileSystem.write(file.ca, to: file.place.directory + "/ca.crt", mode: 0o644)
-            try PKIFileSystem.write(file.key.pem, to: path + ".key", mode: 0o600)
-            try PKIFileSystem.write(file.leaf, to: path + ".crt", mode: 0o644)
+            try PKIFileSystem.local.write(file.ca, to: file.place.directory + "/ca.crt", mode: 0o644)
+            try PKIFileSystem.local.write(file.key.pem, to: path + ".key", mode: 0o600)
+            try PKIFileSystem.local.write(file.leaf, to: path + ".crt", mode: 0o644)
         }
     }
 
     /// Checks the certificates of an operator who has no CAs, so that a missing or expired one is reported before any host is contacted.
     package static func check(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) {
         let now = Int64(Clock.wall() / 1_000_000_000)
-        _ = try ExternalOperatorCertificate(inventory, to: directory.client, now: now)
+        _ = try ExternalOperatorCertificate(inventory, to: directory.client, now: now, on: directory.disk)
         for place in certificateLocations(directory) where place.directory != directory.client || !inventory.clientCA.isNone {
             let path = "\(place.directory)/\(place.name).crt"
             guard let leaf = try Certificate.load(path).first, leaf.notAfter > now else {

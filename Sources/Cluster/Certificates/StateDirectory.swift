@@ -15,25 +15,27 @@ import Inventory
 import Linux
 import Primitives
 
-package struct StateDirectory: Sendable, Equatable {
+package struct StateDirectory: Sendable {
     /// An absolute path, because members are started with paths below it.
     package var root: String
 
     /// The UID that was pinned when this value was created; nil if there was none.
     package let uid: String?
     private let requestedUID: String?
+    package let disk: any Disk
 
     /// Without a `uid`, the directory is `base/cluster`, whichever cluster it belongs to.
-    package init(_ base: String, cluster: String, uid: String?) throws(PKIError) {
+    package init(_ base: String, cluster: String, uid: String?, on disk: any Disk = LinuxDisk()) throws(PKIError) {
+        self.disk = disk
         let plain = Self.absolute(base) + "/" + cluster
-        let pinned = try Self.pinnedUID(plain)
+        let pinned = try Self.pinnedUID(plain, disk)
         requestedUID = uid
         guard let uid, pinned != uid else {
             (root, self.uid) = (plain, pinned)
             return
         }
         let qualified = "\(plain)-\(uid.prefix(8))"
-        let other = try Self.pinnedUID(qualified)
+        let other = try Self.pinnedUID(qualified, disk)
         if pinned == nil, other != uid {
             (root, self.uid) = (plain, nil)
             return
@@ -42,8 +44,8 @@ package struct StateDirectory: Sendable, Equatable {
         (root, self.uid) = (qualified, other)
     }
 
-    private static func pinnedUID(_ root: String) throws(PKIError) -> String? {
-        guard let bytes = try PKIFileSystem.readIfExists(root + "/uid") else { return nil }
+    private static func pinnedUID(_ root: String, _ disk: any Disk) throws(PKIError) -> String? {
+        guard let bytes = try disk.pki.readIfExists(root + "/uid") else { return nil }
         let text = String(decoding: bytes, as: UTF8.self).filter { !$0.isWhitespace }
         guard Hexadecimal.decode(text)?.count == 16 else {
             throw .library(what: root + "/uid", reason: "is not a cluster UID; write the inventory's metadata.uid into it")
@@ -57,18 +59,17 @@ package struct StateDirectory: Sendable, Equatable {
 
     /// Creates the directory and pins the UID. Also makes git ignore the directory, because it contains keys.
     package func create() throws(PKIError) {
-        try PKIFileSystem.makeDirectories(root)
+        try disk.pki.makeDirectories(root)
         if let requestedUID {
-            if let pinned = try Self.pinnedUID(root) {
+            if let pinned = try Self.pinnedUID(root, disk) {
                 guard pinned == requestedUID else { throw Self.conflict(root, pinned, requestedUID) }
             } else {
-                try PKIFileSystem.write(Array((requestedUID + "\n").utf8), to: root + "/uid", mode: 0o644)
-                try PKIFileSystem.syncParent(of: root + "/uid")
+                try disk.pki.write(Array((requestedUID + "\n").utf8), to: root + "/uid", mode: 0o644)
             }
         }
         let ignored = root.split(separator: "/").dropLast().map { "/" + $0 }.joined() + "/.gitignore"
         // If the base directory is not writable, ignoring it is its owner's responsibility.
-        if !FileSystem.mayExist(ignored) { bestEffort { try FileSystem.write(Array("*\n".utf8), to: ignored, mode: 0o644) } }
+        if !disk.mayExist(ignored) { bestEffort { try disk.write(Array("*\n".utf8), to: ignored, mode: 0o644) } }
     }
 
     package var record: String { root + "/record" }

@@ -137,7 +137,7 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
     @discardableResult private func backUp(_ revision: Int64, _ signer: BackupCredentials) throws -> BackupManifest {
         let path = directory("taken-\(revision).db")
         try story.snapshot(revision, path)
-        let file = try FileDigest.of(path)
+        let file = try PKIFileSystem.local.digest(path)
         let staged = StagedSnapshot(
             path: path, file: .init(bytes: Int64(file.size), sha256: file.sha256), facts: try DatabaseFile(path).facts(),
             taken: time(revision))

@@ -28,10 +28,10 @@ import Testing
 
     private func file(_ segment: UInt64 = 0) -> String { "\(directory)/\(AuditChain.name(segment))" }
 
-    private func check(_ anchor: AuditChain.Anchor? = nil) throws -> AuditChain { try AuditLogReader.check(directory, anchor) }
+    private func check(_ anchor: AuditChain.Anchor? = nil) throws -> AuditChain { try AuditLogReader(directory).check(anchor) }
 
     private func steps() throws -> [String] {
-        try AuditLogReader.last(directory, 1000).split(separator: 0x0a).compactMap { AuditChain.read($0)?.json["step"]?.string }
+        try AuditLogReader(directory).last(1000).split(separator: 0x0a).compactMap { AuditChain.read($0)?.json["step"]?.string }
     }
 
     @Test func `the chain continues across restarts and files, and deleting the oldest file is recorded`() throws {
@@ -43,7 +43,7 @@ import Testing
         let chain = try check()
         #expect(chain.broken == nil && chain.count == second.count && chain.head == second.head)
         let first0 = try #require(chain.first)
-        #expect(try first0 > 0 && AuditLogReader.segments(directory).count <= 3)
+        #expect(try first0 > 0 && AuditLogReader(directory).segments().count <= 3)
         #expect(chain.remarks.contains { $0.contains("records 0 to") || $0.contains("are removed") }, "\(chain.remarks)")
         // A file that is removed by hand leaves no record of its removal.
         unlink(file(first0))
@@ -106,7 +106,7 @@ import Testing
         try write(["a", "b"], &log)
         #expect(try check().broken == nil, "a copy of which nobody knows whose it is")
         for (host, cluster) in [("kv1", "main"), ("kv2", "other")] {
-            let broken = try AuditLogReader.check(directory, of: .init(host: host, cluster: cluster), nil).broken
+            let broken = try AuditLogReader(directory).check(of: .init(host: host, cluster: cluster), nil).broken
             #expect(
                 broken?.record == 0 && broken?.what.contains("the record is from kv2 in cluster main") == true,
                 "\(String(describing: broken))")
@@ -128,7 +128,7 @@ import Testing
         #expect(again.damage?.contains("record 0") == true)
         try write(["d"], &again)
         let third = try self.log()
-        #expect(try third.damage != nil && third.count == again.count && AuditLogReader.segments(directory).count == 2)
+        #expect(try third.damage != nil && third.count == again.count && AuditLogReader(directory).segments().count == 2)
         #expect(try FileSystem.read(file()) == bytes)
         #expect(try check().broken?.record == 0)
     }
@@ -165,7 +165,7 @@ import Testing
     }
 
     private func records() throws -> [JSONValue] {
-        try AuditLogReader.last(host.paths.audit, 1000).split(separator: 0x0a).compactMap { AuditChain.read($0)?.json }
+        try AuditLogReader(host.paths.audit).last(1000).split(separator: 0x0a).compactMap { AuditChain.read($0)?.json }
     }
 
     private func column(_ name: String) throws -> [String] { try records().map { $0[name]?.string ?? "-" } }

@@ -63,7 +63,7 @@ package struct AgeIdentity: Sendable, CustomStringConvertible {
     /// Reads all keys in a file of `age-keygen`.
     package static func load(_ path: String) throws(KeyFileError) -> [AgeIdentity] {
         let file: FileSystem.Contents
-        do throws(PKIError) { file = try PKIFileSystem.readWithMode(path) } catch { throw .unreadable(error) }
+        do throws(PKIError) { file = try PKIFileSystem.local.readWithMode(path) } catch { throw .unreadable(error) }
         if file.mode & 0o077 != 0 { throw .readableByOthers(path: path, mode: file.mode & 0o777) }
         let keys: [[UInt8]]
         do throws(AgeIdentityEncoding.InvalidLineError) {

@@ -37,7 +37,7 @@ import Primitives
     }
 
     package static func load(_ path: String) throws(PKIError) -> [Certificate] {
-        try chain(pem: try PKIFileSystem.read(path), source: path)
+        try PKIFileSystem.local.certificates(path)
     }
 
     package convenience init(der: [UInt8]) throws(PKIError) {

@@ -63,9 +63,7 @@ import Primitives
 
     /// Loads a PEM key from a file. With `mustBePrivate`, a world-readable file is rejected.
     package static func load(_ path: String, mustBePrivate: Bool = false) throws(PKIError) -> PrivateKey {
-        let file = try PKIFileSystem.readWithMode(path)
-        if mustBePrivate && file.mode & 0o004 != 0 { throw .readableByOthers(path: path, mode: file.mode & 0o777) }
-        return try PrivateKey(pem: file.bytes, source: path)
+        try PKIFileSystem.local.key(path, mustBePrivate: mustBePrivate)
     }
 
     /// The key in PKCS#8.

@@ -35,7 +35,7 @@ package struct RevocationList: Sendable, Equatable {
     }
 
     package static func load(_ path: String) throws(PKIError) -> RevocationList {
-        try RevocationList(try PKIFileSystem.read(path), source: path)
+        try RevocationList(try PKIFileSystem.local.read(path), source: path)
     }
 
     package var count: Int { serials.count }

@@ -16,11 +16,11 @@ package struct SelfSignedCertificateFiles: Equatable, Sendable {
         in directory: String, hosts: [String], years: UInt, isPeer: Bool, now: Int64
     ) throws(PKIError) -> SelfSignedCertificateFiles {
         let files = SelfSignedCertificateFiles(certificate: directory + "/cert.pem", key: directory + "/key.pem")
-        if try PKIFileSystem.exists(files.certificate), try PKIFileSystem.exists(files.key) { return files }
+        if try PKIFileSystem.local.exists(files.certificate), try PKIFileSystem.local.exists(files.key) { return files }
         guard years > 0 else {
             throw .library(what: "selfSignedCertValidity is invalid", reason: "it should be greater than 0")
         }
-        try PKIFileSystem.makeDirectories(directory)
+        try PKIFileSystem.local.makeDirectories(directory)
         let key = try PrivateKey.generate(.p521)
         // Members also present this certificate when they connect to peers, so it must be valid for both roles.
         var profile = CertificateTemplate(
@@ -29,8 +29,8 @@ package struct SelfSignedCertificateFiles: Equatable, Sendable {
         profile.notBefore = now
         let certificate = try Certificate.selfSigned(profile, key)
         // The key is written first. After a crash between the two writes, both files are regenerated.
-        try PKIFileSystem.write(key.pem, to: files.key, mode: 0o600)
-        try PKIFileSystem.write(certificate.pem, to: files.certificate, mode: 0o644)
+        try PKIFileSystem.local.write(key.pem, to: files.key, mode: 0o600)
+        try PKIFileSystem.local.write(certificate.pem, to: files.certificate, mode: 0o644)
         return files
     }
 

@@ -1,4 +1,4 @@
-// `covey agent`, the daemon on each host. It serves requests on port 2378, runs the periodic tasks, and reports to systemd.
+// `covey agent`, the daemon on each host. It serves requests on port 2378, runs the controllers, and reports to systemd.
 
 import AgentAPI
 import AgentCore
@@ -37,10 +37,9 @@ final class AgentDaemon {
     private let paths: ClusterPaths
     private let host: HostRecord
     private let loop: EventLoop
-    private let agent: HostActor
+    private let agent: HostAgent
     private let service: AgentService
     private let tls: TLSContext
-    private let signatures: CertificateSignatures
     private let notifier = SystemdNotifier()
     private let metrics: AgentMetrics
     private let metricsServer: HTTPServer
@@ -65,7 +64,7 @@ final class AgentDaemon {
 
     private init(_ settings: Settings) throws {
         let directories = settings.directories
-        guard let host = try HostRecord(in: directories) else {
+        guard let host = try HostRecord(in: directories, on: LinuxDisk()) else {
             throw AgentError(
                 .failed,
                 "this host is not enrolled (\(directories.hostFile) does not exist); on the operator's machine, run: covey enroll HOST")
@@ -80,22 +79,17 @@ final class AgentDaemon {
         // This must come before any thread is created, because threads inherit the blocked signals.
         var loadedTLS: TLSContext?
         signals = try SignalHandler(loop, reload: { loadedTLS?.reload() }, stop: { _ in loop.stop() })
-        directories.recoverInterruptedRenewal()
-        let signatures = try CertificateSignatures(directories.credentials)
-        self.signatures = signatures
-        agent = try HostActor {
-            let backend: any ServiceBackend =
-                try usesSystemd
-                ? SystemdBackend(AdoptedUnitRegistry(directories: directories)) : ProcessBackend(directories, binary: binary)
-            let machine = Machine(directories, host, backend)
-            machine.validateConfiguration = settings.refusal
-            machine.inventoryFile = settings.inventoryPath.map { InventoryWatcher(path: $0, of: host) }
-            let managed = ManagedHost(machine, signatures: signatures)
-            // Before the port is opened or a server is started.
-            managed.enforceRecord()
-            try RevocationLists(machine).createAgentListIfMissing()
-            return managed
+        var agentSettings = HostAgent.Settings()
+        agentSettings.inventoryPath = settings.inventoryPath
+        agentSettings.soak = settings.soak
+        agentSettings.validateConfiguration = settings.refusal
+        agent = try HostAgent(directories, host, agentSettings, .linux(usesSystemd: usesSystemd)) {
+            guard usesSystemd else { return try ProcessBackend(directories, binary: binary) }
+            return SystemdBackend(AdoptedUnitRegistry(directories, on: LinuxDisk()))
+        } connect: {
+            try ClusterAccess(directories, host)
         }
+
         var configuration = TLSConfiguration.server(certificate: directories.certificate, key: directories.key, trustedCA: directories.ca)
         configuration.minimumVersion = .tls13
         configuration.applicationProtocols = ["h2"]
@@ -131,8 +125,8 @@ final class AgentDaemon {
         }
         try serveMetrics(host)
         if let notice = try page?.listen(settings.page) { TerminalOutput.error("covey agent: \(notice)\n") }
-        try startTasks()
-        HostEvent.ready(address: "\(address)", supervisor: supervisor).emit(on: host.name, of: "")
+        startControllers()
+        JournalEventLog().record(.ready(address: "\(address)", supervisor: supervisor), on: host.name, of: "")
         try notifier.ready(status: "\(host.name) ready")
         loop.run()
         // The agent exits whether or not systemd receives this.
@@ -161,50 +155,22 @@ final class AgentDaemon {
         }
     }
 
-    // MARK: Periodic tasks
-
-    /// The tasks run until the process exits.
-    private func startTasks() throws {
-        let (agent, notifier, transport) = (agent, notifier, GRPCAgentTransport(paths.credentials))
-        let monitor = ClusterMonitor(loop, agent, paths, metrics, page)
-        let reporter = StatusReporter(agent: agent, metrics: metrics, http: MemberHTTPClient(lazilyOn: loop, .none), notifier: notifier)
-        Task { await monitor.run() }
-        Task { await reporter.run() }
-        let webhook = WebhookNotifier(loop, agent, metrics, webhookReceipts, host: host.name, root: paths.root)
-        Task { await webhook.run() }
-        Task { await RecordGossip(agent: agent, transport: transport).run() }
-        Task { await MemberCertificateRenewal(agent: agent, transport: transport).run() }
-        let healing = SelfHealing(agent, host, transport, signatures, usesSystemd: supervisor == "systemd")
-        Task { await healing.run() }
-        Task { await SpareIssuerCheck(agent: agent).run() }
-        if let path = settings.inventoryPath {
-            let reconciler = Reconciler(agent, host, transport, signatures, path: path, soak: settings.soak)
-            Task { await reconciler.run() }
+    /// The controllers run until the process exits.
+    private func startControllers() {
+        let (actor, notifier) = (agent.actor, notifier)
+        var controllers: [any Controller] = [
+            ClusterMonitor(loop, actor, paths, metrics, page),
+            StatusReporter(agent: actor, metrics: metrics, http: MemberHTTPClient(lazilyOn: loop, .none), notifier: notifier),
+            WebhookNotifier(loop, actor, metrics, webhookReceipts, host: host.name, root: paths.root),
+        ]
+        if supervisor == "processes" {
+            controllers.append(HostController(agent: actor, interval: .milliseconds(200)) { $0.machine.backend.tick() })
         }
-        every(.seconds(5)) { Self.maintain($0) }
-        if supervisor == "processes" { every(.milliseconds(200)) { $0.machine.backend.tick() } }
         // The heartbeat comes from the host's actor, so that an agent that hangs there is restarted. A lost one is followed by another.
-        if let interval = notifier.watchdogInterval { every(.nanoseconds(interval / 2)) { _ in try? notifier.watchdog() } }
-    }
-
-    private func every(_ interval: Duration, _ body: @escaping @Sendable (ManagedHost) -> Void) {
-        Task { [agent] in
-            await repeatForever {
-                await agent.run(body)
-                return interval
-            }
+        if let interval = notifier.watchdogInterval {
+            controllers.append(HostController(agent: actor, interval: .nanoseconds(interval / 2)) { _ in try? notifier.watchdog() })
         }
-    }
-
-    private static func maintain(_ host: ManagedHost) {
-        let machine = host.machine
-        // An agent that outlived a new enrollment would restore the old cluster's files.
-        if let enrolled = machine.fileErrors.reporting(else: nil, { try HostRecord(in: machine.paths.agent) }), enrolled != machine.host {
-            TerminalOutput.error("covey agent: this host was enrolled again with another address or cluster; start the agent again\n")
-            exit(1)
-        }
-        host.enforceRecord()
-        if machine.knownRecord?.membership != nil { host.server.reloadUnitsIfNeeded() }
-        BackupWorkerSupervisor(machine: machine).update()
+        let inhibitor = supervisor == "systemd" ? LogindInhibitor(agent.maintenance, paths.agent.instance) : nil
+        Task { [agent, controllers] in await agent.runControllers(inhibitor: inhibitor, and: controllers) }
     }
 }

@@ -13,7 +13,7 @@ import Linux
 import Operations
 import Planner
 
-struct ClusterMonitor: Sendable {
+struct ClusterMonitor: Controller {
     private let agent: HostActor
     private let metrics: AgentMetrics
     private let page: EventLoopBound<AgentStatusPage>?
@@ -23,6 +23,8 @@ struct ClusterMonitor: Sendable {
     private let plain: MemberHTTPClient
     private var connections: (hosts: [Inventory.Host], credentials: TLSCredentials, clients: [MemberClient])?
     private var slowLeader = SlowLeaderDetector()
+    private var nextPoll: UInt64 = 0
+    let initialDelay = Duration.seconds(2)
 
     /// In nanoseconds.
     private static let interval: UInt64 = 10_000_000_000
@@ -34,15 +36,12 @@ struct ClusterMonitor: Sendable {
         (secure, plain) = (MemberHTTPClient(lazilyOn: loop, credentials), MemberHTTPClient(lazilyOn: loop, .none))
     }
 
-    func run() async {
-        var (monitor, next) = (self, UInt64(0))
-        await repeatForever(after: .seconds(2)) {
-            let isDue = Clock.monotonic() >= next
-            if isDue { next = Clock.monotonic() + Self.interval - 100_000_000 }
-            let isWatched = await withPage { $0.isWatched } == true
-            if isDue || isWatched { await monitor.poll(isForPage: !isDue) }
-            return .seconds(2)
-        }
+    mutating func runRound() async -> Duration {
+        let isDue = Clock.monotonic() >= nextPoll
+        if isDue { nextPoll = Clock.monotonic() + Self.interval - 100_000_000 }
+        let isWatched = await withPage { $0.isWatched } == true
+        if isDue || isWatched { await poll(isForPage: !isDue) }
+        return .seconds(2)
     }
 
     private func withPage<Value: Sendable>(_ body: @escaping @Sendable (AgentStatusPage) -> Value) async -> Value? {
@@ -153,7 +152,7 @@ struct ClusterMonitor: Sendable {
 
     private func transferLeadership(to target: SlowLeaderDetector.Voter, _ syncTime: UInt64) async {
         let reason = "its WAL fsync p99 is \(syncTime / 1_000_000) ms, compared with \((target.syncTime ?? 0) / 1_000_000) ms on the target"
-        let client: MemberClient? = await agent.run { host in
+        let client: (any MemberAPI)? = await agent.run { host in
             host.machine.fileErrors.reporting(else: nil) {
                 try host.log.add(step: "move-leader", phase: "intent", "\(host.machine.name) to \(target.name): \(reason)")
                 return try host.member.client()

@@ -8,22 +8,20 @@ import Systemd
 import Telemetry
 import Transport
 
-struct StatusReporter: Sendable {
+struct StatusReporter: Controller {
     let agent: HostActor
     let metrics: AgentMetrics
     let http: MemberHTTPClient
     let notifier: SystemdNotifier
+    var lastLine = ""
 
-    func run() async {
-        var last = ""
-        await repeatForever {
-            await probeMember()
-            let line = await agent.run { statusLine($0) }
-            // A lost datagram only leaves the line outdated.
-            if line != last { try? notifier.status(line) }
-            last = line
-            return .seconds(5)
-        }
+    mutating func runRound() async -> Duration {
+        await probeMember()
+        let line = await agent.run { [self] in statusLine($0) }
+        // A lost datagram only leaves the line outdated.
+        if line != lastLine { try? notifier.status(line) }
+        lastLine = line
+        return .seconds(5)
     }
 
     private func statusLine(_ host: ManagedHost) -> String {

@@ -26,7 +26,7 @@ final class WebhookReceiptPage: Sendable {
     }
 }
 
-struct WebhookNotifier: Sendable {
+struct WebhookNotifier: Controller {
     private let agent: HostActor
     private let metrics: AgentMetrics
     private let page: WebhookReceiptPage
@@ -46,15 +46,12 @@ struct WebhookNotifier: Sendable {
         (http, file) = (MemberHTTPClient(lazilyOn: loop, .none), root + "/etc/covey/webhook.url")
     }
 
-    func run() async {
-        var notifier = self
-        await repeatForever {
-            let failure = await notifier.poll()
-            if let failure, failure != notifier.loggedFailure { TerminalOutput.error("covey agent: the webhook fails: \(failure)\n") }
-            notifier.loggedFailure = failure
-            metrics.recordWebhook(isFailing: failure != nil)
-            return .seconds(1)
-        }
+    mutating func runRound() async -> Duration {
+        let failure = await poll()
+        if let failure, failure != loggedFailure { agent.environment.events.warn("the webhook fails: \(failure)") }
+        loggedFailure = failure
+        metrics.recordWebhook(isFailing: failure != nil)
+        return .seconds(1)
     }
 
     /// Returns what is wrong with the webhook.

@@ -11,11 +11,11 @@ struct EnrolledHost {
 
     /// Nil if the host was never enrolled.
     init?(_ directories: AgentPaths) throws {
-        guard let host = try HostRecord(in: directories) else { return nil }
+        guard let host = try HostRecord(in: directories, on: LinuxDisk()) else { return nil }
+        let usesSystemd = SystemdDBusClient.isPresent && directories.root.isEmpty
         let backend: any ServiceBackend =
-            try SystemdDBusClient.isPresent && directories.root.isEmpty
-            ? SystemdBackend(AdoptedUnitRegistry(directories: directories)) : ProcessBackend(directories, binary: "")
-        machine = Machine(directories, host, backend)
+            try usesSystemd ? SystemdBackend(AdoptedUnitRegistry(directories, on: LinuxDisk())) : ProcessBackend(directories, binary: "")
+        machine = Machine(directories, host, backend, .linux(usesSystemd: usesSystemd))
     }
 
     /// Nil if the host has none.
@@ -50,7 +50,7 @@ struct EnrolledHost {
             paths.revokedIdentities, paths.backupSigner,
         ]
         for path in files where try FileSystem.entryExists(path) {
-            try machine.move(path, to: FileSystem.unusedPath(machine.now) { "\(path).released-\($0)" })
+            try machine.move(path, to: machine.disk.unusedPath(machine.now) { "\(path).released-\($0)" })
         }
     }
 }

@@ -69,7 +69,7 @@ enum HostInstallation {
     /// The binary and the units stay while another cluster needs them.
     static func uninstall(_ instance: AgentInstance, uid: String, abandonsMember: Bool) throws {
         let paths = AgentPaths(root: "", instance: instance)
-        let others = try OtherClusters(than: paths).agents.map(\.host.cluster)
+        let others = try OtherClusters(than: paths, on: LinuxDisk()).agents.map(\.host.cluster)
         let host = try EnrolledHost(paths)
         let isManaged = try host?.storedRecord() != nil
         for name in try FileSystem.namesIfExists(in: "/etc/covey") where !isManaged || name != host?.machine.cluster {

@@ -62,7 +62,7 @@ struct JoinCommand {
             throw Refusal(description: "--instance differs from spec.instance of cluster \(host.cluster). Nothing was changed")
         }
         // Units and directories are named after the cluster.
-        for (other, paths) in try OtherClusters(than: directories).agents where other.cluster == host.cluster || other.uid == host.uid {
+        for (other, paths) in try OtherClusters(than: directories, on: LinuxDisk()).agents where other.cluster == host.cluster || other.uid == host.uid {
             throw Refusal(
                 description: "this host has cluster \(other.cluster) (\(other.uid)) as instance \(paths.instance.number). Nothing was "
                     + "changed. Another cluster needs its own name and UID, and a cluster's spec.instance cannot be changed")
@@ -96,7 +96,7 @@ struct JoinCommand {
     }
 
     func savePendingHost(_ host: HostRecord) throws(PKIError) {
-        try PKIFileSystem.write(Array(host.json.text().utf8), to: pendingHost, mode: 0o644)
+        try PKIFileSystem.local.write(Array(host.json.text().utf8), to: pendingHost, mode: 0o644)
     }
 
     /// Generates a key, and returns its signing request in PEM form.

@@ -26,7 +26,7 @@ struct TrustAnchorPin {
 
     /// The CAs to which the host belongs: none if it was never enrolled, two while one replaces the other.
     private func all() throws(PKIError) -> [Certificate] {
-        try PKIFileSystem.exists(directories.ca) ? Certificate.load(directories.ca) : []
+        try PKIFileSystem.local.exists(directories.ca) ? Certificate.load(directories.ca) : []
     }
 
     private func current() throws(PKIError) -> Certificate? { try all().first }

@@ -9,6 +9,7 @@
 
 import AgentCore
 import AgentProtocol
+import ClusterIO
 import Host
 import Inventory
 import Planner
@@ -88,7 +89,7 @@ protocol LongRunningStep: AgentStep {
 
     mutating func begin() throws(AgentError) -> Plan
     /// Runs outside the host's actor. The lock may be taken over meanwhile, so its effects must be harmless until `finish`.
-    static func work(_ plan: Plan) async throws(AgentError) -> Product
+    static func work(_ plan: Plan, _ runtime: any HostRuntime) async throws(AgentError) -> Product
     /// Runs only if the caller still holds the lock. Returns what was done.
     mutating func finish(_ product: Product) throws(AgentError) -> String
 }

@@ -2,21 +2,29 @@
 // rely on: they are killed when the thread that started them exits.
 
 import AgentCore
+import ClusterIO
 import Host
 import Linux
 
-actor HostActor {
-    private let executor = ThreadExecutor(name: "host")
+package actor HostActor {
+    nonisolated let environment: HostEnvironment
+    private let executor: any SerialExecutor
     private let host: ManagedHost
     /// The names of the long steps whose work is in progress.
     private var longSteps: Set<String> = []
 
-    init(_ makeHost: @Sendable () throws -> ManagedHost) rethrows { host = try makeHost() }
+    init(_ environment: HostEnvironment, _ makeHost: @Sendable () throws -> ManagedHost) rethrows {
+        self.environment = environment
+        executor = environment.runtime.makeExecutor(name: "host")
+        host = try makeHost()
+    }
 
-    nonisolated var unownedExecutor: UnownedSerialExecutor { unsafe executor.asUnownedSerialExecutor() }
+    nonisolated var runtime: any HostRuntime { environment.runtime }
+
+    package nonisolated var unownedExecutor: UnownedSerialExecutor { unsafe executor.asUnownedSerialExecutor() }
 
     /// `caller` is named in the audit records that `body` writes.
-    func run<Value: Sendable, Failure: Error>(as caller: Caller? = nil, _ body: @Sendable (ManagedHost) throws(Failure) -> Value)
+    package func run<Value: Sendable, Failure: Error>(as caller: Caller? = nil, _ body: @Sendable (ManagedHost) throws(Failure) -> Value)
         throws(Failure) -> Value
     {
         try withHost(as: caller, body)
@@ -48,7 +56,7 @@ actor HostActor {
                 try withHost(as: caller) { host throws(AgentError) in try host.log.done(header, name, evidence) }
                 return step.makeResponse(isChanged: false, evidence: evidence)
             }
-            let product = try await Step.work(try step.begin())
+            let product = try await Step.work(try step.begin(), runtime)
             return try withHost(as: caller) { host throws(AgentError) in
                 // The lock may have been taken over meanwhile.
                 _ = try host.authorize(type, request, by: caller.principal)
@@ -61,29 +69,4 @@ actor HostActor {
             throw withHost(as: caller) { $0.log.failed(header, name, error) }
         }
     }
-}
-
-final class ThreadExecutor: SerialExecutor {
-    private let jobs = BlockingQueue<@Sendable () -> Void>()
-
-    init(name: String) {
-        BackgroundThread(name: name) { [jobs] in
-            while let batch = jobs.takeAll() { for job in batch { job() } }
-        }.detach()
-    }
-
-    deinit { jobs.close() }
-
-    func enqueue(_ job: consuming ExecutorJob) {
-        let job = UnownedJob(job)
-        // The closure keeps this executor alive while the job runs.
-        jobs.push { unsafe job.runSynchronously(on: self.asUnownedSerialExecutor()) }
-    }
-}
-
-/// Calls `body` until the task is cancelled, and waits for the returned duration after each call.
-func repeatForever(after delay: Duration = .zero, _ body: () async -> Duration) async {
-    var pause = delay
-    // Sleeping fails only if the task is cancelled.
-    while (try? await Task.sleep(for: pause)) != nil { pause = await body() }
 }

@@ -5,7 +5,7 @@ import ClusterIO
 import Operations
 
 extension HostActor {
-    func memberClient() throws(AgentError) -> MemberClient { try run { host throws(AgentError) in try host.member.client() } }
+    func memberClient() throws(AgentError) -> any MemberAPI { try run { host throws(AgentError) in try host.member.client() } }
 }
 
 extension AgentError {

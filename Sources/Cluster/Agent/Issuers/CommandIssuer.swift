@@ -2,6 +2,7 @@
 // contain secrets.
 
 import Certificates
+import Host
 import Linux
 
 struct CommandIssuer: ExternalIssuer {

@@ -2,6 +2,7 @@
 // inventory, which hosts receive from each other.
 
 import Glibc
+import Host
 import JSON
 import Linux
 

@@ -4,6 +4,7 @@ import BackupTargets
 import CLI
 import Certificates
 import HTTP1
+import Host
 import Inventory
 import JSON
 

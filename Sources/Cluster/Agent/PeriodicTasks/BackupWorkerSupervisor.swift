@@ -21,7 +21,7 @@ struct BackupWorkerSupervisor {
         let isWanted = record.activeMembership?.member(named: machine.name)?.wasStarted == true && inventory?.backup != nil
         machine.fileErrors.reporting {
             // The report has the time since which backups are expected, which starts anew when they are configured again.
-            if let inventory, inventory.backup == nil { try FileSystem.remove(machine.paths.backups + "/" + BackupRunner.reportName) }
+            if let inventory, inventory.backup == nil { try machine.disk.remove(machine.paths.backups + "/" + BackupRunner.reportName) }
             if isWanted { try updateHoldFile(record.openOperation) }
         }
         if isWanted { machine.fileErrors.reporting { try updateCredentials(record) } }
@@ -33,28 +33,28 @@ struct BackupWorkerSupervisor {
 
     /// The worker cannot read the agent's key, and gets one of its own. It restarts when the file changes.
     private func updateCredentials(_ record: ClusterRecord) throws {
-        let (paths, agent) = (machine.paths, try Certificate.load(machine.paths.certificate)[0])
-        let cas = try Certificate.load(paths.ca)
+        let (paths, agent) = (machine.paths, try machine.pki.certificates(machine.paths.certificate)[0])
+        let cas = try machine.pki.certificates(paths.ca)
         let trust = BackupTrust(cas: try cas + record.backupCAs(before: cas), distrustedHosts: record.evicted)
         // A file that cannot be used is replaced.
         let stored = bestEffort {
-            try BackupCredentials(try FileSystem.read(paths.backupSigner, bytesMax: 1 << 20), source: paths.backupSigner)
+            try BackupCredentials(try machine.disk.read(paths.backupSigner, bytesMax: 1 << 20), source: paths.backupSigner)
         }
         guard stored?.isCurrent(agent: agent, trust: trust) != true else { return }
-        let credentials = try BackupCredentials(agent: agent, agentKey: try PrivateKey.load(paths.key), trust: trust)
+        let credentials = try BackupCredentials(agent: agent, agentKey: try machine.pki.key(paths.key), trust: trust)
         let new = paths.backupSigner + ".new"
-        try FileSystem.write(Array(credentials.json.text().utf8), to: new, mode: 0o600)
+        try machine.disk.write(Array(credentials.json.text().utf8), to: new, mode: 0o600)
         try machine.chownToServer(new)
-        try FileSystem.rename(new, to: paths.backupSigner)
+        try machine.disk.rename(new, to: paths.backupSigner)
     }
 
     private func updateHoldFile(_ operation: AgentPB.Operation?) throws {
         let path = machine.paths.backups + "/" + BackupRunner.holdName
-        let lastStep = try FileSystem.statusIfExists(machine.paths.recordCopy)?.modified ?? 0
+        let lastStep = try machine.disk.statusIfExists(machine.paths.recordCopy)?.modified ?? 0
         let isBusy = operation != nil && operation?.kind != BackupNowCommand.name && abs(machine.now - lastStep) < Self.holdSecondsMax
-        if try isBusy == FileSystem.exists(path) { return }
-        guard isBusy else { return try FileSystem.remove(path) }
+        if try isBusy == machine.disk.exists(path) { return }
+        guard isBusy else { return try machine.disk.remove(path) }
         // Before the worker's first run there is no directory, and nothing to hold back.
-        _ = try FileSystem.ifExists { () throws(SystemError) in try FileSystem.write([], to: path, mode: 0o644) }
+        _ = try FileSystem.ifExists { () throws(SystemError) in try machine.disk.write([], to: path, mode: 0o644) }
     }
 }

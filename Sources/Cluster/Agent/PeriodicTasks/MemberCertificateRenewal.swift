@@ -12,18 +12,16 @@ import Planner
 import Primitives
 import Protobuf
 
-struct MemberCertificateRenewal: Sendable {
+struct MemberCertificateRenewal: Controller {
     let agent: HostActor
     let transport: any AgentTransport
 
     /// In nanoseconds.
     private static let verificationTimeout: UInt64 = 30_000_000_000
 
-    func run() async {
-        await repeatForever {
-            do throws(AgentError) { try await renewIfDue() } catch { await agent.run { $0.certificates.renewalFailed(error.message) } }
-            return .seconds(5)
-        }
+    func runRound() async -> Duration {
+        do throws(AgentError) { try await renewIfDue() } catch { await agent.run { $0.certificates.renewalFailed(error.message) } }
+        return .seconds(5)
     }
 
     func renewIfDue() async throws(AgentError) {
@@ -54,7 +52,7 @@ struct MemberCertificateRenewal: Sendable {
             // A host that does not respond has no vote.
             let facts: AgentPB.DescribeResponse? = try? await transport.call(
                 host, RPC.Agent.describe, AgentPB.DescribeRequest(), seconds: 5, policy: .probe)
-            return facts.map { Int64(Clock.wall() / 1_000_000_000) - $0.wallClock / 1_000_000_000 }
+            return facts.map { agent.runtime.now - $0.wallClock / 1_000_000_000 }
         }
     }
 
@@ -65,13 +63,12 @@ struct MemberCertificateRenewal: Sendable {
         }
         let serial = pending.serials["server"] ?? pending.serials["peer"] ?? "kept"
         let isRunning = ["active", "activating"].contains(state)
-        let end = Clock.monotonic() + Self.verificationTimeout
+        let end = agent.runtime.monotonic + Self.verificationTimeout
         var problem: String?
         while isRunning {
-            problem = await runBlocking { Self.verificationFailure(pending, me, inventory, paths) }
-            if problem == nil || Clock.monotonic() >= end { break }
-            // After a cancellation the next start of the agent verifies again.
-            guard (try? await Task.sleep(for: .milliseconds(500))) != nil else { return }
+            problem = await agent.runtime.offload { verificationFailure(pending, me, inventory, paths) }
+            if problem == nil || agent.runtime.monotonic >= end { break }
+            await agent.runtime.sleep(.milliseconds(500))
         }
         let evidence =
             isRunning ? "now serving serial \(serial)" : "serial \(serial); not verified on the ports because the member is \(state)"
@@ -79,14 +76,14 @@ struct MemberCertificateRenewal: Sendable {
     }
 
     /// Why the member's ports do not present the new certificates. Blocks.
-    private static func verificationFailure(_ pending: PendingRenewal, _ me: Inventory.Host, _ inventory: Inventory, _ paths: ClusterPaths)
+    private func verificationFailure(_ pending: PendingRenewal, _ me: Inventory.Host, _ inventory: Inventory, _ paths: ClusterPaths)
         -> String?
     {
         for (kind, port) in [(CertificateKind.server, me.clientPort), (.peer, me.peerPort)] {
             guard let wanted = pending.serials[kind.rawValue] else { continue }
             do throws(HandshakeProbe.Failure) {
                 let address = inventory.localAddress(me, kind.ca)
-                let leaf = try HandshakeProbe.of(kind.ca, paths.tls).handshake(address, port, name: me.address, confirmed: true)
+                let leaf = try agent.environment.network.handshake(.of(kind.ca, paths.tls), address, port, name: me.address).certificate
                 if case let serial = Hexadecimal.encode(leaf.serial), serial != wanted {
                     return "port \(port) presents serial \(serial), expected \(wanted)"
                 }

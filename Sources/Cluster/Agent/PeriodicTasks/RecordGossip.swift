@@ -4,18 +4,16 @@ import AgentProtocol
 import Operations
 import Protobuf
 
-struct RecordGossip: Sendable {
+struct RecordGossip: Controller {
     let agent: HostActor
     let transport: any AgentTransport
+    /// The pause is short after the start, because a retired member must be stopped before it can serve.
+    var pauseSeconds = 1
 
-    /// Often after the start, because a retired member must be stopped before it can serve.
-    func run() async {
-        var seconds = 1
-        await repeatForever {
-            await fetch()
-            seconds = min(20, seconds * 2)
-            return .milliseconds(seconds * Int.random(in: 500...1_250))
-        }
+    mutating func runRound() async -> Duration {
+        await fetch()
+        pauseSeconds = min(20, pauseSeconds * 2)
+        return .milliseconds(pauseSeconds * (500 + Int(agent.runtime.random() % 750)))
     }
 
     func fetch() async {

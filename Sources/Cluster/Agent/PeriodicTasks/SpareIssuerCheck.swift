@@ -7,11 +7,10 @@ import Host
 import Inventory
 import Planner
 
-struct SpareIssuerCheck: Sendable {
+struct SpareIssuerCheck: Controller {
     let agent: HostActor
 
-    func run() async {
-        await repeatForever {
+    func runRound() async -> Duration {
             var failure: String?
             do throws(AgentError) {
                 let order = try await agent.run { host throws(AgentError) -> CertificateOrder? in
@@ -23,6 +22,5 @@ struct SpareIssuerCheck: Sendable {
             } catch { failure = error.message }
             await agent.run { [failure] in $0.certificates.spareIssuerFailure = failure }
             return .seconds(failure == nil ? 86_400 : 300)
-        }
     }
 }

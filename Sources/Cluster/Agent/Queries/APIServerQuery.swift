@@ -12,7 +12,7 @@ enum APIServerQuery: JSONCommandQuery {
     static func facts(
         _ payload: APIServerStateRequest, _ caller: Caller, _ agent: HostActor
     ) async throws(AgentError) -> JSONValue {
-        let places = try await agent.run { host throws(AgentError) in APIServerPaths(host.machine.paths.agent) }
-        return await runBlocking { places.probe() }?.json ?? .null
+        let places = try await agent.run { host throws(AgentError) in APIServerPaths(host.machine) }
+        return await agent.runtime.offload { places.probe() }?.json ?? .null
     }
 }

@@ -17,7 +17,7 @@ enum AccessLogQuery: JSONCommandQuery {
         _ payload: LastChangeQuery, _ caller: Caller, _ agent: HostActor
     ) async throws(AgentError) -> JSONValue {
         let paths = await agent.run { $0.machine.paths }
-        return await runBlocking { find(payload, of: paths.cluster, paths.configuration + "/server.yaml").json }
+        return await agent.runtime.offload { find(payload, of: paths.cluster, paths.configuration + "/server.yaml").json }
     }
 
     private static func find(_ payload: LastChangeQuery, of cluster: String, _ settings: String) -> AccessLogResult {

@@ -16,7 +16,7 @@ enum BackupFileQuery: JSONCommandQuery {
     static func facts(_ payload: BackupFileRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> JSONValue {
         let targets = try await agent.run { host throws(AgentError) in host.machine.renderedInventory?.backup?.targets ?? [] }
         guard case .directory(let path)? = targets.first(where: { $0.name == payload.target })?.location else { return .null }
-        return try await runBlocking { Result { () throws(AgentError) in try respond(payload, DirectoryTarget(path)) } }.get()
+        return try await agent.runtime.offload { Result { () throws(AgentError) in try respond(payload, DirectoryTarget(path)) } }.get()
     }
 
     private static func respond(_ request: BackupFileRequest, _ target: DirectoryTarget) throws(AgentError) -> JSONValue {

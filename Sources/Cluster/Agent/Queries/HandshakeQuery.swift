@@ -4,6 +4,7 @@ import AgentCore
 import AgentProtocol
 import ClusterIO
 import Host
+import Operations
 import Planner
 import Protobuf
 
@@ -14,15 +15,17 @@ enum HandshakeQuery: AgentQuery {
     static func respond(_ request: AgentPB.ProbeTLSRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
         -> AgentPB.ProbeTLSResponse
     {
-        guard request.targets.count <= ConnectivityCheck.endpointsMax else {
-            throw AgentError(.invalidRequest, "the request may name at most \(ConnectivityCheck.endpointsMax) endpoints")
+        guard request.targets.count <= ConnectivityProber.targetsMax else {
+            throw AgentError(.invalidRequest, "the request may name at most \(ConnectivityProber.targetsMax) endpoints")
         }
         let paths = try await agent.run { host throws(AgentError) in
             try AgentProbeLimits(host.machine).check(request.targets, by: caller.principal)
             return host.machine.paths
         }
-        let handshakes = await ConnectivityCheck.probeAll(request.targets) { target in
-            target.role == ConnectivityCheck.agent ? .ofAgent(paths) : CARole(rawValue: target.role).map { .of($0, paths.tls) }
+        let handshakes = await request.targets.concurrentMap { [environment = agent.environment] target in
+            let probe: HandshakeProbe? =
+                target.role == ConnectivityProber.agentRole ? .ofAgent(paths) : CARole(rawValue: target.role).map { .of($0, paths.tls) }
+            return await environment.runtime.offload { environment.network.reach(target, with: probe) }
         }
         return AgentPB.ProbeTLSResponse(handshakes: handshakes)
     }

@@ -14,6 +14,6 @@ enum MetricsHistoryQuery: JSONCommandQuery {
         _ payload: PlotHistoryQuery, _ caller: Caller, _ agent: HostActor
     ) async throws(AgentError) -> JSONValue {
         let (path, now) = await agent.run { ($0.machine.paths.plots, $0.machine.now) }
-        return await runBlocking { ConsoleHistoryDirectory(path).read(now: now).json }
+        return await agent.runtime.offload { ConsoleHistoryDirectory(path).read(now: now).json }
     }
 }

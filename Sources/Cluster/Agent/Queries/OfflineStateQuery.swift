@@ -14,6 +14,6 @@ enum OfflineStateQuery: JSONCommandQuery {
         _ payload: OfflineStateRequest, _ caller: Caller, _ agent: HostActor
     ) async throws(AgentError) -> JSONValue {
         let places = try await agent.run { host throws(AgentError) in try MemberDataPaths(host.machine, quarantined: payload.quarantined) }
-        return try await runBlocking { places.inspect() }.get().json
+        return try await agent.runtime.offload { places.inspect() }.get().json
     }
 }

@@ -9,11 +9,9 @@ import Linux
 import Operations
 import Planner
 
-struct Reconciler: Sendable {
+struct Reconciler: Controller {
     private let agent: HostActor
-    private let host: HostRecord
-    private let transport: any AgentTransport
-    private let signatures: any SignatureScheme
+    private let cluster: ClusterAccess
     private let path: String
     private let soak: Duration
 
@@ -28,22 +26,11 @@ struct Reconciler: Sendable {
     private var backoff = ReconcileBackoff()
     private var status = ReconcileStatus()
 
-    init(
-        _ agent: HostActor, _ host: HostRecord, _ transport: any AgentTransport, _ signatures: any SignatureScheme, path: String,
-        soak: Duration
-    ) {
-        (self.agent, self.host, self.transport, self.signatures, self.path, self.soak) = (agent, host, transport, signatures, path, soak)
+    init(_ agent: HostActor, _ cluster: ClusterAccess, path: String, soak: Duration) {
+        (self.agent, self.cluster, self.path, self.soak) = (agent, cluster, path, soak)
     }
 
-    func run() async {
-        var reconciler = self
-        await repeatForever {
-            await reconciler.tick()
-            return .seconds(1)
-        }
-    }
-
-    mutating func tick() async {
+    mutating func runRound() async -> Duration {
         let state = await readFile()
         if state.document != document {
             (document, failure, nextPoll, nextTry) = (state.document, nil, 0, 0)
@@ -52,8 +39,9 @@ struct Reconciler: Sendable {
         switch state {
         case .none: await publish(ReconcileStatus())
         case .broken(let lines): await publish(ReconcileStatus(message: "ignored: \(lines.joined(separator: "; "))"), fileErrors: lines)
-        case .good(let document): if Clock.monotonic() >= nextPoll { await poll(document) }
+        case .good(let document): if agent.runtime.monotonic >= nextPoll { await poll(document) }
         }
+        return .seconds(1)
     }
 
     private func readFile() async -> InventoryWatcher.State {
@@ -64,24 +52,23 @@ struct Reconciler: Sendable {
     }
 
     private func makeCoordinator(_ document: InventoryDocument) async throws -> Coordinator {
-        let record = try await agent.run { host throws(AgentError) in try host.acceptor.record() }
-        var environment = Environment(agentOf: host, record, document, path: path, transport, signatures)
-        environment.soak = soak
-        return try Coordinator(document, uid: host.uid, environment)
+        let (uid, record) = try await agent.run { host throws(AgentError) in (host.machine.host.uid, try host.acceptor.record()) }
+        return try cluster.coordinator(document, at: path, uid: uid, known: record, soak: soak)
     }
 
     private mutating func poll(_ document: InventoryDocument) async {
         let decision: ReconcileRules.Decision
         do {
             let view = try await makeCoordinator(document).reader.observe(.hosts, policy: .probe)
-            decision = ReconcileRules(host: host.name, path: path, inventory: document.inventory, view: view).decide()
+            let name = await agent.run { $0.machine.name }
+            decision = ReconcileRules(host: name, path: path, inventory: document.inventory, view: view).decide()
         } catch { decision = .waiting("\(error)") }
-        nextPoll = Clock.monotonic() + Self.shortInterval
+        nextPoll = agent.runtime.monotonic + Self.shortInterval
         // The file may have changed during the observation.
         guard await readFile().document == document else { return }
         switch decision {
         case .settled(let text):
-            nextPoll = Clock.monotonic() + Self.longInterval
+            nextPoll = agent.runtime.monotonic + Self.longInterval
             clearFailure()
             await publish(ReconcileStatus(message: text, isSettled: true))
         case .waiting(let text): await publish(ReconcileStatus(message: "waiting: \(text)"))
@@ -90,7 +77,7 @@ struct Reconciler: Sendable {
             await publish(ReconcileStatus(message: "waiting for an operator: \(text)", needsOperator: true))
         case .follows(let other): await publish(ReconcileStatus(message: "\(other) is coordinating the change"))
         case .coordinates:
-            if Clock.monotonic() >= nextTry { await coordinate(document) }
+            if agent.runtime.monotonic >= nextTry { await coordinate(document) }
             if let failure { await publish(ReconcileStatus(message: "failed, will retry: \(failure)")) }
         }
     }
@@ -110,11 +97,11 @@ struct Reconciler: Sendable {
             }
             clearFailure()
             // The pause prevents a busy loop if the next observation asks for the same change.
-            (nextPoll, nextTry) = (0, Clock.monotonic() + Self.shortInterval)
+            (nextPoll, nextTry) = (0, agent.runtime.monotonic + Self.shortInterval)
             await publish(ReconcileStatus(message: "done, checking again"))
         } catch {
             failure = "\(error)"
-            nextTry = Clock.monotonic() + backoff.failed(chance: Double.random(in: 0..<1))
+            nextTry = agent.runtime.monotonic + backoff.failed(chance: Double(agent.runtime.random() % 1_000) / 1_000)
         }
     }
 
@@ -128,42 +115,10 @@ struct Reconciler: Sendable {
         }
         guard isNewMessage else { return }
         for line in fileErrors.isEmpty ? ["\(path): \(next.message)"] : fileErrors {
-            TerminalOutput.error("\(UTCTime.clock(Clock.wall()))  \(host.cluster)  \(line)\n")
             let event: HostEvent =
                 !fileErrors.isEmpty
                 ? .fileRefused(line) : next.needsOperator ? .fileNeedsOperator(line) : .reconcileStatus(line, isFailure: failure != nil)
-            event.emit(on: host.name, of: host.cluster)
+            await agent.run { $0.machine.emit(event) }
         }
-    }
-}
-
-extension Environment {
-    init(
-        agentOf host: HostRecord, _ record: VerifiedRecord?, _ document: InventoryDocument, path: String,
-        _ transport: any AgentTransport, _ signatures: any SignatureScheme
-    ) {
-        self.init(
-            transport: transport, runtime: SystemRuntime(InterruptHandler()),
-            console: TerminalConsole(document.inventory, hooks: nil, confirmation: .refuse),
-            signatures: signatures, files: AgentFiles(inventoryPath: path, record: record), certificates: nil,
-            owner: ReconcileOperationNames.name(host.name))
-    }
-}
-
-/// An agent edits no inventory and uploads nothing. Its own host receives each record like any other.
-private struct AgentFiles: LocalFiles {
-    let inventoryPath: String
-    let record: VerifiedRecord?
-
-    func knownRecord() -> VerifiedRecord? { record }
-    func remember(_ record: VerifiedRecord) {}
-    func release(_ inventory: Inventory) -> LocalRelease? { nil }
-
-    func replaceInventory(_ old: InventoryDocument, with new: InventoryDocument) throws(OperationError) {
-        throw OperationError(text: "an agent does not change \(inventoryPath)")
-    }
-
-    func readChunk(_ path: String, at offset: UInt64) throws(OperationError) -> [UInt8] {
-        throw OperationError(text: "an agent does not upload \(path)")
     }
 }

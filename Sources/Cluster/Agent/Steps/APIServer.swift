@@ -8,7 +8,6 @@ import Inventory
 import Linux
 import Planner
 import Recovery
-import TLS
 import Transport
 
 /// The paths that kubeadm uses.
@@ -16,7 +15,9 @@ struct APIServerPaths: Sendable {
     private let directory: String
     private static let file = "kube-apiserver.yaml"
 
-    init(_ directories: AgentPaths) { directory = directories.kubernetes }
+    private let environment: HostEnvironment
+
+    init(_ machine: Machine) { (directory, environment) = (machine.paths.kubernetes, machine.environment) }
 
     var manifest: String { "\(directory)/manifests/\(Self.file)" }
     /// On the same file system, so that a rename is enough.
@@ -24,8 +25,8 @@ struct APIServerPaths: Sendable {
     var aside: String { "\(asideDirectory)/\(Self.file)" }
     private var ca: String { directory + "/pki/ca.crt" }
 
-    var isManifestActive: Bool { FileSystem.mayExist(manifest) }
-    var isSetAside: Bool { FileSystem.mayExist(aside) }
+    var isManifestActive: Bool { environment.disk.mayExist(manifest) }
+    var isSetAside: Bool { environment.disk.mayExist(aside) }
 
     /// If there are two manifests, an operator must decide which one is right.
     func check(_ host: String) throws(AgentError) {
@@ -41,7 +42,7 @@ struct APIServerPaths: Sendable {
     func probe() -> APIServerState? {
         guard isManifestActive || isSetAside else { return nil }
         let bytes: [UInt8]
-        do throws(SystemError) { bytes = try FileSystem.read(isManifestActive ? manifest : aside) } catch {
+        do throws(SystemError) { bytes = try environment.disk.read(isManifestActive ? manifest : aside) } catch {
             // The server may be running, so it must not count as stopped.
             return APIServerState(isSetAside: !isManifestActive, isListening: true, isReady: false, words: "\(error)")
         }
@@ -49,17 +50,14 @@ struct APIServerPaths: Sendable {
         let address = [pod.flags["bind-address"], pod.flags["advertise-address"]].compactMap(\.self).first { !AddressText.isWildcard($0) }
         let origin = HTTPOrigin(isTLS: true, host: address ?? "127.0.0.1", port: pod.flags["secure-port"] ?? "6443")
         var state = APIServerState(isSetAside: !isManifestActive, isListening: true, isReady: false, words: "")
-        do throws(TLSError) {
-            let httpClient = try BlockingHTTPClient(origin, trustedCA: ca, timeoutSeconds: 3)
-            switch httpClient.send("GET", "/readyz", HTTPFields(), []) {
-            case .success(let response):
-                // 401 means that it admits no anonymous callers. It responds with 403 until it has read its own rules.
-                state.isReady = response.status == 200 || response.status == 401
-                state.details = "HTTP status \(response.status)"
-            case .failure(.refused(let reason)): (state.isListening, state.details) = (false, reason)
-            case .failure(let error): state.details = "\(error)"
-            }
-        } catch { state.details = "\(error)" }
+        switch environment.network.httpStatus(origin, "/readyz", trustedCA: ca) {
+        case .success(let status):
+            // 401 means that it admits no anonymous callers. It responds with 403 until it has read its own rules.
+            state.isReady = status == 200 || status == 401
+            state.details = "HTTP status \(status)"
+        case .failure(.refused(let reason)): (state.isListening, state.details) = (false, reason)
+        case .failure(let error): state.details = "\(error)"
+        }
         return state
     }
 }
@@ -71,7 +69,7 @@ struct StopAPIServerStep: JSONCommandStep, SynchronousStep {
     private let places: APIServerPaths
 
     init(_ request: AuthorizedRequest<CommandRequest<StopAPIServerCommand>>, _ host: ManagedHost) {
-        (self.host, places) = (host, APIServerPaths(host.machine.paths.agent))
+        (self.host, places) = (host, APIServerPaths(host.machine))
     }
 
     func alreadyDone() throws(AgentError) -> String? {
@@ -80,7 +78,7 @@ struct StopAPIServerStep: JSONCommandStep, SynchronousStep {
     }
 
     func act() throws(AgentError) -> String {
-        try machine.perform { () throws(SystemError) in try FileSystem.makeDirectories(places.asideDirectory) }
+        try machine.perform { () throws(SystemError) in try machine.disk.makeDirectories(places.asideDirectory) }
         try machine.move(places.manifest, to: places.aside)
         return places.aside
     }
@@ -93,7 +91,7 @@ struct StartAPIServerStep: JSONCommandStep, SynchronousStep {
     private let places: APIServerPaths
 
     init(_ request: AuthorizedRequest<CommandRequest<StartAPIServerCommand>>, _ host: ManagedHost) {
-        (self.host, places) = (host, APIServerPaths(host.machine.paths.agent))
+        (self.host, places) = (host, APIServerPaths(host.machine))
     }
 
     func alreadyDone() throws(AgentError) -> String? {

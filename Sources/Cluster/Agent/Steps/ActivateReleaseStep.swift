@@ -35,7 +35,7 @@ struct ActivateReleaseStep: SynchronousStep {
             if inventory.installedBinary != nil {
                 request.release.isEmpty
             } else if inventory.artifact.file == nil {
-                sha256 != nil && sha256 == machine.packageDigest.of(machine.packagedBinary)
+                sha256 != nil && sha256 == machine.packageDigest
             } else {
                 // The binary must be signed, or named by its digest in the file on this very host. Only operators may accept an
                 // unsigned one.
@@ -76,7 +76,7 @@ struct ActivateReleaseStep: SynchronousStep {
         if !before.isEmpty { try machine.pointLink(machine.paths.previousBinaryLink, to: before) }
         machine.crashPoint("activate/kept")
         if request.release.isEmpty {
-            try machine.perform { () throws(SystemError) in try FileSystem.removeDurably(link) }
+            try machine.perform { () throws(SystemError) in try machine.disk.remove(link) }
         } else {
             try machine.pointLink(link, to: target)
         }

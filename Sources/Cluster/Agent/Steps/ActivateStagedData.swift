@@ -38,8 +38,8 @@ struct ActivateStagedDataStep: JSONCommandStep, SynchronousStep {
             machine.crashPoint("activate-staged-data/half")
         }
         if let waiting = places.stagedLog { try machine.move(waiting, to: places.log) }
-        bestEffort { try FileSystem.removeEmptyDirectory(places.staging) }
-        if let backup = newCluster.backup { FileSystem.removeBestEffort(places.received(backup.sha256)) }
+        bestEffort { try machine.disk.removeEmptyDirectory(places.staging) }
+        if let backup = newCluster.backup { bestEffort { try machine.disk.remove(places.received(backup.sha256)) } }
         return "\(newCluster.identity)"
     }
 

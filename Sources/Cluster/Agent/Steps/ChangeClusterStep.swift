@@ -29,12 +29,12 @@ struct ChangeClusterStep: LongRunningStep {
 
     init(_ request: AuthorizedRequest<AgentPB.ChangeClusterRequest>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
 
-    func begin() throws(AgentError) -> (client: MemberClient, request: AgentPB.ChangeClusterRequest) {
+    func begin() throws(AgentError) -> (client: any MemberAPI, request: AgentPB.ChangeClusterRequest) {
         try host.memberGuard.check(request.request, request.step)
         return (try host.member.client(), request.request)
     }
 
-    static func work(_ plan: (client: MemberClient, request: AgentPB.ChangeClusterRequest)) async throws(AgentError) {
+    static func work(_ plan: (client: any MemberAPI, request: AgentPB.ChangeClusterRequest), _ runtime: any HostRuntime) async throws(AgentError) {
         do throws(OperationError) { try await plan.client.perform(plan.request) } catch { throw AgentError(ofMember: error) }
     }
 

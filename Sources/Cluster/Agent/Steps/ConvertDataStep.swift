@@ -41,8 +41,8 @@ struct ConvertDataStep: JSONCommandStep, LongRunningStep {
         return Plan(places: places, engine: engine)
     }
 
-    static func work(_ plan: Plan) async throws(AgentError) -> Bool {
-        guard let complaint = await runBlocking({ plan.places.convert(to: plan.engine) }) else { return true }
+    static func work(_ plan: Plan, _ runtime: any HostRuntime) async throws(AgentError) -> Bool {
+        guard let complaint = await runtime.offload({ plan.places.convert(to: plan.engine) }) else { return true }
         throw AgentError(.refused, complaint)
     }
 

@@ -24,9 +24,9 @@ struct GenerateCAKeyStep: SynchronousStep {
     mutating func act() throws(AgentError) -> String {
         let directory = machine.paths.intermediatesDirectory
         signingRequest = try machine.perform { () throws(PKIError) in
-            try PKIFileSystem.makeDirectories(directory)
+            try machine.pki.makeDirectories(directory)
             let key = try PrivateKey.generate()
-            try PKIFileSystem.write(key.pem, to: "\(directory)/\(request.role).key.pending", mode: 0o600)
+            try machine.pki.write(key.pem, to: "\(directory)/\(request.role).key.pending", mode: 0o600)
             return AgentPB.SigningRequestFile(
                 name: request.role, pem: try CertificateSigningRequest.create(key: key, commonName: machine.name).pem)
         }

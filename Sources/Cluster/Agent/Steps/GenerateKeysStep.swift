@@ -39,7 +39,7 @@ struct GenerateKeysStep: SynchronousStep {
         let given = CertificateKind.external(request.inventory)
         try machine.makeConfigurationDirectory()
         try host.generations.remove(directory)
-        try machine.perform { try FileSystem.makeDirectories(directory, mode: 0o750) }
+        try machine.perform { try machine.disk.makeDirectories(directory, mode: 0o750) }
         if !given.isEmpty {
             try host.certificates.importExternal(given, request.inventory, into: directory)
         }
@@ -47,7 +47,7 @@ struct GenerateKeysStep: SynchronousStep {
             requests.append(
                 try machine.perform { () throws(PKIError) in
                     let key = try PrivateKey.generate()
-                    try PKIFileSystem.write(key.pem, to: "\(directory)/\(name).key", mode: 0o600)
+                    try machine.pki.write(key.pem, to: "\(directory)/\(name).key", mode: 0o600)
                     return AgentPB.SigningRequestFile(
                         name: name, pem: try CertificateSigningRequest.create(key: key, commonName: machine.name).pem)
                 })

@@ -34,7 +34,7 @@ struct InstallCertificatesStep: SynchronousStep {
         }
         try machine.perform { () throws(PKIError) in try write(to: next, without: given) }
 
-        let leaf = try machine.perform { () throws(PKIError) in try Certificate.load("\(next)/\(first).crt")[0] }
+        let leaf = try machine.perform { () throws(PKIError) in try machine.pki.certificates("\(next)/\(first).crt")[0] }
         let serial = Hexadecimal.encode(leaf.serial)
         try host.certificates.activate(next, serial: serial)
         return "serial \(serial)"
@@ -44,18 +44,18 @@ struct InstallCertificatesStep: SynchronousStep {
         let issued = CARole.allCases.filter { role in !given.contains { $0.ca == role } }.map { "\($0.rawValue)-ca" }
         for file in request.caBundles where issued.contains(file.name) {
             _ = try Certificate.chain(pem: file.pem, source: file.name)
-            try PKIFileSystem.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
+            try machine.pki.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
         }
         for file in request.certificates where CertificateKind(rawValue: file.name).map({ !given.contains($0) }) == true {
             let chain = try Certificate.chain(pem: file.pem, source: file.name)
-            let key = try PrivateKey.load("\(next)/\(file.name).key")
+            let key = try machine.pki.key("\(next)/\(file.name).key")
             guard chain[0].belongs(to: key) else {
                 throw PKIError.mismatch(certificate: file.name, key: "the key generated on \(machine.name)")
             }
             guard chain[0].notBefore <= machine.now else {
                 throw PKIError.library(what: file.name, reason: "is not valid yet; check for clock skew")
             }
-            try PKIFileSystem.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
+            try machine.pki.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
         }
     }
 }

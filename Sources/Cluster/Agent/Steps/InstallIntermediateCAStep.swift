@@ -25,11 +25,11 @@ struct InstallIntermediateCAStep: SynchronousStep {
     init(_ request: AuthorizedRequest<AgentPB.InstallCARequest>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
 
     func alreadyDone() throws(AgentError) -> String? {
-        let isHeld = FileSystem.mayExist(path + ".key") || FileSystem.mayExist(path + ".crt")
+        let isHeld = machine.disk.mayExist(path + ".key") || machine.disk.mayExist(path + ".crt")
         if request.pem.isEmpty { return isHeld ? nil : "no intermediate CA to remove" }
         // The request may be repeated after the pending key has been renamed.
         let isInstalled = try machine.perform {
-            try FileSystem.readIfExists(path + ".crt") == request.pem && !FileSystem.exists(path + ".key.pending")
+            try machine.disk.readIfExists(path + ".crt") == request.pem && !machine.disk.exists(path + ".key.pending")
         }
         return isInstalled ? "already installed" : nil
     }
@@ -37,20 +37,19 @@ struct InstallIntermediateCAStep: SynchronousStep {
     func act() throws(AgentError) -> String {
         let path = path
         if request.pem.isEmpty {
-            for end in [".key", ".crt", ".key.pending", ".bundle"] { try machine.perform { try FileSystem.remove(path + end) } }
+            for end in [".key", ".crt", ".key.pending", ".bundle"] { try machine.perform { try machine.disk.remove(path + end) } }
             return "removed the intermediate \(request.role) CA"
         }
         let serial = try machine.perform { () throws(PKIError) in
             let certificate = try Certificate.chain(pem: request.pem, source: request.role)[0]
-            guard certificate.isCA, certificate.belongs(to: try PrivateKey.load(path + ".key.pending")) else {
+            guard certificate.isCA, certificate.belongs(to: try machine.pki.key(path + ".key.pending")) else {
                 throw PKIError.mismatch(certificate: certificate.subject, key: "the key generated on \(machine.name)")
             }
-            try PKIFileSystem.write(request.pem, to: path + ".crt", mode: 0o600)
-            if !request.bundle.isEmpty { try PKIFileSystem.write(request.bundle, to: path + ".bundle", mode: 0o644) }
+            try machine.pki.write(request.pem, to: path + ".crt", mode: 0o600)
+            if !request.bundle.isEmpty { try machine.pki.write(request.bundle, to: path + ".bundle", mode: 0o644) }
             return Hexadecimal.encode(certificate.serial)
         }
-        try machine.perform { try FileSystem.rename(path + ".key.pending", to: path + ".key") }
-        try machine.perform { () throws(SystemError) in try FileSystem.syncParent(of: path) }
+        try machine.perform { try machine.disk.rename(path + ".key.pending", to: path + ".key") }
         return "installed the intermediate \(request.role) CA, serial \(serial)"
     }
 }

@@ -3,6 +3,7 @@
 import AgentCore
 import AgentProtocol
 import Certificates
+import ClusterIO
 import Host
 import Protobuf
 
@@ -30,7 +31,7 @@ struct ObtainCertificatesStep: LongRunningStep {
 
     func begin() throws(AgentError) -> CertificateOrder { try CertificateOrder(CertificateKind.allCases, request.inventory, host) }
 
-    static func work(_ order: CertificateOrder) async throws(AgentError) -> [CertificateKind: ExternalCertificate] {
+    static func work(_ order: CertificateOrder, _ runtime: any HostRuntime) async throws(AgentError) -> [CertificateKind: ExternalCertificate] {
         try await order.obtain()
     }
 

@@ -3,7 +3,6 @@
 import AgentCore
 import Host
 import Planner
-import Systemd
 
 struct RebootStep: JSONCommandStep, SynchronousStep {
     typealias Payload = RebootCommand
@@ -21,14 +20,11 @@ struct RebootStep: JSONCommandStep, SynchronousStep {
 
     func act() throws(AgentError) -> String {
         // This operation has checked only its own cluster, and holds that lock out of the order in which clusters approve a reboot.
-        if let other = try machine.perform({ try OtherClusters(than: machine.paths.agent) }).agents.first {
+        if let other = try machine.perform({ try OtherClusters(than: machine.paths.agent, on: machine.disk) }).agents.first {
             throw AgentError(
                 .refused, "\(machine.name) also runs cluster \(other.host.cluster). To wait for all clusters, run there: systemctl reboot")
         }
-        try machine.perform {
-            let bus = try SystemdDBusClient()
-            if try !bus.isPreparingForShutdown() { try bus.reboot() }
-        }
+        try machine.perform { try machine.backend.reboot() }
         host.isRebootApproved = true
         return "requested from logind"
     }

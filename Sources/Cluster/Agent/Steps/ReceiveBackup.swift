@@ -39,13 +39,13 @@ struct ReceiveBackupStep: JSONCommandStep, SynchronousStep {
         try machine.makeDataDirectory(places.data)
         let file = places.received(backup.sha256)
         received = try machine.size(of: file) ?? 0
-        let free = try machine.perform { try FileSystem.volume(of: places.data).freeBytes }
+        let free = try machine.perform { try machine.disk.volume(of: places.data).freeBytes }
         let needed = backup.bytesToRestore - min(received, backup.bytes)
         guard free >= needed else {
             throw AgentError(
                 .refused, "\(machine.name): \(places.data) has \(free >> 20) MiB free, \(needed >> 20) MiB are needed")
         }
-        try machine.perform { _ = try DiskFile(opening: file, O_WRONLY | O_CREAT) }
+        try machine.perform { try machine.disk.apply(.append(file, [])) }
         try machine.chownToServer(file)
         return "\(received) of \(backup.bytes) bytes received"
     }
@@ -53,7 +53,7 @@ struct ReceiveBackupStep: JSONCommandStep, SynchronousStep {
 
 extension Machine {
     fileprivate func size(of file: String) throws(AgentError) -> UInt64? {
-        try perform { try FileSystem.statusIfExists(file).map { UInt64($0.size) } }
+        try perform { try disk.statusIfExists(file).map { UInt64($0.size) } }
     }
 
     /// Appends a chunk of a backup, and returns the number of bytes received; nil if no backup with this digest is expected.
@@ -63,7 +63,7 @@ extension Machine {
         guard let size = try size(of: file) else { return nil }
         // The sender continues at the returned offset.
         guard chunk.offset == size, !chunk.data.isEmpty else { return size }
-        do throws(SystemError) { try DiskFile(opening: file, O_WRONLY | O_APPEND).append(chunk.data) } catch {
+        do throws(SystemError) { try disk.apply(.append(file, chunk.data)) } catch {
             throw AgentError(.failed, "\(name): \(error)")
         }
         return size + UInt64(chunk.data.count)

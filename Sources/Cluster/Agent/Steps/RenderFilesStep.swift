@@ -30,7 +30,7 @@ struct RenderFilesStep: SynchronousStep {
             throw AgentError(.refused, "\(machine.name) has nothing to render: \(machine.cluster) has no members")
         }
         if machine.renderedInventory?.digest != inventory.digest,
-            let conflict = try machine.perform({ try OtherClusters(than: machine.paths.agent).conflict(with: inventory, me) })
+            let conflict = try machine.perform({ try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(with: inventory, me) })
         {
             throw AgentError(.refused, "\(machine.name): \(conflict)")
         }
@@ -63,7 +63,7 @@ struct RenderFilesStep: SynchronousStep {
         if !isForeign, host.memberRelease.activeRelease() == nil, let binary = inventory.installedBinary {
             try host.checks.checkEngine(binary)
         }
-        let made = try machine.perform { try DataDirectoryFormat.engine(machine.paths.data(inventory)) }
+        let made = try machine.perform { try DataDirectoryFormat.engine(machine.paths.data(inventory), on: machine.disk) }
         guard made.isEmpty || made == inventory.engine.name else {
             throw AgentError(
                 .refused,

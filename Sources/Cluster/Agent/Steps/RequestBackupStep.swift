@@ -28,7 +28,7 @@ struct RequestBackupStep: JSONCommandStep, SynchronousStep {
         BackupWorkerSupervisor(machine: machine).update()
         let path = machine.paths.backups + "/" + BackupRunner.requestFileName
         let content = BackupRunner.Request(number: request.payload().number, pins: request.payload().pins).bytes
-        try machine.perform { () throws(SystemError) in try FileSystem.write(content, to: path, mode: 0o644) }
+        try machine.perform { () throws(SystemError) in try machine.disk.write(content, to: path, mode: 0o644) }
         return "backup requested"
     }
 }

@@ -34,7 +34,7 @@ struct SetRollbackTargetStep: JSONCommandStep, SynchronousStep {
             return "rollback target is \(wanted.name)"
         }
         let given = previous
-        try machine.perform { () throws(SystemError) in try FileSystem.removeDurably(link) }
+        try machine.perform { () throws(SystemError) in try machine.disk.remove(link) }
         return "rollback target \(given) removed"
     }
 

@@ -44,8 +44,8 @@ struct StageRecoveryDataStep: JSONCommandStep, LongRunningStep {
         return Plan(places: places, newCluster: newCluster)
     }
 
-    static func work(_ plan: Plan) async throws(AgentError) -> Bool {
-        if let complaint = await runBlocking({ plan.places.stage(plan.newCluster) }) { throw AgentError(.refused, complaint) }
+    static func work(_ plan: Plan, _ runtime: any HostRuntime) async throws(AgentError) -> Bool {
+        if let complaint = await runtime.offload({ plan.places.stage(plan.newCluster) }) { throw AgentError(.refused, complaint) }
         return true
     }
 
@@ -83,7 +83,7 @@ struct DiscardStagedDataStep: JSONCommandStep, SynchronousStep {
             throw AgentError(
                 .refused, "the new data is already active on \(machine.name); this cannot be undone automatically")
         }
-        if let backup = newCluster.backup { FileSystem.removeBestEffort(places.received(backup.sha256)) }
+        if let backup = newCluster.backup { bestEffort { try machine.disk.remove(places.received(backup.sha256)) } }
         return try machine.discardStagedData(places) ? "the staged data was moved aside" : "no data was staged yet"
     }
 }
@@ -91,7 +91,7 @@ struct DiscardStagedDataStep: JSONCommandStep, SynchronousStep {
 extension Machine {
     /// False: there was none.
     fileprivate func discardStagedData(_ places: MemberDataPaths) throws(AgentError) -> Bool {
-        let there = try perform { try [places.staging, places.newLog, places.stagedLog].compactMap { $0 }.filter(FileSystem.exists) }
+        let there = try perform { try [places.staging, places.newLog, places.stagedLog].compactMap { $0 }.filter(disk.exists) }
         for old in there {
             var moment = now
             while try exists("\(old)-given-up-\(moment)") { moment += 1 }

@@ -21,7 +21,7 @@ struct StoreEncryptedCAsStep: JSONCommandStep, SynchronousStep {
         let wanted: StoreCAArchiveCommand = request.payload()
         let path = machine.paths.encryptedCAs
         // The file is encrypted, and this host has no key for it.
-        try machine.perform { () throws(SystemError) in try FileSystem.write(wanted.encrypted, to: path, mode: 0o644) }
+        try machine.perform { () throws(SystemError) in try machine.disk.write(wanted.encrypted, to: path, mode: 0o644) }
         _ = try host.files.writeIfChanged(RenderedFile(path: machine.paths.encryptedCAsVersion, text: request.step.record.caVersion))
         return "\(wanted.encrypted.count) bytes, encrypted"
     }

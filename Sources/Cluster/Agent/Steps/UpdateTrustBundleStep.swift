@@ -32,7 +32,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
             throw AgentError(.invalidRequest, "the bundle contains a certificate that is not a CA certificate")
         }
         try checkOwnCertificatesStayValid()
-        guard let file = machine.trustFile(command.role), try machine.perform({ try FileSystem.readIfExists(file) }) == pem,
+        guard let file = machine.trustFile(command.role), try machine.perform({ try machine.disk.readIfExists(file) }) == pem,
             try verificationFailure() == nil
         else { return nil }
         try updateIssuerBundle()
@@ -48,12 +48,11 @@ struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
             try machine.switchBundle(member, pem)
         } else {
             let file = machine.paths.ca
-            let before = try machine.perform { () throws(SystemError) in try FileSystem.read(file) }
+            let before = try machine.perform { () throws(SystemError) in try machine.disk.read(file) }
             restorePreviousBundle = { () throws(AgentError) in
-                try machine.perform { () throws(SystemError) in try FileSystem.write(before, to: file, mode: 0o644) }
+                try machine.perform { () throws(SystemError) in try machine.disk.write(before, to: file, mode: 0o644) }
             }
-            try machine.perform { () throws(SystemError) in try FileSystem.write(pem, to: file, mode: 0o644) }
-            try machine.perform { () throws(SystemError) in try FileSystem.syncParent(of: file) }
+            try machine.perform { () throws(SystemError) in try machine.disk.write(pem, to: file, mode: 0o644) }
         }
         machine.crashPoint("trust/switched")
         return names
@@ -72,7 +71,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
     /// Renewals install the bundle that is stored with the intermediate CA.
     private func updateIssuerBundle() throws(AgentError) {
         let path = "\(machine.paths.intermediatesDirectory)/\(command.role.rawValue).bundle"
-        if try machine.exists(path) { try machine.writeDurably(pem, to: path, mode: 0o644) }
+        if try machine.exists(path) { try machine.write(pem, to: path, mode: 0o644) }
     }
 
     private var names: String { "trusts " + caSet.map(\.commonName).joined(separator: ", ") }
@@ -81,7 +80,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
 
         guard let role = CARole(rawValue: command.role.rawValue) else {
             return try machine.perform { () throws(PKIError) in
-                let chain = try Certificate.load(machine.paths.certificate), key = try PrivateKey.load(machine.paths.key)
+                let chain = try machine.pki.certificates(machine.paths.certificate), key = try machine.pki.key(machine.paths.key)
                 let problem = AgentIdentity.problem(chain, key, trusted: caSet, machine.host, now: machine.now)
                 if let problem {
                     throw PKIError.library(what: "the agent certificate", reason: "\(problem) under the new CA bundle")
@@ -93,7 +92,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
         }
         try machine.perform { () throws(PKIError) in
             for kind in CertificateKind.allCases where kind.ca == role {
-                let chain = try Certificate.load("\(machine.paths.tls)/\(kind.rawValue).crt")
+                let chain = try machine.pki.certificates("\(machine.paths.tls)/\(kind.rawValue).crt")
                 if let problem = kind.problem(chain, nil, trusted: caSet, me, inventory, now: machine.now) {
                     throw PKIError.library(what: "this host's \(kind.rawValue) certificate", reason: "\(problem) under the new CA bundle")
                 }
@@ -116,7 +115,7 @@ extension Machine {
     fileprivate func trustFile(_ role: CAKind) -> String? {
         guard let role = CARole(rawValue: role.rawValue) else { return paths.ca }
         let file = "\(paths.tls)/\(role.bundle)"
-        return FileSystem.mayExist(file) ? file : nil
+        return disk.mayExist(file) ? file : nil
     }
 
     /// The common names of the CAs that a port of this host says it accepts. Nil when nothing listens there.
@@ -132,7 +131,7 @@ extension Machine {
             (address, port, name) = (inventory.localAddress(me, role), role == .client ? me.clientPort : me.peerPort, me.address)
         }
         do throws(HandshakeProbe.Failure) {
-            return Set(try probe.inspectPeerWithRetries(address, port, name: name).acceptedCAs.map(DistinguishedName.common))
+            return Set(try environment.network.handshake(probe, address, port, name: name).acceptedCAs.map(DistinguishedName.common))
         } catch { throw AgentError(.refused, "\(host.name) port \(port): \(error)") }
     }
 
@@ -140,23 +139,23 @@ extension Machine {
     fileprivate func switchBundle(_ role: CARole, _ pem: [UInt8]) throws(AgentError) {
         let (current, next) = (paths.tls, paths.configuration + "/tls-trust")
         // For a side without TLS there is nothing.
-        let bundles = CARole.allCases.filter { FileSystem.mayExist("\(current)/\($0.bundle)") }
-        let leaves = CertificateKind.allCases.filter { FileSystem.mayExist("\(current)/\($0.rawValue).crt") }
+        let bundles = CARole.allCases.filter { disk.mayExist("\(current)/\($0.bundle)") }
+        let leaves = CertificateKind.allCases.filter { disk.mayExist("\(current)/\($0.rawValue).crt") }
         let generations = CertificateGenerations(self)
         try generations.remove(next)
         let serial = try perform { () throws(PKIError) in
-            try PKIFileSystem.makeDirectories(next, mode: 0o750)
+            try pki.makeDirectories(next, mode: 0o750)
             for other in bundles {
-                let bytes = other == role ? pem : try PKIFileSystem.read("\(current)/\(other.bundle)")
-                try PKIFileSystem.write(bytes, to: "\(next)/\(other.bundle)", mode: 0o644)
+                let bytes = other == role ? pem : try pki.read("\(current)/\(other.bundle)")
+                try pki.write(bytes, to: "\(next)/\(other.bundle)", mode: 0o644)
             }
             for kind in leaves {
                 for (ending, mode) in [("crt", 0o644), ("key", 0o600)] as [(String, UInt32)] {
                     let name = "\(kind.rawValue).\(ending)"
-                    try PKIFileSystem.write(try PKIFileSystem.read("\(current)/\(name)"), to: "\(next)/\(name)", mode: mode)
+                    try pki.write(try pki.read("\(current)/\(name)"), to: "\(next)/\(name)", mode: mode)
                 }
             }
-            return Hexadecimal.encode(try Certificate.load("\(next)/\(leaves.first?.rawValue ?? "").crt")[0].serial)
+            return Hexadecimal.encode(try pki.certificates("\(next)/\(leaves.first?.rawValue ?? "").crt")[0].serial)
         }
         try generations.shareWithServer(next)
         try generations.activate(generations.newGenerationName(serial), from: next)
@@ -166,7 +165,7 @@ extension Machine {
     func trust(_ role: CAKind) throws(AgentError) -> CARotation.Host {
         // The old CA is retired once no host names it, so a file that cannot be read must not pass for a missing one.
         func certificates(_ path: String?) throws(AgentError) -> [Certificate]? {
-            guard let path, let pem = try perform({ try FileSystem.readIfExists(path) }) else { return nil }
+            guard let path, let pem = try perform({ try disk.readIfExists(path) }) else { return nil }
             return try perform { try Certificate.chain(pem: pem, source: path) }
         }
         var files = ["\(paths.intermediatesDirectory)/\(role.rawValue).crt"]

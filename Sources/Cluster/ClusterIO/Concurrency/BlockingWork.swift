@@ -60,3 +60,22 @@ package func blockOn<Value: Sendable, Failure: Error>(_ body: @escaping @Sendabl
     guard let result = queue.takeAll()?.first else { unreachable("the queue is not closed") }
     return try result.get()
 }
+
+/// Gives an actor a thread of its own, so that its work may block.
+package final class ThreadExecutor: SerialExecutor {
+    private let jobs = BlockingQueue<@Sendable () -> Void>()
+
+    package init(name: String) {
+        BackgroundThread(name: name) { [jobs] in
+            while let batch = jobs.takeAll() { for job in batch { job() } }
+        }.detach()
+    }
+
+    deinit { jobs.close() }
+
+    package func enqueue(_ job: consuming ExecutorJob) {
+        let job = UnownedJob(job)
+        // The closure keeps this executor alive while the job runs.
+        jobs.push { unsafe job.runSynchronously(on: self.asUnownedSerialExecutor()) }
+    }
+}

@@ -13,12 +13,16 @@ extension Environment {
         do throws(PKIError) {
             let identity = try CallerIdentity.ofOperator(directory, file.inventory)
             let transport = GRPCAgentTransport(identity.toAgents)
+            let runtime = SystemRuntime(interruption)
+            let issuer = identity.caSet.map { cas in
+                LocalCertificateIssuer(cas, runtime) { try await RevocationCheck(cas: $0).run($1, $2) }
+            }
             let environment = Environment(
-                transport: transport, runtime: SystemRuntime(interruption),
+                transport: transport, runtime: runtime,
                 console: TerminalConsole(file.inventory, hooks: file.inventory.hooks, confirmation: confirmation),
                 signatures: try CertificateSignatures(identity.toAgents),
                 files: OperatorFiles(inventoryPath: file.path, directory: directory),
-                certificates: identity.caSet.map { LocalCertificateIssuer($0) }, owner: identity.owner)
+                certificates: issuer, owner: identity.owner)
             return (environment, identity, transport)
         } catch { throw OperationError(.refused, text: "\(error)") }
     }

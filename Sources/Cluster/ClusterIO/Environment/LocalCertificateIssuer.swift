@@ -17,11 +17,21 @@ package final class LocalCertificateIssuer: CertificateIssuer {
     private let loaded: Mutex<ClusterCAs>
     package var cas: ClusterCAs { loaded.withLock { $0 } }
 
-    package init(_ cas: ClusterCAs) { loaded = Mutex(cas) }
+    private let runtime: any Runtime
+    private let rejectionCheck: RejectionCheck
+
+    /// Returns a line for each port of the hosts that does not reject the certificates.
+    package typealias RejectionCheck = @Sendable (ClusterCAs, [AgentPB.IssuedCertificate], [Inventory.Host]) async throws -> [String]
+
+    package init(_ cas: ClusterCAs, _ runtime: any Runtime, rejectionCheck: @escaping RejectionCheck) {
+        loaded = Mutex(cas)
+        self.runtime = runtime
+        self.rejectionCheck = rejectionCheck
+    }
 
     /// Loads the CAs again after a rotation has changed them. This also updates the operator's own certificates.
     package func reload() throws(PKIError) {
-        let current = try ClusterCAs(cas.directory, cas.inventory)
+        let current = try ClusterCAs(cas.directory, cas.inventory, now: runtime.now)
         loaded.withLock { $0 = current }
     }
 
@@ -58,7 +68,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 
     package func replaceLostCA(_ role: CARole) throws(OperationError) {
         do throws(PKIError) {
-            var store = try CAStore(cas.directory.pki, CAKind(role))
+            var store = try CAStore(cas.directory.pki, CAKind(role), on: cas.directory.disk)
             if store.next == nil { try store.createNext(now: cas.now, seconds: role.settings(cas.inventory).lifetime / 1_000_000_000) }
             try store.promoteNext(isBridged: false, operators: [], now: cas.now)
             try reload()
@@ -74,7 +84,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 
     package func backupCAs() throws(OperationError) -> [AgentPB.CertificateFile] {
         do throws(PKIError) {
-            let store = try CAStore(cas.directory.pki, .agent)
+            let store = try CAStore(cas.directory.pki, .agent, on: cas.directory.disk)
             return ClusterRecord.entries(ofBackupCAs: try store.backupCAs(), before: store.current)
         } catch { throw OperationError(error) }
     }
@@ -85,7 +95,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         var retired: [CARole] = []
         do {
             // A kit that was written during a rotation still has the previous CA, which would end up in the bundles of new hosts.
-            var agents = try CAStore(cas.directory.pki, .agent)
+            var agents = try CAStore(cas.directory.pki, .agent, on: cas.directory.disk)
             var hasChanged = try agents.distrust(record.distrustedCAs)
             for role in CARole.allCases {
                 guard var store = try store(role) else { continue }
@@ -106,7 +116,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
     /// Nil unless Covey manages the CA.
     private func store(_ role: CARole) throws(PKIError) -> CAStore? {
         guard cas.currentCA(CAKind(role)) != nil, role.settings(cas.inventory).files == nil else { return nil }
-        return try CAStore(cas.directory.pki, CAKind(role))
+        return try CAStore(cas.directory.pki, CAKind(role), on: cas.directory.disk)
     }
 
     package func issued() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.issuedIndex) }
@@ -120,7 +130,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
     package func checkRejection(of revoked: [AgentPB.IssuedCertificate], by hosts: [Inventory.Host]) async throws(OperationError)
         -> [String]
     {
-        do throws(PKIError) { return try await RevocationCheck(cas: cas).run(revoked, hosts) } catch { throw OperationError(error) }
+        do { return try await rejectionCheck(cas, revoked, hosts) } catch { throw OperationError(error) }
     }
 }
 

@@ -67,19 +67,19 @@ extension StateDirectory {
     /// According to the known record, and to the recovery kit or the backup from which this machine was restored.
     package func evictedHosts() throws(OperationError) -> [String] {
         let listed: [UInt8]
-        do { listed = try FileSystem.readIfExists("\(pki)/\(Self.evictedHostsFile)") ?? [] } catch { throw OperationError(error) }
+        do { listed = try disk.readIfExists("\(pki)/\(Self.evictedHostsFile)") ?? [] } catch { throw OperationError(error) }
         let names = String(decoding: listed, as: UTF8.self).split(separator: "\n").map(String.init)
         return Set(names + (try knownRecord()?.evicted ?? [])).sorted()
     }
 
     package func addEvictedHosts(_ names: [String]) throws {
         let lines = Set(try evictedHosts() + names).sorted().map { $0 + "\n" }
-        try FileSystem.write(Array(lines.joined().utf8), to: "\(pki)/\(Self.evictedHostsFile)", mode: 0o600)
+        try disk.write(Array(lines.joined().utf8), to: "\(pki)/\(Self.evictedHostsFile)", mode: 0o600)
     }
 
     fileprivate func knownRecord() throws(OperationError) -> VerifiedRecord? {
         do {
-            guard let bytes = try FileSystem.readIfExists(record) else { return nil }
+            guard let bytes = try disk.readIfExists(record) else { return nil }
             return try VerifiedRecord(stored: AgentPB.SignedRecord(decoding: bytes))
         } catch {
             throw OperationError(

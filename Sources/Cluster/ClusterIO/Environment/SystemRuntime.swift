@@ -1,9 +1,24 @@
-// The real clocks, randomness and signals, for operations.
+// The real clocks, randomness and signals, for operations and agents.
 
+import CLinux
+import Glibc
 import Linux
 import Operations
 
-package struct SystemRuntime: Runtime {
+/// What an agent needs beyond the `Runtime` of an operation.
+package protocol HostRuntime: Runtime {
+    var isClockSynchronized: Bool { get }
+    /// Runs work that blocks, without blocking the caller's thread.
+    func offload<Value: Sendable>(_ work: @escaping @Sendable () -> Value) async -> Value
+    /// An executor whose jobs may block.
+    func makeExecutor(name: String) -> any SerialExecutor
+    /// Drills kill the process here, for example with COVEY_AGENT_CRASH=render/intent.
+    func crashPoint(_ point: String)
+    /// Ends the process with a failure.
+    func terminate()
+}
+
+package struct SystemRuntime: HostRuntime {
     private let interruption: InterruptHandler
 
     package init(_ interruption: InterruptHandler) { self.interruption = interruption }
@@ -18,4 +33,10 @@ package struct SystemRuntime: Runtime {
 
     package func random() -> UInt64 { UInt64.random(in: 0 ... .max) }
     package func deferSignals(_ isOn: Bool) { if isOn { interruption.begin() } else { interruption.end() } }
+
+    package var isClockSynchronized: Bool { covey_clock_is_synchronised() != 0 }
+    package func offload<Value: Sendable>(_ work: @escaping @Sendable () -> Value) async -> Value { await runBlocking(work) }
+    package func makeExecutor(name: String) -> any SerialExecutor { ThreadExecutor(name: name) }
+    package func crashPoint(_ point: String) { if ProcessEnvironment["COVEY_AGENT_CRASH"] == point { kill(getpid(), SIGKILL) } }
+    package func terminate() { exit(1) }
 }

@@ -6,11 +6,11 @@ import Linux
 
 extension WALMemberIdentity {
     /// Nil when there is no valid log.
-    package init?(log directory: String) throws(SystemError) {
-        for name in try FileSystem.namesIfExists(in: directory).reversed() where WALSegmentName(name) != nil {
+    package init?(log directory: String, on disk: any Disk) throws(SystemError) {
+        for name in try disk.namesIfExists(in: directory).reversed() where WALSegmentName(name) != nil {
             // A running server may have purged the segment meanwhile.
             let head = try FileSystem.ifExists { () throws(SystemError) in
-                try DiskFile(opening: directory + "/" + name, O_RDONLY).readAvailable(0..<4096)
+                try disk.readHead(directory + "/" + name, bytes: 4096)
             }
             guard let head, let owner = WALMemberIdentity(segment: head) else { continue }
             self = owner

@@ -37,6 +37,10 @@ package struct HandshakeProbe: Sendable {
         /// Nothing listens on the port.
         package var isRefused = false
         package var isTimeout = false
+
+        package init(description: String, isLost: Bool = false, isRefused: Bool = false, isTimeout: Bool = false) {
+            (self.description, self.isLost, self.isRefused, self.isTimeout) = (description, isLost, isRefused, isTimeout)
+        }
     }
 
     /// What the server reveals in a handshake.
@@ -44,6 +48,8 @@ package struct HandshakeProbe: Sendable {
         package var certificate: Certificate
         /// The subjects of the CAs that it accepts; empty if it requests no certificate.
         package var acceptedCAs: [String]
+
+        package init(certificate: Certificate, acceptedCAs: [String]) { (self.certificate, self.acceptedCAs) = (certificate, acceptedCAs) }
     }
 
     /// A single lost connection may have other causes than certificates, so only the third in a row is an error.

@@ -27,7 +27,7 @@ struct RevocationCheck: Sendable {
     /// Returns a line for each port that accepts one of the certificates, or could not be checked.
     func run(_ revoked: [AgentPB.IssuedCertificate], _ hosts: [Inventory.Host]) async throws(PKIError) -> [String] {
         let directory = "\(cas.directory.root)/revocation-check-\(Hexadecimal.encode(SecureRandom.bytes(4)))"
-        try PKIFileSystem.makeDirectories(directory)
+        try PKIFileSystem.local.makeDirectories(directory)
         defer { bestEffort { try FileSystem.removeTree(directory) } }
         var findings: [String] = []
         for kind in CAKind.allCases {
@@ -37,7 +37,7 @@ struct RevocationCheck: Sendable {
                 findings.append("the \(kind.rawValue) ports could not be checked, because this machine lacks the \(kind.rawValue) CA's key")
                 continue
             }
-            try PKIFileSystem.write(cas.bundle(kind), to: "\(directory)/\(kind.rawValue)-ca.crt", mode: 0o600)
+            try PKIFileSystem.local.write(cas.bundle(kind), to: "\(directory)/\(kind.rawValue)-ca.crt", mode: 0o600)
             let control = try issue(kind, serial: nil, by: ca, in: directory)
             let probes = try serials.map { serial throws(PKIError) in (serial, try issue(kind, serial: serial, by: ca, in: directory)) }
             findings += await hosts.concurrentMap { await check($0, kind, control: control, probes) }.compactMap { $0 }
@@ -83,8 +83,8 @@ struct RevocationCheck: Sendable {
         }
         chain += cas.crossCertificate(kind)
         let path = "\(directory)/\(kind.rawValue)-\(serial ?? "control")"
-        try PKIFileSystem.write(chain, to: path + ".crt", mode: 0o600)
-        try PKIFileSystem.write(key.pem, to: path + ".key", mode: 0o600)
+        try PKIFileSystem.local.write(chain, to: path + ".crt", mode: 0o600)
+        try PKIFileSystem.local.write(key.pem, to: path + ".key", mode: 0o600)
         return TLSCredentials(trustedCA: "\(directory)/\(kind.rawValue)-ca.crt", certificate: path + ".crt", key: path + ".key")
     }
 

@@ -12,7 +12,14 @@ import Linux
 import Planner
 import Primitives
 
-package enum BinarySandbox: Sendable {
+/// The programs that an agent runs. All functions block; `BinarySandbox` and `OfflineToolRunner` document them.
+package protocol ProgramRunner: Sendable {
+    func firstLine(_ path: String) -> String?
+    func configurationError(_ path: String, configuration bytes: [UInt8], copiedTo directory: String) throws(PKIError) -> String?
+    func runOfflineTool(_ binary: String, _ words: [String], writing directories: [String]) -> OfflineToolRunner.Response
+}
+
+package enum BinarySandbox: ProgramRunner {
     /// As a child of this process.
     case child
     /// In a systemd unit of its own.
@@ -32,7 +39,7 @@ package enum BinarySandbox: Sendable {
     package func configurationError(_ path: String, configuration bytes: [UInt8], copiedTo directory: String) throws(PKIError) -> String? {
         let place = if case .child = self { "/tmp" } else { directory }
         let configuration = "\(place)/.covey-configuration-\(Hexadecimal.encode(SecureRandom.bytes(8)))"
-        try PKIFileSystem.write(bytes, to: configuration, mode: 0o644)
+        try PKIFileSystem.local.write(bytes, to: configuration, mode: 0o644)
         defer { FileSystem.removeBestEffort(configuration) }
         guard let response = execute(path, ["server", "--config-file", configuration, "--check-config"]) else {
             return "the binary cannot be executed"
@@ -44,6 +51,10 @@ package enum BinarySandbox: Sendable {
         case .exited(let code): return "the configuration check exited with code \(code)"
         case .killed(let signal): return "the configuration check was killed by signal \(signal)"
         }
+    }
+
+    package func runOfflineTool(_ binary: String, _ words: [String], writing directories: [String]) -> OfflineToolRunner.Response {
+        OfflineToolRunner(binary: binary, isUnit: self == .unit).run(words, writing: directories)
     }
 
     private func execute(_ path: String, _ words: [String]) -> (outcome: ChildProcess.Outcome, line: String?)? {
@@ -85,8 +96,8 @@ package enum BinaryInfo {
     package static let platform = "linux/\(ReleaseVersion.architecture)"
 
     /// The engine and version that a binary reports; nil if it does not run, or is neither Covey nor etcd.
-    package static func of(_ path: String, _ testRestore: BinarySandbox) -> (engine: String, version: String)? {
-        guard let line = testRestore.firstLine(path) else { return nil }
+    package static func of(_ path: String, _ programs: any ProgramRunner) -> (engine: String, version: String)? {
+        guard let line = programs.firstLine(path) else { return nil }
         return ArtifactManifest.engine(fromVersionLine: line[...])
     }
 }

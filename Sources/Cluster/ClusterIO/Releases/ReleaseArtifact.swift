@@ -34,8 +34,8 @@ package struct ReleaseArtifact: Sendable {
 
     /// Reads the binary's manifest. Without one, the binary is run to get its version.
     package init(_ path: String) throws(ReleaseError) {
-        let facts: FileDigest.Summary
-        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw ReleaseError("\(error)") }
+        let facts: FileDigest
+        do throws(PKIError) { facts = try PKIFileSystem.local.digest(path) } catch { throw ReleaseError("\(error)") }
         self.path = path
         let manifestPath = Self.manifestPath(path)
         let signaturePath = Self.signaturePath(path)
@@ -47,11 +47,11 @@ package struct ReleaseArtifact: Sendable {
             return
         }
         do throws(PKIError) {
-            text = try PKIFileSystem.read(manifestPath)
+            text = try PKIFileSystem.local.read(manifestPath)
             guard let read = ArtifactManifest(text) else { throw PKIError.library(what: manifestPath, reason: "is not a manifest") }
             manifest = read
-            if try PKIFileSystem.exists(signaturePath) {
-                guard let parsed = SignatureFile.parse(try PKIFileSystem.read(signaturePath)) else {
+            if try PKIFileSystem.local.exists(signaturePath) {
+                guard let parsed = SignatureFile.parse(try PKIFileSystem.local.read(signaturePath)) else {
                     throw PKIError.library(what: signaturePath, reason: "is not a signature: 64 bytes in base64 are expected")
                 }
                 signature = parsed
@@ -68,14 +68,14 @@ package struct ReleaseArtifact: Sendable {
     }
 
     package static func describe(_ path: String) throws(ReleaseError) -> ArtifactManifest {
-        let facts: FileDigest.Summary
-        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw ReleaseError("\(error)") }
+        let facts: FileDigest
+        do throws(PKIError) { facts = try PKIFileSystem.local.digest(path) } catch { throw ReleaseError("\(error)") }
         return try describe(path, facts)
     }
 
     /// Runs the binary to get its engine and version.
-    package static func describe(_ path: String, _ facts: FileDigest.Summary) throws(ReleaseError) -> ArtifactManifest {
-        guard let info = BinaryInfo.of(path, .child) else {
+    package static func describe(_ path: String, _ facts: FileDigest) throws(ReleaseError) -> ArtifactManifest {
+        guard let info = BinaryInfo.of(path, BinarySandbox.child) else {
             throw ReleaseError("the binary does not run on this machine, or its --version output is not that of covey or etcd")
         }
         return ArtifactManifest(

@@ -14,23 +14,23 @@ package struct ReleaseKeys: Sendable {
     package private(set) var problems: [String] = []
 
     /// `directory`: the host's directory of keys; empty without one.
-    package init(_ artifact: Inventory.Artifact?, directory: String) {
+    package init(_ artifact: Inventory.Artifact?, directory: String, on disk: any Disk = LinuxDisk()) {
         for (name, text) in (artifact?.keys ?? [:]).sorted(by: { $0.key < $1.key }) {
             if let key = Ed25519PublicKeyEncoding.key(text) { keys.append((name, key)) }
         }
         guard !directory.isEmpty else { return }
         var files: [String] = []
-        do throws(SystemError) { files = try FileSystem.namesIfExists(in: directory) } catch { problems.append("\(error)") }
+        do throws(SystemError) { files = try disk.namesIfExists(in: directory) } catch { problems.append("\(error)") }
         for file in files where file.hasSuffix(".pub") || file.hasSuffix(".pem") {
             do throws(PKIError) {
-                let key = try Self.load("\(directory)/\(file)")
+                let key = try Self.load("\(directory)/\(file)", on: disk)
                 keys.append((String(file.dropLast(4)), key))
             } catch { problems.append("\(error)") }
         }
     }
 
-    package static func load(_ path: String) throws(PKIError) -> PrivateKey {
-        let bytes = try PKIFileSystem.read(path)
+    package static func load(_ path: String, on disk: any Disk = LinuxDisk()) throws(PKIError) -> PrivateKey {
+        let bytes = try disk.pki.read(path)
         let line = String(decoding: bytes, as: UTF8.self).prefix { !$0.isWhitespace }
         if let key = Ed25519PublicKeyEncoding.key(String(line)) { return key }
         let key = try PrivateKey.publicKey(pem: bytes, source: path)

@@ -108,7 +108,7 @@ package struct BackupWorker: Sendable {
             tls: TLSCredentials(toMembersOf: inventory, in: directories[cluster].client).tls,
             directory: directories[cluster].backups, binary: binary, coveyVersion: ReleaseVersion.covey,
             inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)
-        settings.login = try directories[cluster].login().map { .init(user: $0.user, password: $0.password) }
+        settings.login = try directories[cluster].login(on: LinuxDisk()).map { .init(user: $0.user, password: $0.password) }
         settings.operatorFiles = { operatorFiles }
         settings.origin = { id in
             guard let ledger = Ledger(text: String(decoding: text(paths.ledgerCopy), as: UTF8.self)), ledger.timeline.clusterId == id else {

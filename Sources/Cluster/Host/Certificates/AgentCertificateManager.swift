@@ -23,30 +23,26 @@ extension AgentPaths {
     var previousCertificate: String { certificate + ".previous" }
 
     /// Completes a switch that a crash interrupted between two renames. Must come before anything is read.
-    package func recoverInterruptedRenewal() {
+    package func recoverInterruptedRenewal(on disk: any Disk) {
         // Loading the certificate for the port reports an unreadable file.
-        guard let leaf = try? Certificate.load(certificate).first, let own = try? PrivateKey.load(key), !leaf.belongs(to: own)
+        guard let leaf = try? disk.pki.certificates(certificate).first, let own = try? disk.pki.key(key), !leaf.belongs(to: own)
         else { return }
         // A renewal switches the key first, an enrollment the certificate.
-        if let next = try? Certificate.load(nextCertificate).first, next.belongs(to: own) {
+        if let next = try? disk.pki.certificates(nextCertificate).first, next.belongs(to: own) {
             // If the rename fails, or a crash undoes it, the next start repeats it. Loading the pair reports the mismatch.
             bestEffort {
-                try FileSystem.rename(nextCertificate, to: certificate)
-                try FileSystem.syncParent(of: certificate)
+                try disk.rename(nextCertificate, to: certificate)
             }
-        } else if let pending = try? PrivateKey.load(pendingKey), leaf.belongs(to: pending) {
+        } else if let pending = try? disk.pki.key(pendingKey), leaf.belongs(to: pending) {
             // As above. A pending key that cannot be read also ends in a reported mismatch.
             bestEffort {
-                try FileSystem.rename(pendingKey, to: key)
-                try FileSystem.syncParent(of: key)
+                try disk.rename(pendingKey, to: key)
             }
         }
     }
 }
 
 package final class AgentCertificateManager {
-    /// Makes a handshake with the agent's own port, which another thread serves.
-    var verify: (AgentPaths, HostRecord, String) -> String? = verificationFailure
     private var loggedLevel = CertificateExpiryWarning.Level.good
     private let machine: Machine
 
@@ -83,7 +79,7 @@ package final class AgentCertificateManager {
     package func createCSR() throws(AgentError) -> AgentPB.SigningRequestFile {
         try machine.perform { () throws(PKIError) in
             let key = try PrivateKey.generate()
-            try PKIFileSystem.write(key.pem, to: machine.paths.nextKey, mode: 0o600)
+            try machine.pki.write(key.pem, to: machine.paths.nextKey, mode: 0o600)
             let csr = try CertificateSigningRequest.create(key: key, commonName: AgentIdentity.commonName(machine.name))
             return AgentPB.SigningRequestFile(name: AgentIdentity.name, pem: csr.pem)
         }
@@ -95,23 +91,22 @@ package final class AgentCertificateManager {
         let chain = try machine.perform { () throws(PKIError) in
             let chain = try Certificate.chain(pem: pem, source: "the new agent certificate")
             let problem = AgentIdentity.problem(
-                chain, try PrivateKey.load(machine.paths.nextKey), trusted: try Certificate.load(machine.paths.ca), machine.host,
+                chain, try machine.pki.key(machine.paths.nextKey), trusted: try machine.pki.certificates(machine.paths.ca), machine.host,
                 now: machine.now)
             if let problem { throw PKIError.library(what: "the new agent certificate", reason: problem) }
-            try PKIFileSystem.write(pem, to: machine.paths.nextCertificate, mode: 0o644)
-            try PKIFileSystem.write(try PKIFileSystem.read(machine.paths.key), to: machine.paths.previousKey, mode: 0o600)
-            try PKIFileSystem.write(try PKIFileSystem.read(machine.paths.certificate), to: machine.paths.previousCertificate, mode: 0o644)
+            try machine.pki.write(pem, to: machine.paths.nextCertificate, mode: 0o644)
+            try machine.pki.write(try machine.pki.read(machine.paths.key), to: machine.paths.previousKey, mode: 0o600)
+            try machine.pki.write(try machine.pki.read(machine.paths.certificate), to: machine.paths.previousCertificate, mode: 0o644)
             return chain
         }
-        try machine.perform { try FileSystem.rename(machine.paths.nextKey, to: machine.paths.key) }
+        try machine.perform { try machine.disk.rename(machine.paths.nextKey, to: machine.paths.key) }
         machine.crashPoint("identity/switching")
-        try machine.perform { try FileSystem.rename(machine.paths.nextCertificate, to: machine.paths.certificate) }
-        try machine.perform { () throws(SystemError) in try FileSystem.syncParent(of: machine.paths.key) }
+        try machine.perform { try machine.disk.rename(machine.paths.nextCertificate, to: machine.paths.certificate) }
         let serial = Hexadecimal.encode(chain[0].serial)
-        if let failure = verify(machine.paths.agent, machine.host, serial) {
+        if let failure = verificationFailure(serial) {
             try machine.perform { () throws(SystemError) in
-                try FileSystem.write(try FileSystem.read(machine.paths.previousKey), to: machine.paths.key, mode: 0o600)
-                try FileSystem.write(try FileSystem.read(machine.paths.previousCertificate), to: machine.paths.certificate, mode: 0o644)
+                try machine.disk.write(try machine.disk.read(machine.paths.previousKey), to: machine.paths.key, mode: 0o600)
+                try machine.disk.write(try machine.disk.read(machine.paths.previousCertificate), to: machine.paths.certificate, mode: 0o644)
             }
             throw AgentError(.refused, failure + "; the previous agent certificate was restored")
         }
@@ -120,21 +115,21 @@ package final class AgentCertificateManager {
     }
 
     /// Why the agent's own port does not present, or does not accept, the certificate with this serial number; nil when it does both.
-    static func verificationFailure(_ directories: AgentPaths, _ host: HostRecord, _ serial: String) -> String? {
-        let probe = HandshakeProbe(
-            trustedCA: directories.ca, certificate: directories.certificate, key: directories.key, usesHTTP2: true)
+    private func verificationFailure(_ serial: String) -> String? {
+        let (host, probe) = (machine.host, HandshakeProbe.ofAgent(machine.paths))
         do throws(HandshakeProbe.Failure) {
-            let shown = Hexadecimal.encode(try probe.handshakeWithRetries(host.address, host.port, name: host.address).serial)
+            let peer = try machine.environment.network.handshake(probe, host.address, host.port, name: host.address)
+            let shown = Hexadecimal.encode(peer.certificate.serial)
             return shown == serial ? nil : "port \(host.port) presents serial \(shown), expected \(serial)"
         } catch { return "port \(host.port): \(error)" }
     }
 
     private func removeOldIdentity() throws(SystemError) {
-        guard let status = try FileSystem.statusIfExists(machine.paths.previousKey),
+        guard let status = try machine.disk.statusIfExists(machine.paths.previousKey),
             machine.now - status.modified > TLSGenerations.retentionSeconds
         else { return }
-        try FileSystem.remove(machine.paths.previousKey)
-        try FileSystem.remove(machine.paths.previousCertificate)
+        try machine.disk.remove(machine.paths.previousKey)
+        try machine.disk.remove(machine.paths.previousCertificate)
     }
 
 }

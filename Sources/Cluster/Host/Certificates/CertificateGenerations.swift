@@ -13,8 +13,8 @@ package struct CertificateGenerations {
     package func removeOld() {
         let directory = machine.paths.configuration
         machine.fileErrors.reporting {
-            let current = try FileSystem.linkTarget(machine.paths.tls)
-            for name in TLSGenerations.old(try FileSystem.namesIfExists(in: directory), current: current, now: machine.now) {
+            let current = try machine.disk.linkTarget(machine.paths.tls)
+            for name in TLSGenerations.old(try machine.disk.namesIfExists(in: directory), current: current, now: machine.now) {
                 machine.fileErrors.reporting { try remove("\(directory)/\(name)") }
             }
         }
@@ -22,12 +22,12 @@ package struct CertificateGenerations {
 
     /// Removes a member's keys and certificates that nothing uses any more.
     package func remove(_ directory: String) throws(AgentError) {
-        try machine.perform { try FileSystem.removeTree(directory) }
+        try machine.perform { try machine.disk.removeTree(directory) }
     }
 
     /// Readers see the old files or the new ones, never half of each.
     package func activate(_ name: String, from next: String) throws(AgentError) {
-        try machine.perform { try FileSystem.rename(next, to: "\(machine.paths.configuration)/\(name)") }
+        try machine.perform { try machine.disk.rename(next, to: "\(machine.paths.configuration)/\(name)") }
         try machine.pointLink(machine.paths.tls, to: name)
     }
 
@@ -35,7 +35,7 @@ package struct CertificateGenerations {
     /// others issue them.
     package func newGenerationName(_ serial: String) -> String {
         let made = TLSGenerations.made(machine.linkTarget(machine.paths.tls)) ?? 0
-        let moment = FileSystem.unusedTimestamp(max(machine.now, made + 1)) {
+        let moment = machine.disk.unusedTimestamp(max(machine.now, made + 1)) {
             ["\(machine.paths.configuration)/\(TLSGenerations.name(made: $0, serial))"]
         }
         return TLSGenerations.name(made: moment, serial)
@@ -46,21 +46,18 @@ package struct CertificateGenerations {
         // A cluster without client TLS has no client certificate.
         guard try machine.exists(machine.paths.tls + "/client.crt") else { return }
         let directory = machine.paths.client
-        try machine.perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o750) }
+        try machine.perform { () throws(SystemError) in try machine.disk.makeDirectories(directory, mode: 0o750) }
         try restrict(directory, mode: 0o750)
         for (name, target) in [("ca.crt", "client-ca.crt"), ("client.crt", "client.crt"), ("client.key", "client.key")]
-        where !FileSystem.isAccessible("\(directory)/\(name)") {
-            try machine.perform {
-                try FileSystem.remove("\(directory)/\(name)")
-                try FileSystem.makeSymbolicLink("\(directory)/\(name)", to: "../tls/\(target)")
-            }
+        where !machine.disk.isAccessible("\(directory)/\(name)") {
+            try machine.pointLink("\(directory)/\(name)", to: "../tls/\(target)")
         }
     }
 
     /// Lets the server's group read the keys. Root keeps them, so that the server's user cannot replace anything in the directory.
     package func shareWithServer(_ directory: String) throws(AgentError) {
         try restrict(directory, mode: 0o750)
-        for name in try machine.perform({ try FileSystem.names(in: directory) }) where name.hasSuffix(".key") {
+        for name in try machine.perform({ try machine.disk.names(in: directory) }) where name.hasSuffix(".key") {
             try restrict("\(directory)/\(name)", mode: 0o640)
         }
     }
@@ -68,8 +65,8 @@ package struct CertificateGenerations {
     private func restrict(_ path: String, mode: UInt32) throws(AgentError) {
         guard let owner = machine.serverOwner else { return }
         try machine.perform {
-            try FileSystem.setOwner(path, user: geteuid(), group: owner.group)
-            try FileSystem.setMode(path, mode)
+            try machine.disk.setOwner(path, user: geteuid(), group: owner.group)
+            try machine.disk.setMode(path, mode)
         }
     }
 }

@@ -19,7 +19,7 @@ package struct IntermediateCAs {
     private func load(_ role: CARole) throws(PKIError) -> CertificateAuthority {
         try CertificateAuthority(
             certificate: machine.parsedFiles.certificates(path(role) + ".crt")[0],
-            key: PrivateKey.load(path(role) + ".key", mustBePrivate: true))
+            key: machine.parsedFiles.key(path(role) + ".key", mustBePrivate: true))
     }
 
     private func problem(_ ca: CertificateAuthority, _ role: CARole, _ inventory: Inventory?) throws(PKIError) -> String? {
@@ -35,7 +35,7 @@ package struct IntermediateCAs {
 
     /// `inventory` has the names that the CAs must cover.
     func states(_ inventory: Inventory?) -> [AgentPB.CertificateState] {
-        CARole.allCases.filter { FileSystem.mayExist(path($0) + ".crt") }.map { role in
+        CARole.allCases.filter { machine.disk.mayExist(path($0) + ".crt") }.map { role in
             do throws(PKIError) {
                 let ca = try load(role)
                 var state = AgentPB.CertificateState(role.rawValue, ca.certificate, problem: try problem(ca, role, inventory))
@@ -69,11 +69,11 @@ package struct IntermediateCAs {
             var profile = kind.profile(me, stamped, now: machine.now)
             profile.notAfter = min(profile.notAfter, ca.certificate.notAfter)
             let key = try PrivateKey.generate()
-            let chain = try ca.issue(profile, for: key).pem + FileSystem.read(path(role) + ".crt")
-            try FileSystem.write(key.pem, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
-            try FileSystem.write(chain, to: "\(directory)/\(kind.rawValue).crt", mode: 0o644)
-            guard let bundle = try FileSystem.readIfExists(path(role) + ".bundle") else { return }
-            try FileSystem.write(bundle, to: "\(directory)/\(role.bundle)", mode: 0o644)
+            let chain = try ca.issue(profile, for: key).pem + machine.disk.read(path(role) + ".crt")
+            try machine.disk.write(key.pem, to: "\(directory)/\(kind.rawValue).key", mode: 0o600)
+            try machine.disk.write(chain, to: "\(directory)/\(kind.rawValue).crt", mode: 0o644)
+            guard let bundle = try machine.disk.readIfExists(path(role) + ".bundle") else { return }
+            try machine.disk.write(bundle, to: "\(directory)/\(role.bundle)", mode: 0o644)
         }
     }
 }

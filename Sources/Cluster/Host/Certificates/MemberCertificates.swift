@@ -87,7 +87,7 @@ package final class MemberCertificates {
 
     /// A file that cannot be examined counts as present, so that the attempt to use it reports the error.
     package func hasIssuer(_ kind: CertificateKind, _ inventory: Inventory) -> Bool {
-        ExternalCertificate.directory(kind, inventory) != nil && FileSystem.mayExist(machine.paths.agent.issuerFile(kind.ca))
+        ExternalCertificate.directory(kind, inventory) != nil && machine.disk.mayExist(machine.paths.agent.issuerFile(kind.ca))
     }
 
     /// Nil unless this host is a spare of a running cluster, and has an issuer.
@@ -126,15 +126,15 @@ package final class MemberCertificates {
             guard let outside = ExternalCertificate.directory(kind, inventory) else { continue }
             if hasIssuer(kind, inventory) {
                 // A bundle that cannot be read counts as new, so that the renewal reports the error.
-                let given = bestEffort { try FileSystem.read(ExternalCertificate.bundleFile(kind, inventory, root: machine.paths.root)) }
+                let given = bestEffort { try machine.disk.read(ExternalCertificate.bundleFile(kind, inventory, root: machine.paths.root)) }
                 all[index].isRequested = true
-                all[index].hasExternalUpdate = given != bestEffort { try FileSystem.read("\(directory)/\(kind.ca.bundle)") }
+                all[index].hasExternalUpdate = given != bestEffort { try machine.disk.read("\(directory)/\(kind.ca.bundle)") }
                 continue
             }
             all[index].directory = outside
             do throws(ExternalCertificate.Refusal) {
-                let given = try ExternalCertificate(kind, me, inventory, root: machine.paths.root, now: machine.now)
-                all[index].hasExternalUpdate = given.differs(kind, than: directory)
+                let given = try ExternalCertificate(kind, me, inventory, root: machine.paths.root, now: machine.now, on: machine.disk)
+                all[index].hasExternalUpdate = given.differs(kind, than: directory, on: machine.disk)
             } catch { all[index].refusal = error.description }
         }
         // They share a bundle, so either all of them are replaced or none.
@@ -156,8 +156,8 @@ package final class MemberCertificates {
                 throw AgentError(.refused, "the issuer for the \(kind.ca.rawValue) CA on \(machine.name) needs spec.tls.renewal: hosts")
             }
             try machine.perform { () throws(ExternalCertificate.Refusal) in
-                let given = try ExternalCertificate(kind, me, inventory, root: machine.paths.root, now: machine.now)
-                do throws(PKIError) { try given.write(kind, to: next) } catch { throw ExternalCertificate.Refusal(description: "\(error)") }
+                let given = try ExternalCertificate(kind, me, inventory, root: machine.paths.root, now: machine.now, on: machine.disk)
+                do throws(PKIError) { try given.write(kind, to: next, on: machine.disk) } catch { throw ExternalCertificate.Refusal(description: "\(error)") }
             }
         }
     }
@@ -212,7 +212,7 @@ package final class MemberCertificates {
 
     private func trustDigests(_ role: CARole) -> [String] {
         let path = "\(machine.paths.tls)/\(role.bundle)"
-        let trusted = machine.fileErrors.reporting(else: []) { try FileSystem.exists(path) ? machine.parsedFiles.certificates(path) : [] }
+        let trusted = machine.fileErrors.reporting(else: []) { try machine.disk.exists(path) ? machine.parsedFiles.certificates(path) : [] }
         return trusted.map { Hexadecimal.encode($0.fingerprint) }
     }
 
@@ -242,9 +242,9 @@ package final class MemberCertificates {
         guard !kinds.isEmpty else { return nil }
         try recordRenewal(.intent, kinds.map(\.rawValue).joined(separator: ", "))
         let serials = try prepare(kinds, inventory, obtained: obtained, mustBeFresh: true)
-        let old = try machine.perform { try FileSystem.linkTarget(machine.paths.tls) }
+        let old = try machine.perform { try machine.disk.linkTarget(machine.paths.tls) }
         let pending = PendingRenewal(old: old, new: generations.newGenerationName(serials.values.min() ?? ""), serials: serials)
-        try machine.writeDurably(Array(pending.json.text().utf8), to: machine.paths.pendingRenewalFile, mode: 0o600)
+        try machine.write(Array(pending.json.text().utf8), to: machine.paths.pendingRenewalFile, mode: 0o600)
         try generations.activate(pending.new, from: machine.paths.renewedTLS)
         machine.crashPoint("renewal/switched")
         return pending
@@ -286,22 +286,22 @@ package final class MemberCertificates {
         let (me, current, next) = (try machine.entry(in: inventory), machine.paths.tls, machine.paths.renewedTLS)
         try machine.makeConfigurationDirectory()
         try generations.remove(next)
-        try machine.perform { try FileSystem.makeDirectories(next, mode: 0o750) }
+        try machine.perform { try machine.disk.makeDirectories(next, mode: 0o750) }
         try importExternal(kinds.filter { obtained[$0] == nil }, inventory, into: next)
-        try machine.perform { for kind in kinds { try obtained[kind]?.write(kind, to: next) } }
+        try machine.perform { for kind in kinds { try obtained[kind]?.write(kind, to: next, on: machine.disk) } }
         var serials: [String: String] = [:]
         for kind in CertificateKind.inUse(inventory) {
             let (name, bundle) = (kind.rawValue, kind.ca.bundle)
             let isIssued = kinds.contains(kind) && ExternalCertificate.directory(kind, inventory) == nil
             if isIssued { try intermediates.issue(kind, inventory, into: next) }
             try machine.perform {
-                for file in [bundle, name + ".crt", name + ".key"] where try !FileSystem.exists("\(next)/\(file)") {
-                    try FileSystem.write(
-                        FileSystem.read("\(current)/\(file)"), to: "\(next)/\(file)", mode: file.hasSuffix(".key") ? 0o600 : 0o644)
+                for file in [bundle, name + ".crt", name + ".key"] where try !machine.disk.exists("\(next)/\(file)") {
+                    try machine.disk.write(
+                        machine.disk.read("\(current)/\(file)"), to: "\(next)/\(file)", mode: file.hasSuffix(".key") ? 0o600 : 0o644)
                 }
                 guard kinds.contains(kind) else { return }
-                let (chain, key) = (try Certificate.load("\(next)/\(name).crt"), try PrivateKey.load("\(next)/\(name).key"))
-                var problem = kind.problem(chain, key, trusted: try Certificate.load("\(next)/\(bundle)"), me, inventory, now: machine.now)
+                let (chain, key) = (try machine.pki.certificates("\(next)/\(name).crt"), try machine.pki.key("\(next)/\(name).key"))
+                var problem = kind.problem(chain, key, trusted: try machine.pki.certificates("\(next)/\(bundle)"), me, inventory, now: machine.now)
                 let age = RenewalRules(inventory, me.name).age(chain[0].notBefore, chain[0].notAfter, now: machine.now)
                 if isIssued && mustBeFresh && age != .fresh { problem = problem ?? "would be due at once, because its CA expires" }
                 if obtained[kind] != nil && mustBeFresh && age != .fresh { problem = problem ?? "would be due at once" }
@@ -317,12 +317,12 @@ package final class MemberCertificates {
     package func pendingRenewal() -> PendingRenewal? {
         let path = machine.paths.pendingRenewalFile
         return machine.fileErrors.reporting(else: nil) {
-            guard let bytes = try FileSystem.readIfExists(path) else { return nil }
+            guard let bytes = try machine.disk.readIfExists(path) else { return nil }
             guard let json = try? JSONValue(parsing: bytes), let proof = PendingRenewal(json),
-                try FileSystem.linkTarget(machine.paths.tls) == proof.new
+                try machine.disk.linkTarget(machine.paths.tls) == proof.new
             else {
                 // The switch did not happen, or a later one has replaced it.
-                try FileSystem.remove(path)
+                try machine.disk.remove(path)
                 return nil
             }
             return proof
@@ -335,11 +335,11 @@ package final class MemberCertificates {
         if let failure {
             let isBack = !proof.old.isEmpty && machine.linkTarget(link) == proof.new
             if isBack { try machine.pointLink(link, to: proof.old) }
-            machine.fileErrors.reporting { try FileSystem.remove(machine.paths.pendingRenewalFile) }
+            machine.fileErrors.reporting { try machine.disk.remove(machine.paths.pendingRenewalFile) }
             throw AgentError(
                 .refused, failure + (isBack ? "; the previous certificates were restored" : ""))
         }
-        machine.fileErrors.reporting { try FileSystem.remove(machine.paths.pendingRenewalFile) }
+        machine.fileErrors.reporting { try machine.disk.remove(machine.paths.pendingRenewalFile) }
         self.failure = nil
         try recordRenewal(.done, evidence)
         machine.emit(.certificatesRenewed(evidence))
@@ -363,7 +363,7 @@ package final class MemberCertificates {
     }
 
     func states(_ inventory: Inventory?) -> [AgentPB.CertificateState] {
-        guard let inventory, FileSystem.mayExist(machine.paths.tls) else { return [] }
+        guard let inventory, machine.disk.mayExist(machine.paths.tls) else { return [] }
         return leaves(inventory).map { leaf in
             var state = AgentPB.CertificateState(leaf.kind.rawValue, leaf.certificate, problem: leaf.problem)
             (state.due, state.isExternal) = (leaf.due, leaf.directory != nil)

@@ -33,12 +33,13 @@ package struct RevocationLists {
     private func write(_ serials: [String], to path: String) throws(AgentError) {
         let (serials, now) = (Array(Set(serials.compactMap { Hexadecimal.decode($0) })), machine.now)
         // A list that cannot be read is replaced.
-        if let list = try? RevocationList.load(path), list.count == serials.count, serials.allSatisfy(list.contains) { return }
+        let stored = bestEffort { try RevocationList(machine.disk.read(path)) }
+        if let list = stored, list.count == serials.count, serials.allSatisfy(list.contains) { return }
         let list = try machine.perform {
-            try FileSystem.makeDirectories(FileSystem.parent(of: path))
+            try machine.disk.makeDirectories(FileSystem.parent(of: path))
             return try CertificateAuthority.create(name: "revoked here", now: now, validitySeconds: Self.validitySeconds)
                 .revoke(serials, number: UInt64(clamping: now), now: now, validitySeconds: Self.validitySeconds)
         }
-        try machine.writeDurably(list.der, to: path, mode: 0o644)
+        try machine.write(list.der, to: path, mode: 0o644)
     }
 }

@@ -21,8 +21,9 @@ package struct InventoryWatcher: Sendable {
     private var stamp: [Int64] = []
 
     private let host: HostRecord
+    private let disk: any Disk
 
-    package init(path: String, of host: HostRecord) { (self.path, self.host) = (path, host) }
+    package init(path: String, of host: HostRecord, on disk: any Disk) { (self.path, self.host, self.disk) = (path, host, disk) }
 
     package var document: InventoryDocument? { state.document }
 
@@ -30,7 +31,7 @@ package struct InventoryWatcher: Sendable {
     @discardableResult
     package mutating func reloadIfChanged() -> Bool {
         let found: FileStatus?
-        do throws(SystemError) { found = try FileSystem.statusIfExists(path) } catch {
+        do throws(SystemError) { found = try disk.statusIfExists(path) } catch {
             let failure = [-Int64(error.code)]
             defer { stamp = failure }
             state = .broken(["\(path): error: \(error)"])
@@ -57,7 +58,7 @@ package struct InventoryWatcher: Sendable {
 
     private func read() -> State {
         let file: FileSystem.Contents
-        do throws(SystemError) { file = try FileSystem.readWithMode(path) } catch { return .broken(["\(path): error: \(error)"]) }
+        do throws(SystemError) { file = try disk.readWithMode(path) } catch { return .broken(["\(path): error: \(error)"]) }
         guard file.mode & 0o022 == 0 else {
             return .broken(["\(path): error: the file is writable by group or others; run: chmod go-w \(path)"])
         }

@@ -3,22 +3,27 @@
 
 import Crypto
 import Inventory
+import Linux
 
 final class ParsedFileCache {
     private var chains: [String: (bytes: [UInt8], value: [Certificate])] = [:]
     private var keys: [String: (bytes: [UInt8], value: PrivateKey)] = [:]
     private var inventories: [String: (bytes: [UInt8], value: Inventory)] = [:]
 
+    private let disk: any Disk
+
+    init(_ disk: any Disk) { self.disk = disk }
+
     func certificates(_ path: String) throws(PKIError) -> [Certificate] {
-        let bytes = try PKIFileSystem.read(path)
+        let bytes = try disk.pki.read(path)
         if let known = chains[path], known.bytes == bytes { return known.value }
         let chain = try Certificate.chain(pem: bytes, source: path)
         chains[path] = (bytes, chain)
         return chain
     }
 
-    func key(_ path: String) throws(PKIError) -> PrivateKey {
-        let bytes = try PKIFileSystem.read(path)
+    func key(_ path: String, mustBePrivate: Bool = false) throws(PKIError) -> PrivateKey {
+        let bytes = try disk.pki.keyBytes(path, mustBePrivate: mustBePrivate)
         if let known = keys[path], known.bytes == bytes { return known.value }
         let key = try PrivateKey(pem: bytes, source: path)
         keys[path] = (bytes, key)

@@ -42,8 +42,8 @@ enum BackupHealthCheck: HostHealthCheck {
         if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
             return HealthFinding(problem: .backupTarget, evidence: late)
         }
-        let stored = try FileSystem.readIfExists(machine.paths.encryptedCAsVersion).map { String(decoding: $0, as: UTF8.self) }
-        let storedAt = try FileSystem.statusIfExists(machine.paths.encryptedCAsVersion)?.modified ?? .max
+        let stored = try machine.disk.readIfExists(machine.paths.encryptedCAsVersion).map { String(decoding: $0, as: UTF8.self) }
+        let storedAt = try machine.disk.statusIfExists(machine.paths.encryptedCAsVersion)?.modified ?? .max
         let areCurrent = stored == machine.knownRecord?.caVersion && report.verified?.taken.seconds ?? 0 >= storedAt
         return HealthFinding(problem: .backupsAreGood, evidence: healthySummary(report, last, areCAKeysCurrent: areCurrent))
     }
@@ -109,6 +109,6 @@ extension Machine {
 
     package func backupReport() throws(SystemError) -> BackupReport? {
         // Without backups there is no file.
-        try FileSystem.readIfExists(paths.backups + "/" + BackupRunner.reportName).flatMap { BackupReport($0) }
+        try disk.readIfExists(paths.backups + "/" + BackupRunner.reportName).flatMap { BackupReport($0) }
     }
 }

@@ -5,7 +5,7 @@ import Linux
 enum FencedMemberCheck: HostHealthCheck {
     static func evaluate(_ member: HealthCheckContext, _ machine: Machine) throws(SystemError) -> HealthFinding? {
         // The server creates this file when it fences itself, and removes it when it has caught up.
-        guard try FileSystem.exists(member.data + "/member/fenced") else { return nil }
+        guard try machine.disk.exists(member.data + "/member/fenced") else { return nil }
         return HealthFinding(
             problem: .oldData,
             evidence: "the member is fenced and does not vote: its data is older than writes it has acknowledged. "

@@ -8,7 +8,7 @@ enum MissingDataCheck: HostHealthCheck {
         if HealthProblem.isDataQuarantined(by: machine.knownRecord?.operation, member.unit) { return nil }
         let data = member.data + "/member"
         var gone: String?
-        for path in [data, member.log] where try !FileSystem.exists(path) { gone = gone ?? path }
+        for path in [data, member.log] where try !machine.disk.exists(path) { gone = gone ?? path }
         guard let gone else { return nil }
         let loss =
             member.unit.mainProcess > 0

@@ -24,6 +24,7 @@ struct AuditLog {
     static let textBytesMax = 4096
 
     let directory: String
+    private let disk: any Disk
     private let owner: AuditChain.LogOwner
     private let bytesMax: Int
     private let filesMax: Int
@@ -35,18 +36,19 @@ struct AuditLog {
     private var length = 0
 
     init(
-        _ directory: String, of owner: AuditChain.LogOwner, now: Int64, bytesMax: Int = AuditLog.segmentBytesMax,
+        _ directory: String, of owner: AuditChain.LogOwner, now: Int64, on disk: any Disk, bytesMax: Int = AuditLog.segmentBytesMax,
         filesMax: Int = AuditLog.segmentsMax
-    ) throws(PKIError) {
+    ) throws(SystemError) {
         self.directory = directory
+        self.disk = disk
         self.owner = owner
         self.bytesMax = bytesMax
         self.filesMax = filesMax
-        try PKIFileSystem.makeDirectories(directory)
-        let segments = try PKIFileSystem.perform { () throws(SystemError) in try AuditLogReader.segments(directory) }
+        try disk.makeDirectories(directory)
+        let segments = try AuditLogReader(directory, on: disk).segments()
         guard let last = segments.last else { return }
         segment = last
-        let bytes = try AuditLogReader.read(directory, last)
+        let bytes = try AuditLogReader(directory, on: disk).read(last)
         var chain = AuditChain(of: owner)
         chain.append(segment: last, bytes, isLast: true)
         count = chain.count
@@ -54,16 +56,15 @@ struct AuditLog {
         damage = chain.reportedDamage
         if chain.head == nil, let before = segments.dropLast().last {
             // A new file knows nothing yet, so the previous one is read.
-            let older = try AuditLogReader.read(directory, before)
+            let older = try AuditLogReader(directory, on: disk).read(before)
             var olderChain = AuditChain(of: owner)
             olderChain.append(segment: before, older, isLast: true)
             head = (olderChain.broken == nil ? olderChain.head : nil) ?? Hexadecimal.encode(SHA256Digest.hash(older))
         }
-        do throws(SystemError) { try reopen(chain, bytes, now) } catch { throw .file(error) }
+        try reopen(chain, bytes, now)
     }
 
     private mutating func reopen(_ chain: AuditChain, _ bytes: [UInt8], _ now: Int64) throws(SystemError) {
-        let path = path(segment)
         if let broken = chain.broken {
             let name = AuditChain.name(segment)
             // The chain cannot be continued, so the new one begins with the hash of everything that was found.
@@ -77,9 +78,6 @@ struct AuditLog {
         }
         length = chain.intactBytes
         guard chain.tornBytes > 0 else { return }
-        let file = try DiskFile(opening: path, O_WRONLY)
-        try file.truncate(to: length)
-        try file.sync()
         try append(remark("truncated \(chain.tornBytes) bytes of a partial record left by an agent crash"), at: now)
     }
 
@@ -92,7 +90,7 @@ struct AuditLog {
 
     // MARK: Writing
 
-    /// The record is on the disk when this returns. When it throws, the log is unchanged.
+    /// The record is on the disk when this returns. When it throws, the next record replaces what was written of this one.
     mutating func append(_ members: [JSONValue.Member], at time: Int64) throws(SystemError) {
         if length >= bytesMax { try rotate(time) }
         let json = JSONValue.object(
@@ -103,30 +101,17 @@ struct AuditLog {
                 + [.init("previous", .string(head))])
         let text = Array(json.text().utf8)
         let hash = Hexadecimal.encode(SHA256Digest.hash(text))
-        try write(Array("\(hash) ".utf8) + text + [0x0a])
+        let line = Array("\(hash) ".utf8) + text + [0x0a]
+        try disk.append(line, to: path(segment), after: length)
+        length += line.count
         head = hash
         count += 1
-    }
-
-    private mutating func write(_ line: [UInt8]) throws(SystemError) {
-        let path = path(segment)
-        let file = try DiskFile(opening: path, O_WRONLY | O_CREAT | O_APPEND)
-        do throws(SystemError) {
-            try file.append(line)
-            try file.syncData()
-            if length == 0 { try FileSystem.syncParent(of: path) }
-        } catch {
-            // The next record must not follow half of this one. If this fails, too, a restart finds the torn end.
-            bestEffort { try file.truncate(to: length) }
-            throw error
-        }
-        length += line.count
     }
 
     private mutating func rotate(_ time: Int64) throws(SystemError) {
         segment = count
         length = 0
-        let all = try AuditLogReader.segments(directory)
+        let all = try AuditLogReader(directory, on: disk).segments()
         guard all.count >= filesMax, all.count > 1 else { return }
         // The removal is recorded first. After a crash in between, it is recorded again.
         let keptFrom = all[1]
@@ -134,8 +119,7 @@ struct AuditLog {
         text.append(.init("until", .number(keptFrom)))
         try append(text, at: time)
         // If the file stays, the next rotation removes it. That must not block the record that is being written.
-        FileSystem.removeBestEffort(path(all[0]))
-        try FileSystem.syncParent(of: path(all[0]))
+        bestEffort { try disk.remove(path(all[0])) }
     }
 
     /// Keeps secrets out of the texts of errors, and limits their length.

@@ -7,7 +7,7 @@ import Linux
 import Planner
 import Systemd
 
-package enum HostEvent {
+package enum HostEvent: Sendable {
     /// The levels have the same numbers as in syslog.
     enum Level: Int { case critical = 2, error, warning, notice, information }
 
@@ -40,16 +40,7 @@ package enum HostEvent {
     case identityAge(CertificateExpiryWarning)
     case identityRenewed(serial: String)
 
-    /// `cluster`: empty when the event concerns none.
-    package func emit(on host: String, of cluster: String) {
-        let message = message(on: host, of: cluster)
-        if !message.line.isEmpty { TerminalOutput.withoutJournal(message.line + "\n") }
-        JournalRecord.send(
-            message.text, id: message.id, priority: message.level.rawValue,
-            fields: [("COVEY_CLUSTER", cluster), ("COVEY_MEMBER", host)] + message.fields)
-    }
-
-    private struct Message {
+    fileprivate struct Message {
         var id: String
         var level: Level
         /// The text for a journal with messages of many hosts and clusters.
@@ -63,7 +54,7 @@ package enum HostEvent {
         }
     }
 
-    private func message(on host: String, of cluster: String) -> Message {
+    fileprivate func message(on host: String, of cluster: String) -> Message {
         func line(_ text: String) -> String { "\(UTCTime.clock(Clock.wall()))  \(cluster.isEmpty ? "" : cluster + "  ")\(text)" }
         func here(_ id: String, _ level: Level, _ text: String) -> Message {
             Message(id, level, "\(cluster) on \(host): \(text)", line: line(text))
@@ -99,11 +90,10 @@ package enum HostEvent {
         case .problemResolved(let text): return here(JournalMessageID.hostProblem, .notice, "resolved: " + text)
         case .driftFound(let text): return here(JournalMessageID.hostDiffers, .warning, text)
         case .driftResolved(let text): return here(JournalMessageID.hostDiffers, .notice, "resolved: " + text)
-        // The reconciler has already printed this to the terminal.
-        case .fileRefused(let line): return Message(JournalMessageID.inventoryFileRefused, .warning, line)
+        case .fileRefused(let text): return Message(JournalMessageID.inventoryFileRefused, .warning, text, line: line(text))
         case .reconcileStatus(let text, let isFailure):
-            return Message(JournalMessageID.reconcileStatus, isFailure ? .warning : .notice, text)
-        case .fileNeedsOperator(let text): return Message(JournalMessageID.convergenceNeedsOperator, .warning, text)
+            return Message(JournalMessageID.reconcileStatus, isFailure ? .warning : .notice, text, line: line(text))
+        case .fileNeedsOperator(let text): return Message(JournalMessageID.convergenceNeedsOperator, .warning, text, line: line(text))
         case .certificatesAge(let expiry):
             let text = expiry.level == .good ? "certificates of \(cluster) are valid" : "\(cluster): \(expiry.text)"
             return Message(JournalMessageID.certificatesAge, Level(expiry.level), text, line: line(text))
@@ -138,6 +128,28 @@ package enum HostEvent {
                 ("COVEY_EPOCH", String(header.ballot?.epoch ?? 0)),
             ])
     }
+}
+
+package protocol EventLog: Sendable {
+    /// `cluster` is empty when the event concerns none.
+    func record(_ event: HostEvent, on host: String, of cluster: String)
+    /// For an error that no event describes.
+    func warn(_ text: String)
+}
+
+/// Logs to the journal, and to the terminal where there is none.
+package struct JournalEventLog: EventLog {
+    package init() {}
+
+    package func record(_ event: HostEvent, on host: String, of cluster: String) {
+        let message = event.message(on: host, of: cluster)
+        if !message.line.isEmpty { TerminalOutput.withoutJournal(message.line + "\n") }
+        JournalRecord.send(
+            message.text, id: message.id, priority: message.level.rawValue,
+            fields: [("COVEY_CLUSTER", cluster), ("COVEY_MEMBER", host)] + message.fields)
+    }
+
+    package func warn(_ text: String) { TerminalOutput.error("covey agent: \(text)\n") }
 }
 
 extension HostEvent.Level {

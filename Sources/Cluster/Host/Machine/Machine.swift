@@ -4,41 +4,51 @@
 import AgentCore
 import AgentProtocol
 import ClusterIO
+import Crypto
 import Glibc
 import Inventory
 import Linux
+import Operations
 import Planner
 
 package final class Machine {
     package let host: HostRecord
     package let paths: ClusterPaths
     package let backend: any ServiceBackend
-    package let fileErrors = FileErrorLog()
-    let parsedFiles = ParsedFileCache()
+    package let environment: HostEnvironment
+    package let fileErrors: FileErrorLog
+    let parsedFiles: ParsedFileCache
     /// The server's user and group; nil if everything runs as one user.
     var serverOwner: (user: UInt32, group: UInt32)?
-    package var packagedBinary = MemberProcess.installedBinary() ?? ""
-    package var packageDigest = CachedFileDigest()
+    package var packagedBinary: String
+    private var cachedPackageDigest = CachedFileDigest()
     /// Returns why a server would refuse a configuration file, or nil.
     package var validateConfiguration: @Sendable ([UInt8]) -> String? = { _ in nil }
     /// Nil if the agent follows no inventory file.
     package var inventoryFile: InventoryWatcher?
     /// The record that `RecordAcceptor` holds, or why it cannot be read.
     package var recordState: Result<ClusterRecord?, AgentError> = .success(nil)
-    private let time: () -> Int64
 
-    /// `time` returns seconds since 1970.
-    package init(
-        _ directories: AgentPaths, _ host: HostRecord, _ backend: any ServiceBackend,
-        time: @escaping () -> Int64 = { Int64(Clock.wall() / 1_000_000_000) }
-    ) {
-        (paths, self.host, self.backend, self.time) = (directories[host.cluster], host, backend, time)
-        serverOwner = geteuid() == 0 && backend.name == "systemd" ? SystemAccount.ids("covey") : nil
+    package init(_ directories: AgentPaths, _ host: HostRecord, _ backend: any ServiceBackend, _ environment: HostEnvironment) {
+        paths = directories[host.cluster]
+        self.host = host
+        self.backend = backend
+        self.environment = environment
+        fileErrors = FileErrorLog(environment.runtime, environment.events)
+        parsedFiles = ParsedFileCache(environment.disk)
+        serverOwner = environment.serverAccount
+        packagedBinary = environment.packagedBinary
     }
 
     package var name: String { host.name }
     package var cluster: String { host.cluster }
-    package var now: Int64 { time() }
+    package var disk: any Disk { environment.disk }
+    package var pki: PKIFileSystem { environment.disk.pki }
+    package var runtime: any HostRuntime { environment.runtime }
+    /// Seconds since 1970.
+    package var now: Int64 { runtime.now }
+    /// The SHA-256 of the packaged binary; empty if it cannot be read.
+    package var packageDigest: String { cachedPackageDigest.of(packagedBinary, on: disk) }
 
     // MARK: The record and the inventory
 
@@ -51,7 +61,7 @@ package final class Machine {
     /// The inventory from which the files were rendered. Nil before the first rendering, or if the file is damaged, which is reported.
     package var renderedInventory: Inventory? {
         fileErrors.reporting(else: nil) {
-            try FileSystem.readIfExists(paths.inventory).map { try parsedFiles.inventory($0, from: paths.inventory) }
+            try disk.readIfExists(paths.inventory).map { try parsedFiles.inventory($0, from: paths.inventory) }
         }
     }
 
@@ -82,61 +92,45 @@ package final class Machine {
 
     package func denied(_ text: String) -> AgentError { AgentError(.denied, "\(name): \(text)") }
 
-    package func emit(_ event: HostEvent) { event.emit(on: name, of: cluster) }
+    package func emit(_ event: HostEvent) { environment.events.record(event, on: name, of: cluster) }
 
-    /// Drills kill the process here, for example with COVEY_AGENT_CRASH=render/intent.
-    package func crashPoint(_ point: String) {
-        guard let wanted = unsafe getenv("COVEY_AGENT_CRASH"), unsafe String(cString: wanted) == point else { return }
-        kill(getpid(), SIGKILL)
-    }
+    package func warn(_ text: String) { environment.events.warn(text) }
+
+    package func crashPoint(_ point: String) { runtime.crashPoint(point) }
 
     // MARK: Files
 
     /// The path without the agent's root.
     package func displayPath(_ path: String) -> Substring { path.dropFirst(paths.root.utf8.count) }
 
-    package func exists(_ path: String) throws(AgentError) -> Bool { try perform { try FileSystem.exists(path) } }
+    package func exists(_ path: String) throws(AgentError) -> Bool { try perform { try disk.exists(path) } }
 
     /// Empty if the path is not a link. An error is reported, and also gives an empty result.
-    package func linkTarget(_ link: String) -> String { fileErrors.reporting(else: "") { try FileSystem.linkTarget(link) } }
+    package func linkTarget(_ link: String) -> String { fileErrors.reporting(else: "") { try disk.linkTarget(link) } }
 
-    package func pointLink(_ link: String, to target: String) throws(AgentError) {
-        try perform {
-            try FileSystem.remove(link + ".new")
-            try FileSystem.makeSymbolicLink(link + ".new", to: target)
-        }
-        try move(link + ".new", to: link)
-    }
+    package func pointLink(_ link: String, to target: String) throws(AgentError) { try perform { try disk.pointLink(link, to: target) } }
 
-    package func move(_ from: String, to: String) throws(AgentError) {
-        try perform {
-            try FileSystem.rename(from, to: to)
-            try FileSystem.syncParent(of: to)
-        }
-    }
+    package func move(_ from: String, to: String) throws(AgentError) { try perform { try disk.rename(from, to: to) } }
 
-    package func writeDurably(_ bytes: [UInt8], to path: String, mode: UInt32) throws(AgentError) {
-        try perform {
-            try FileSystem.write(bytes, to: path, mode: mode)
-            try FileSystem.syncParent(of: path)
-        }
+    package func write(_ bytes: [UInt8], to path: String, mode: UInt32) throws(AgentError) {
+        try perform { try disk.write(bytes, to: path, mode: mode) }
     }
 
     package func makeConfigurationDirectory() throws(AgentError) {
-        try perform { try FileSystem.makeDirectories(paths.configuration, mode: 0o755) }
+        try perform { try disk.makeDirectories(paths.configuration, mode: 0o755) }
     }
 
     package func chownToServer(_ path: String) throws(AgentError) {
         guard let owner = serverOwner else { return }
-        try perform { try FileSystem.setOwner(path, user: owner.user, group: owner.group) }
+        try perform { try disk.setOwner(path, user: owner.user, group: owner.group) }
     }
 
     /// Creates a directory that the server may write to, unless it exists.
     package func makeDataDirectory(_ path: String) throws(AgentError) {
         guard try !exists(path) else { return }
         try perform {
-            try FileSystem.makeDirectories(FileSystem.parent(of: path), mode: 0o755)
-            try FileSystem.makeDirectories(path)
+            try disk.makeDirectories(FileSystem.parent(of: path), mode: 0o755)
+            try disk.makeDirectories(path)
         }
         try chownToServer(path)
     }
@@ -146,8 +140,8 @@ package final class Machine {
         guard serverOwner != nil else { return }
         try perform {
             let parent = FileSystem.parent(of: path)
-            let mode = try FileSystem.status(parent).mode
-            if mode & 0o001 == 0 { try FileSystem.setMode(parent, mode & 0o7777 | 0o011) }
+            let mode = try disk.status(parent).mode
+            if mode & 0o001 == 0 { try disk.setMode(parent, mode & 0o7777 | 0o011) }
         }
     }
 }

@@ -45,7 +45,7 @@ package final class StepLog {
         if try !machine.exists(machine.paths.audit) { auditLog = nil }
         guard auditLog == nil else { return }
         auditLog = try machine.perform {
-            try AuditLog(machine.paths.audit, of: .init(host: machine.name, cluster: machine.cluster), now: machine.now)
+            try AuditLog(machine.paths.audit, of: .init(host: machine.name, cluster: machine.cluster), now: machine.now, on: machine.disk)
         }
     }
 
@@ -122,14 +122,14 @@ package final class StepLog {
 
     package func read(_ request: AgentPB.ReadAuditRequest) throws(AgentError) -> AgentPB.ReadAuditResponse {
         let directory = machine.paths.audit
-        let segments = try machine.perform { try AuditLogReader.segments(directory) }
+        let segments = try machine.perform { try AuditLogReader(directory, on: machine.disk).segments() }
         var response = AgentPB.ReadAuditResponse(isEnd: true)
         if request.last > 0 {
-            response.data = try machine.perform { () throws(PKIError) in try AuditLogReader.last(directory, Int(min(request.last, 1000))) }
+            response.data = try machine.perform { try AuditLogReader(directory, on: machine.disk).last(Int(min(request.last, 1000))) }
             return response
         }
         guard let segment = segments.first(where: { $0 >= request.segment }) else { return response }
-        let bytes = try machine.perform { () throws(PKIError) in try AuditLogReader.read(directory, segment) }
+        let bytes = try machine.perform { try AuditLogReader(directory, on: machine.disk).read(segment) }
         let start = segment == request.segment ? min(Int(clamping: request.offset), bytes.count) : 0
         let end = min(bytes.count, start + AuditLogReader.bytesMax)
         response.segment = segment
@@ -144,9 +144,9 @@ package final class StepLog {
     /// The last records, oldest first, for visitors of the host's status page. They are read again when there are new ones.
     package func recentRecords() -> [JSONValue] {
         // The next step reports a log that cannot be opened.
-        guard FileSystem.mayExist(machine.paths.audit), (try? open()) != nil, let count = auditLog?.count else { return [] }
+        guard machine.disk.mayExist(machine.paths.audit), (try? open()) != nil, let count = auditLog?.count else { return [] }
         if auditTail?.count != count {
-            let lines = try? AuditLogReader.last(machine.paths.audit, StatusPageModel.auditMax)
+            let lines = try? AuditLogReader(machine.paths.audit, on: machine.disk).last(StatusPageModel.auditMax)
             auditTail = (count, StatusPageModel.records(lines ?? []))
         }
         return auditTail?.records ?? []
@@ -155,7 +155,7 @@ package final class StepLog {
     /// For monitoring: the number of records, the hash of the last one, and any damage.
     func describe(_ seen: inout AgentPB.ObserveResponse) {
         // A log that was never written has nothing to report.
-        guard FileSystem.mayExist(machine.paths.audit) else { return }
+        guard machine.disk.mayExist(machine.paths.audit) else { return }
         machine.fileErrors.reporting { try open() }
         guard let log = auditLog else { return }
         seen.auditCount = log.count

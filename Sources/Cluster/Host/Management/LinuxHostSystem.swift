@@ -24,17 +24,15 @@ package final class LinuxHostSystem: HostSystem {
     }
 
     package func read(_ file: StateFile) throws(AgentError) -> [UInt8]? {
-        do throws(SystemError) { return try FileSystem.readIfExists(path(file)) } catch { throw AgentError(.failed, "\(error)") }
+        do throws(SystemError) { return try machine.disk.readIfExists(path(file)) } catch { throw AgentError(.failed, "\(error)") }
     }
 
     package func write(_ bytes: [UInt8], to file: StateFile) throws(AgentError) {
         let (path, isCopy) = (path(file), file == .recordCopy)
-        let isRestored = file == .record && !FileSystem.mayExist(path) && FileSystem.isAccessible(machine.paths.recordCopy)
+        let isRestored = file == .record && !machine.disk.mayExist(path) && machine.disk.isAccessible(machine.paths.recordCopy)
         do throws(SystemError) {
-            try FileSystem.makeDirectories(FileSystem.parent(of: path), mode: isCopy ? 0o755 : 0o700)
-            try FileSystem.write(bytes, to: path, mode: isCopy ? 0o644 : 0o600)
-            try FileSystem.syncParent(of: path)
-            try FileSystem.syncParent(of: FileSystem.parent(of: path))
+            try machine.disk.makeDirectories(FileSystem.parent(of: path), mode: isCopy ? 0o755 : 0o700)
+            try machine.disk.write(bytes, to: path, mode: isCopy ? 0o644 : 0o600)
         } catch { throw AgentError(.failed, "\(error)") }
         if isRestored { machine.emit(.recordsRecovered(in: machine.paths.records)) }
     }
@@ -58,7 +56,7 @@ package final class LinuxHostSystem: HostSystem {
         if let membership = record.membership {
             _ = try files.writeIfChanged(RenderedFile(path: machine.paths.ledgerCopy, text: PrettyJSON.text(membership.json)))
         } else {
-            try machine.perform { try FileSystem.remove(machine.paths.ledgerCopy) }
+            try machine.perform { try machine.disk.remove(machine.paths.ledgerCopy) }
         }
         _ = try files.writeIfChanged(RenderedFile(path: machine.paths.hostNameFile, text: machine.name))
         _ = try files.writeIfChanged(RenderedFile(path: machine.paths.uidFile, text: record.uid))

@@ -3,9 +3,11 @@
 import AgentCore
 import AgentProtocol
 import ClusterIO
+import Digest
 import Inventory
 import Linux
 import Planner
+import Primitives
 
 package final class ManagedHost {
     package let machine: Machine
@@ -48,11 +50,11 @@ package final class ManagedHost {
     package func bootID() throws(SystemError) -> String {
         guard machine.backend.name == "systemd" else { return "" }
         let path = machine.paths.root + "/run/covey-boot-id"
-        if try !FileSystem.exists(path) {
-            try FileSystem.makeDirectories(FileSystem.parent(of: path), mode: 0o755)
-            try FileSystem.write(Array(String(UInt64.random(in: 0...UInt64.max)).utf8), to: path, mode: 0o644)
+        if try !machine.disk.exists(path) {
+            try machine.disk.makeDirectories(FileSystem.parent(of: path), mode: 0o755)
+            try machine.disk.write(Array(String(machine.runtime.random()).utf8), to: path, mode: 0o644)
         }
-        return String(decoding: try FileSystem.read(path), as: UTF8.self)
+        return String(decoding: try machine.disk.read(path), as: UTF8.self)
     }
 
     // MARK: The record
@@ -121,13 +123,15 @@ package final class ManagedHost {
         if let progress, progress.operation == machine.knownRecord?.openOperation?.id { seen.progress = progress.json.text() }
         seen.lastStep = log.lastStep
         seen.data = MemberData(machine).read(fallback: wanted)
-        seen.engine = errors.reporting(else: "") { try DataDirectoryFormat.engine(data) }
-        if let usage = DiskSpace.usage(data) { (seen.diskFree, seen.diskSize) = (usage.free, usage.size) }
+        seen.engine = errors.reporting(else: "") { try DataDirectoryFormat.engine(data, on: machine.disk) }
+        if let space = machine.disk.space(at: data) { (seen.diskFree, seen.diskSize) = (space.freeBytes, space.sizeBytes) }
         let unit = health.withLastError(try machine.unit())
         (seen.unit, seen.problems) = (unit, health.findings(machine.inventory, unit) + maintenanceFindings)
         seen.bootId = errors.reporting(else: "") { try bootID() }
         seen.inventoryDigest = rendered?.digest.hex ?? ""
-        seen.configurationDigest = errors.reporting(else: "") { try OptionalFile.digest(machine.paths.configuration + "/server.yaml") }
+        seen.configurationDigest = errors.reporting(else: "") {
+            try machine.disk.readIfExists(machine.paths.configuration + "/server.yaml").map { Hexadecimal.encode(SHA256Digest.hash($0)) } ?? ""
+        }
         seen.file = inventoryFileState()
         seen.certificates = certificates.states(machine.inventory)
         seen.intermediates = IntermediateCAs(machine).states(wanted ?? comparedWithIntermediates)
@@ -135,14 +139,14 @@ package final class ManagedHost {
         certificates.describe(&seen)
         log.describe(&seen)
         memberRelease.describe(&seen)
-        measurements.describe(&seen)
+        measurements.describe(&seen, at: machine.runtime.monotonic)
         drift.compare(with: wanted ?? rendered, &seen)
         // An aborted operation may have left files that are not those of the inventory in effect.
         if wanted == nil, let current = machine.knownRecord?.inventory.inventory, current.digest != rendered?.digest, let unit = seen.unit {
             seen.needsMove = drift.needsMove(to: current, unit)
         }
         if let finding = HealthFinding(fileErrors: errors.recent) { seen.problems.append(finding.check) }
-        seen.wallClock = Int64(Clock.wall())
+        seen.wallClock = Int64(clamping: machine.runtime.wall)
         return seen
     }
 
@@ -178,8 +182,7 @@ package struct MemberMeasurements {
     /// How many of the server's shared libraries have been replaced on disk; nil if it does not report that.
     package var replacedLibraries: Int?
 
-    fileprivate func describe(_ seen: inout AgentPB.ObserveResponse) {
-        let now = Clock.monotonic()
+    fileprivate func describe(_ seen: inout AgentPB.ObserveResponse, at now: UInt64) {
         (seen.health, seen.syncTime) = (health ?? "", syncs.slowest(at: now) ?? 0)
         (seen.elections, seen.laggingVoters) = (elections.report(at: now), lags.report(at: now))
     }

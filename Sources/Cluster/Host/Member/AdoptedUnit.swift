@@ -13,7 +13,7 @@ package struct AdoptedUnit {
 
     package init(_ machine: Machine) { self.machine = machine }
 
-    private var units: AdoptedUnitRegistry { AdoptedUnitRegistry(directories: machine.paths.agent) }
+    private var units: AdoptedUnitRegistry { AdoptedUnitRegistry(machine.paths.agent, on: machine.disk) }
     var name: String? { get throws(AgentError) { try machine.perform { try units.name(machine.cluster) } } }
 
     /// Before the files of an inventory are written, which has this unit for the member, or none.
@@ -34,7 +34,7 @@ package struct AdoptedUnit {
             }
             // Nothing starts it at the next boot; that it may not start is seen to already.
             try machine.perform { () throws(SupervisorError) in try machine.backend.setStartsAtBoot(machine.cluster, false) }
-            try machine.perform { () throws(SystemError) in try FileSystem.removeDurably(units.record(machine.cluster)) }
+            try machine.perform { () throws(SystemError) in try machine.disk.remove(units.record(machine.cluster)) }
         } else if !isDown {
             throw AgentError(
                 .refused, "covey-server@\(machine.cluster) is running on \(machine.name); \(wanted ?? "") cannot run the same member")
@@ -43,12 +43,11 @@ package struct AdoptedUnit {
         }
         guard let wanted else { return }
         // This file is for Covey's unit, and would give the data to Covey's user at the next boot.
-        try machine.perform { try FileSystem.remove("\(machine.paths.root)/etc/tmpfiles.d/covey-\(machine.cluster).conf") }
+        try machine.perform { try machine.disk.remove("\(machine.paths.root)/etc/tmpfiles.d/covey-\(machine.cluster).conf") }
         try machine.perform { () throws(SystemError) in
-            try FileSystem.makeDirectories(machine.paths.records)
-            try FileSystem.write(Array(wanted.utf8), to: units.record(machine.cluster), mode: 0o600)
+            try machine.disk.makeDirectories(machine.paths.records)
+            try machine.disk.write(Array(wanted.utf8), to: units.record(machine.cluster), mode: 0o600)
         }
-        try machine.perform { () throws(SystemError) in try FileSystem.syncParent(of: units.record(machine.cluster)) }
         try machine.perform { () throws(SupervisorError) in try machine.backend.setHealthTimerEnabled(machine.cluster, true) }
     }
 
@@ -65,11 +64,10 @@ package struct AdoptedUnit {
     package func takeDataOwnership() throws(AgentError) {
         guard try name != nil, let owner = machine.serverOwner else { return }
         if try !machine.exists(ownerRecord) {
-            let status = try machine.perform { try FileSystem.status(dataDirectories[0]) }
+            let status = try machine.perform { try machine.disk.status(dataDirectories[0]) }
             try machine.perform { () throws(SystemError) in
-                try FileSystem.write(Array("\(status.user) \(status.group)".utf8), to: ownerRecord, mode: 0o600)
+                try machine.disk.write(Array("\(status.user) \(status.group)".utf8), to: ownerRecord, mode: 0o600)
             }
-            try machine.perform { () throws(SystemError) in try FileSystem.syncParent(of: ownerRecord) }
         }
         for place in dataDirectories {
             try machine.makeParentTraversable(of: place)
@@ -79,7 +77,7 @@ package struct AdoptedUnit {
 
     /// To the user the unit runs as.
     private func restoreDataOwnership() throws(AgentError) {
-        guard let bytes = try machine.perform({ try FileSystem.readIfExists(ownerRecord) }) else { return }
+        guard let bytes = try machine.perform({ try machine.disk.readIfExists(ownerRecord) }) else { return }
         let ids = String(decoding: bytes, as: UTF8.self).split(separator: " ").compactMap { UInt32($0) }
         guard ids.count == 2 else {
             throw AgentError(
@@ -87,10 +85,10 @@ package struct AdoptedUnit {
                 "\(ownerRecord) on \(machine.name) does not record the data's original owner; write the numeric user and group IDs into it")
         }
         for place in dataDirectories { try chownRecursively(place, ids[0], ids[1]) }
-        try machine.perform { try FileSystem.remove(ownerRecord) }
+        try machine.perform { try machine.disk.remove(ownerRecord) }
     }
 
     private func chownRecursively(_ path: String, _ user: UInt32, _ group: UInt32) throws(AgentError) {
-        _ = try machine.perform { try FileSystem.setOwnerRecursively(path, user: user, group: group) }
+        _ = try machine.perform { try machine.disk.setOwnerRecursively(path, user: user, group: group) }
     }
 }

@@ -27,13 +27,13 @@ package struct BootstrapAllowlistFile {
     package func close(_ inventory: Inventory) throws(AgentError) {
         guard let path = file(inventory) else { return }
         try machine.perform { () throws(SystemError) in
-            try FileSystem.write(Array((Self.allowedCommonNames.joined(separator: "\n") + "\n").utf8), to: path, mode: 0o644)
+            try machine.disk.write(Array((Self.allowedCommonNames.joined(separator: "\n") + "\n").utf8), to: path, mode: 0o644)
         }
     }
 
     /// Admits all clients once the cluster has been verified.
     package func open(_ membership: Ledger?) throws(AgentError) {
         guard membership?.state == .active, membership?.isClosed == false, try machine.exists(machine.paths.admission) else { return }
-        try machine.perform { try FileSystem.removeDurably(machine.paths.admission) }
+        try machine.perform { try machine.disk.remove(machine.paths.admission) }
     }
 }

@@ -30,7 +30,7 @@ package struct Drift {
         guard machine.backend.name == "systemd" else { return }
         for directory in ["covey-server@\(machine.cluster).service.d", "covey-server@.service.d"] {
             let names = machine.fileErrors.reporting(else: []) {
-                try FileSystem.namesIfExists(in: "\(machine.paths.root)\(Self.units)/\(directory)")
+                try machine.disk.namesIfExists(in: "\(machine.paths.root)\(Self.units)/\(directory)")
             }
             for name in names where name.hasSuffix(".conf") {
                 if name != "50-inventory.conf" { seen.localSettings.append("\(Self.units)/\(directory)/\(name)") }
@@ -59,8 +59,8 @@ package struct Drift {
         let problems = machine.fileErrors.reporting(else: []) { try FilePermissionCheck(machine).problems(wanted) }
         seen.differences += problems.map { .init(kind: .file, what: $0) }
         let client = machine.paths.client
-        let isWhole = ["ca.crt", "client.crt", "client.key"].allSatisfy { FileSystem.isAccessible("\(client)/\($0)") }
-        if FileSystem.mayExist(machine.paths.tls), !isWhole, !inventory.clientCA.isNone {
+        let isWhole = ["ca.crt", "client.crt", "client.key"].allSatisfy { machine.disk.isAccessible("\(client)/\($0)") }
+        if machine.disk.mayExist(machine.paths.tls), !isWhole, !inventory.clientCA.isNone {
             seen.differences.append(.init(kind: .file, what: "\(client.dropFirst(machine.paths.root.utf8.count)) is incomplete"))
         }
         seen.differences += certificateDifferences(inventory)
@@ -79,7 +79,7 @@ package struct Drift {
     private func difference(_ file: RenderedFile) -> AgentPB.HostDifference? {
         let path = String(file.path.dropFirst(machine.paths.root.utf8.count))
         let bytes: [UInt8]?
-        do throws(SystemError) { bytes = try FileSystem.readIfExists(file.path) } catch {
+        do throws(SystemError) { bytes = try machine.disk.readIfExists(file.path) } catch {
             return .init(kind: .file, what: "\(path) cannot be read: \(error.reason)")
         }
         guard let bytes else { return .init(kind: .file, what: "\(path) is missing") }
@@ -91,15 +91,15 @@ package struct Drift {
     private func overridingUnits() throws -> [String] {
         guard machine.backend.name == "systemd" else { return [] }
         return try ["covey-server@\(machine.cluster).service", "covey-server@.service"].map { "\(Self.units)/\($0)" }.filter { path in
-            try FileSystem.statusIfExists(machine.paths.root + path, followingLinks: false)?.isRegularFile == true
+            try machine.disk.statusIfExists(machine.paths.root + path, followingLinks: false)?.isRegularFile == true
         }
     }
 
     /// The units are renamed, not deleted, because they were written by hand. Returns their paths.
     package func moveOverridingUnitsAside() throws(AgentError) -> [String] {
         try machine.perform { try overridingUnits() }.map { path throws(AgentError) in
-            let aside = FileSystem.unusedPath(machine.now) { "\(machine.paths.root)\(path).set-aside-\($0)" }
-            try machine.perform { try FileSystem.rename(machine.paths.root + path, to: aside) }
+            let aside = machine.disk.unusedPath(machine.now) { "\(machine.paths.root)\(path).set-aside-\($0)" }
+            try machine.perform { try machine.disk.rename(machine.paths.root + path, to: aside) }
             return machine.paths.root + path
         }
     }
@@ -117,7 +117,7 @@ package struct Drift {
     /// Keys that root copied back belong to root, and the server fails at its next start.
     private func unreadable(_ path: String) -> String? {
         guard let owner = machine.serverOwner else { return nil }
-        do throws(SystemError) { if try FilePermissionCheck.hasAccess(owner, read: path) { return nil } } catch { return "\(error)" }
+        do throws(SystemError) { if try FilePermissionCheck(machine).hasAccess(owner, read: path) { return nil } } catch { return "\(error)" }
         return "the server cannot read the private key"
     }
 
@@ -131,7 +131,7 @@ package struct Drift {
         }
         if unit.active == "inactive" || unit.active == "failed" { found.append("the server is stopped") }
         let timer = "\(machine.paths.root)\(Self.units)/timers.target.wants/covey-health@\(machine.cluster).timer"
-        if machine.backend.name == "systemd", found.isEmpty, !FileSystem.isAccessible(timer) {
+        if machine.backend.name == "systemd", found.isEmpty, !machine.disk.isAccessible(timer) {
             found.append("the health check timer is disabled")
         }
         return found

@@ -17,7 +17,7 @@ package struct FilePermissionCheck {
     func problems(_ files: [RenderedFile]) throws -> [String] {
         // An adopted unit runs as another user.
         guard let owner = machine.serverOwner, try AdoptedUnit(machine).name == nil else { return [] }
-        let closed = try readable(files).first { try !Self.hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
+        let closed = try readable(files).first { try !hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
         let foreign = try dataDirectories().compactMap { try firstForeignOwnedPath(owner, $0) }.first
         return [
             closed.map { "the server cannot read \(machine.displayPath($0.path))" },
@@ -30,15 +30,15 @@ package struct FilePermissionCheck {
         guard let owner = machine.serverOwner else { return [] }
         var repaired: [String] = []
         let closed = try machine.perform {
-            try readable(files).filter { try !Self.hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
+            try readable(files).filter { try !hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
         }
         for place in closed {
-            try machine.perform { try FileSystem.setMode(place.path, place.isDirectory ? 0o755 : 0o644) }
+            try machine.perform { try machine.disk.setMode(place.path, place.isDirectory ? 0o755 : 0o644) }
             repaired.append(place.path)
         }
         for directory in dataDirectories() {
             let isChanged = try machine.perform {
-                try FileSystem.exists(directory) && FileSystem.setOwnerRecursively(directory, user: owner.user, group: owner.group)
+                try machine.disk.exists(directory) && machine.disk.setOwnerRecursively(directory, user: owner.user, group: owner.group)
             }
             if isChanged { repaired.append(directory) }
         }
@@ -51,11 +51,11 @@ package struct FilePermissionCheck {
         let rendered = files.map(\.path).filter { $0.hasPrefix(own + "/") }
         // Keys are checked with their certificates.
         let open = try [(own, ".crl"), (tls, ".crt")].flatMap { directory, ending in
-            try FileSystem.namesIfExists(in: directory).filter { $0.hasSuffix(ending) }.sorted().map { "\(directory)/\($0)" }
+            try machine.disk.namesIfExists(in: directory).filter { $0.hasSuffix(ending) }.sorted().map { "\(directory)/\($0)" }
         }
         let closable = [machine.paths.configurations, own, tls].map { ($0, true) }
         let all = closable + (rendered + open + [machine.paths.admission]).map { ($0, false) }
-        return try all.filter { try FileSystem.exists($0.0) }
+        return try all.filter { try machine.disk.exists($0.0) }
     }
 
     private func dataDirectories() -> [String] {
@@ -64,31 +64,31 @@ package struct FilePermissionCheck {
     }
 
     private func firstForeignOwnedPath(_ owner: (user: UInt32, group: UInt32), _ directory: String) throws -> String? {
-        try Self.pathsUnder(directory).first { try Self.isForeign($0, owner.user) }
+        try pathsUnder(directory).first { try isForeign($0, owner.user) }
     }
 
     /// The directory and its contents. Links are not followed.
-    private static func pathsUnder(_ directory: String) throws -> [String] {
+    private func pathsUnder(_ directory: String) throws -> [String] {
         var (all, next) = ([directory], 0)
-        while next < all.count, all.count < entriesMax {
+        while next < all.count, all.count < Self.entriesMax {
             // On a dedicated file system, lost+found belongs to root.
-            if try FileSystem.statusIfExists(all[next], followingLinks: false)?.isDirectory == true {
-                all += try FileSystem.namesIfExists(in: all[next]).filter { $0 != "lost+found" }.map { "\(all[next])/\($0)" }
+            if try machine.disk.statusIfExists(all[next], followingLinks: false)?.isDirectory == true {
+                all += try machine.disk.namesIfExists(in: all[next]).filter { $0 != "lost+found" }.map { "\(all[next])/\($0)" }
             }
             next += 1
         }
-        return try all.filter(FileSystem.exists)
+        return try all.filter(machine.disk.exists)
     }
 
     /// False for a file that the server has just deleted.
-    private static func isForeign(_ path: String, _ user: UInt32) throws(SystemError) -> Bool {
-        try FileSystem.statusIfExists(path, followingLinks: false).map { $0.user != user } ?? false
+    private func isForeign(_ path: String, _ user: UInt32) throws(SystemError) -> Bool {
+        try machine.disk.statusIfExists(path, followingLinks: false).map { $0.user != user } ?? false
     }
 
     /// As the system decides it: by the first of owner, group and others that fits.
-    static func hasAccess(_ owner: (user: UInt32, group: UInt32), read path: String, isDirectory: Bool = false) throws(SystemError) -> Bool
+    func hasAccess(_ owner: (user: UInt32, group: UInt32), read path: String, isDirectory: Bool = false) throws(SystemError) -> Bool
     {
-        guard let status = try FileSystem.statusIfExists(path) else { return true }
+        guard let status = try machine.disk.statusIfExists(path) else { return true }
         let wanted: UInt32 = isDirectory ? 0o1 : 0o4
         let shift: UInt32 = status.user == owner.user ? 6 : status.group == owner.group ? 3 : 0
         return status.mode >> shift & wanted != 0

@@ -25,15 +25,15 @@ package struct MemberData {
             let inventory = try machine.renderedInventory ?? machine.record()?.target.inventory ?? fallback
             // Another cluster's data must never be taken for a leftover, and quarantined.
             if let inventory, machine.renderedInventory == nil,
-                let conflict = try OtherClusters(than: machine.paths.agent).conflict(directoriesOf: inventory)
+                let conflict = try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(directoriesOf: inventory)
             {
                 return AgentPB.MemberData(state: .unknown, reason: conflict)
             }
             let directory = machine.paths.data(inventory)
-            guard try FileSystem.namesIfExists(in: directory).contains("member") else { return AgentPB.MemberData(state: .absent) }
-            let owner = try WALMemberIdentity(log: machine.paths.separateLog(inventory) ?? directory + "/member/wal")
+            guard try machine.disk.namesIfExists(in: directory).contains("member") else { return AgentPB.MemberData(state: .absent) }
+            let owner = try WALMemberIdentity(log: machine.paths.separateLog(inventory) ?? directory + "/member/wal", on: machine.disk)
             return AgentPB.MemberData(
-                state: .present, token: try MemberIdentityFile.token(labelFile(inventory)) ?? "", clusterId: owner?.cluster.rawValue ?? 0,
+                state: .present, token: try MemberIdentityFile.token(labelFile(inventory), on: machine.disk) ?? "", clusterId: owner?.cluster.rawValue ?? 0,
                 memberId: owner?.member.rawValue ?? 0)
         } catch { return AgentPB.MemberData(state: .unknown, reason: "\(error)") }
     }
@@ -41,8 +41,8 @@ package struct MemberData {
     func label(token: String) throws(AgentError) {
         let path = labelFile(machine.inventory)
         try machine.perform {
-            try FileSystem.makeDirectories(FileSystem.parent(of: path), mode: 0o755)
-            try MemberIdentityFile.write(path, machine.cluster, machine.name, token: token)
+            try machine.disk.makeDirectories(FileSystem.parent(of: path), mode: 0o755)
+            try MemberIdentityFile.write(path, machine.cluster, machine.name, token: token, on: machine.disk)
         }
     }
 

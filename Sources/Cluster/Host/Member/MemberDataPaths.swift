@@ -24,23 +24,21 @@ package struct MemberDataPaths: Sendable {
     private let target: Inventory?
     private let formats: DataFormatSupport
     private var ackWatermarkFile: String
-    private var tool: OfflineToolRunner
+    private let environment: HostEnvironment
+    private var disk: any Disk { environment.disk }
     /// The data that is inspected and copied: the member's, or a quarantine entry.
     private var source: (data: String, wal: String?)
     private let isSourceQuarantined: Bool
 
     /// `quarantined` names a quarantine entry to read instead of the member's data.
     package init(_ machine: Machine, quarantined: String = "") throws(AgentError) {
-        guard let binary = MemberProcess.installedBinary() else {
-            throw AgentError(.failed, "\(machine.name): the agent cannot find its own binary")
-        }
         let (record, inventory, isUnit) = (try machine.record(), machine.inventory, machine.backend.name == "systemd")
         (data, wal) = (machine.paths.data(inventory), machine.paths.separateLog(inventory))
         (target, formats) = (record?.target.inventory ?? inventory, DataFormatSupport(machine))
         ackWatermarkFile =
             isUnit
             ? machine.paths.root + HostFileRenderer.ackWatermarkFile(machine.cluster) : machine.paths.ackWatermarkDirectory + "/watermark"
-        tool = OfflineToolRunner(binary: binary, isUnit: isUnit)
+        environment = machine.environment
         isSourceQuarantined = !quarantined.isEmpty
         source = isSourceQuarantined ? try Quarantine(machine).open(quarantined) : (data, wal)
     }
@@ -59,18 +57,22 @@ package struct MemberDataPaths: Sendable {
     // MARK: Work on it, which blocks
 
     package func inspect() -> Result<OfflineMemberState, AgentError> {
-        guard FileSystem.mayExist(source.data + "/member"), FileSystem.mayExist(source.wal ?? source.data + "/member/wal") else {
+        guard disk.mayExist(source.data + "/member"), disk.mayExist(source.wal ?? source.data + "/member/wal") else {
             return .failure(AgentError(.refused, "data directory is missing"))
         }
         var words = ["inspect", source.data, "-w", "json"] + (source.wal.map { ["--wal-dir", $0] } ?? [])
         // The watermark belongs to the current member.
         if !isSourceQuarantined { words += ["--ack-watermark-file", ackWatermarkFile] }
-        let response = tool.run(words, writing: sourceDirectories)
+        let response = runTool(words, writing: sourceDirectories)
         guard response.succeeded else { return .failure(AgentError(.refused, response.errorMessage)) }
         guard let json = try? JSONValue(parsing: response.output), let offlineState = OfflineMemberState(json) else {
             return .failure(AgentError(.refused, "data directory is unreadable"))
         }
         return .success(offlineState)
+    }
+
+    private func runTool(_ words: [String], writing directories: [String]) -> OfflineToolRunner.Response {
+        environment.programs.runOfflineTool(environment.packagedBinary, words, writing: directories)
     }
 
     private func formatOption() throws(ReleaseError) -> String { "--data-format=\(try formats.formatForNewData(target))" }
@@ -81,7 +83,7 @@ package struct MemberDataPaths: Sendable {
         if let backup = spec.backup {
             source = received(backup.sha256)
             do throws(PKIError) {
-                guard try FileDigest.of(source).sha256 == backup.sha256 else {
+                guard try disk.pki.digest(source).sha256 == backup.sha256 else {
                     return "the backup was corrupted in transfer; run covey op abort and start again"
                 }
             } catch { return "\(error)" }
@@ -97,7 +99,7 @@ package struct MemberDataPaths: Sendable {
         do throws(ReleaseError) { words.append(target?.engine.binary != nil ? "--for-etcd" : try formatOption()) } catch {
             return "\(error)"
         }
-        let response = tool.run(words, writing: directories + (isSourceQuarantined ? sourceDirectories : []))
+        let response = runTool(words, writing: directories + (isSourceQuarantined ? sourceDirectories : []))
         return response.succeeded ? nil : response.errorMessage
     }
 }
@@ -106,16 +108,16 @@ package struct MemberDataPaths: Sendable {
 
 extension MemberDataPaths {
     /// The engine whose data this is, judged by its files; empty when there is none.
-    package var engine: String { get throws(SystemError) { try DataDirectoryFormat.engine(data) } }
+    package var engine: String { get throws(SystemError) { try DataDirectoryFormat.engine(data, on: disk) } }
 
     /// An interrupted conversion, which `covey util` completes or reverts when it is called again.
-    package var isPartlyConverted: Bool { ["etcd", "covey"].contains { FileSystem.mayExist("\(data)/member.\($0).part") } }
+    package var isPartlyConverted: Bool { ["etcd", "covey"].contains { disk.mayExist("\(data)/member.\($0).part") } }
 
     /// Returns nil when the data has that engine's format now.
     package func convert(to engine: String) -> String? {
         var words = [engine == "covey" ? "import" : "export", data, "--in-place"] + (wal.map { ["--source-wal-dir", $0] } ?? [])
         do throws(ReleaseError) { if engine == "covey" { words.append(try formatOption()) } } catch { return "\(error)" }
-        let response = tool.run(words, writing: directories)
+        let response = runTool(words, writing: directories)
         return response.succeeded ? nil : response.errorMessage
     }
 }
@@ -127,19 +129,19 @@ extension ClusterRebuildSpec {
 extension MemberDataPaths {
     /// The new data is the member's.
     package func isActivated(_ spec: ClusterRebuildSpec) throws(SystemError) -> Bool {
-        guard try FileSystem.exists(member) else { return false }
-        return try WALMemberIdentity(log: log) == spec.identity
+        guard try disk.exists(member) else { return false }
+        return try WALMemberIdentity(log: log, on: disk) == spec.identity
     }
 
     /// The new data is complete, but not yet in place.
     package func isStaged(_ spec: ClusterRebuildSpec) throws(SystemError) -> Bool {
-        guard try FileSystem.exists(stagedMember) else { return false }
-        return try WALMemberIdentity(log: stagedLog ?? stagedMember + "/wal") == spec.identity
+        guard try disk.exists(stagedMember) else { return false }
+        return try WALMemberIdentity(log: stagedLog ?? stagedMember + "/wal", on: disk) == spec.identity
     }
 
     /// The new data is in place, but its separate log is still staged, because a crash came between the two renames.
     package func isPartlyActivated(_ spec: ClusterRebuildSpec) throws(SystemError) -> Bool {
-        guard let stagedLog, try !FileSystem.exists(stagedMember), try FileSystem.exists(member) else { return false }
-        return try WALMemberIdentity(log: stagedLog) == spec.identity
+        guard let stagedLog, try !disk.exists(stagedMember), try disk.exists(member) else { return false }
+        return try WALMemberIdentity(log: stagedLog, on: disk) == spec.identity
     }
 }

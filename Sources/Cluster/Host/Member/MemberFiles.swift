@@ -56,7 +56,7 @@ package struct MemberFiles {
         guard inventory.engine.binary != nil else { return .experimental }
         let version = forNextStart ? try nextVersion(inventory) : ""
         guard version.isEmpty else { return EtcdUpgradeCheck.hasStableFlagNames(version) ? .stable : .experimental }
-        let settings = try machine.perform { try OptionalFile.text(machine.paths.configuration + "/server.yaml") }
+        let settings = try machine.perform { try machine.disk.textOrEmpty(machine.paths.configuration + "/server.yaml") }
         return settings.contains("\ntls-min-version:") ? .stable : .experimental
     }
 
@@ -71,12 +71,12 @@ package struct MemberFiles {
 
     package func writeIfChanged(_ file: RenderedFile) throws(AgentError) -> Bool {
         // A file that cannot be read is replaced, which repairs it or reports the error.
-        if bestEffort({ try FileSystem.read(file.path) }) == Array(file.text.utf8) { return false }
+        if bestEffort({ try machine.disk.read(file.path) }) == Array(file.text.utf8) { return false }
         try machine.perform { () throws(SystemError) in
             if let slash = file.path.lastIndex(of: "/") {
-                try FileSystem.makeDirectories(String(file.path[..<slash]), mode: 0o755)
+                try machine.disk.makeDirectories(String(file.path[..<slash]), mode: 0o755)
             }
-            try FileSystem.write(Array(file.text.utf8), to: file.path, mode: 0o644)
+            try machine.disk.write(Array(file.text.utf8), to: file.path, mode: 0o644)
         }
         return true
     }
@@ -90,10 +90,10 @@ package struct MemberFiles {
         let all = (isOwn ? [data] : []) + watermarkDirectories + (inventory.walDirectory.map { [machine.paths.root + $0] } ?? [])
         for directory in all {
             // An administrator may have created the directory, or mounted a new disk there.
-            let isEmpty = try machine.perform { try FileSystem.namesIfExists(in: directory).allSatisfy { $0 == "lost+found" } }
+            let isEmpty = try machine.perform { try machine.disk.namesIfExists(in: directory).allSatisfy { $0 == "lost+found" } }
             guard try !machine.exists(directory) || isEmpty && inventory.adoptedUnit(of: machine.name) == nil else { continue }
-            try machine.perform { () throws(SystemError) in try FileSystem.makeDirectories(directory, mode: 0o755) }
-            try machine.perform { try FileSystem.setMode(directory, 0o700) }
+            try machine.perform { () throws(SystemError) in try machine.disk.makeDirectories(directory, mode: 0o755) }
+            try machine.perform { try machine.disk.setMode(directory, 0o700) }
             try machine.chownToServer(directory)
             try machine.makeParentTraversable(of: directory)
         }
@@ -102,7 +102,7 @@ package struct MemberFiles {
     /// The quarantine and recoveries rename the directory of a separate log.
     private func checkCanMove(_ log: String) throws(AgentError) {
         let isMountPoint = try machine.perform {
-            try FileSystem.exists(log) && FileSystem.status(log).device != FileSystem.status(FileSystem.parent(of: log)).device
+            try machine.disk.exists(log) && machine.disk.status(log).device != machine.disk.status(FileSystem.parent(of: log)).device
         }
         guard isMountPoint else { return }
         throw AgentError(.refused, "\(log) on \(machine.name) is a mount point; set spec.storage.walDir to a directory below it")
@@ -118,7 +118,7 @@ package struct MemberFiles {
         // Nothing depends on this file: the journal and STATUS= have the same text.
         bestEffort {
             try machine.makeConfigurationDirectory()
-            try FileSystem.write(Array(PrettyJSON.text(json).utf8), to: machine.paths.reconcileStatusFile, mode: 0o644)
+            try machine.disk.write(Array(PrettyJSON.text(json).utf8), to: machine.paths.reconcileStatusFile, mode: 0o644)
         }
     }
 
@@ -127,13 +127,13 @@ package struct MemberFiles {
         let directory = machine.paths.localSettingsDirectory
         var all: [LocalOverride] = []
         let names: [String]
-        do throws(SystemError) { names = try FileSystem.namesIfExists(in: directory) } catch {
+        do throws(SystemError) { names = try machine.disk.namesIfExists(in: directory) } catch {
             throw LocalOverride.Refusal(description: "\(error)")
         }
         for name in names where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
             let path = "\(directory)/\(name)"
             let bytes: [UInt8]
-            do throws(SystemError) { bytes = try FileSystem.read(path) } catch { throw LocalOverride.Refusal(description: "\(error)") }
+            do throws(SystemError) { bytes = try machine.disk.read(path) } catch { throw LocalOverride.Refusal(description: "\(error)") }
             let root: YAMLNode?
             do throws(YAMLError) { root = try YAMLNode.parse(bytes) } catch {
                 throw LocalOverride.Refusal(description: "\(path):\(error.line): \(error.problem)")
@@ -168,7 +168,7 @@ package struct MemberFiles {
         if machine.renderedInventory?.engine.binary != nil {
             let files = try desiredFiles(forNextStart: true)
             server.recordRunningSettings(try machine.unit(), files)
-            for file in files where file.path.hasSuffix("/server.yaml") && FileSystem.mayExist(file.path) { _ = try writeIfChanged(file) }
+            for file in files where file.path.hasSuffix("/server.yaml") && machine.disk.mayExist(file.path) { _ = try writeIfChanged(file) }
         }
         guard machine.backend.name == "systemd", let inventory = machine.renderedInventory else { return }
         let file = HostFileRenderer.dropIn(inventory, binary: unitBinaryPath())

@@ -9,10 +9,13 @@ package struct OtherClusters {
     /// The other agents that are enrolled.
     package let agents: [(host: HostRecord, paths: AgentPaths)]
 
-    package init(than own: AgentPaths) throws {
+    private let disk: any Disk
+
+    package init(than own: AgentPaths, on disk: any Disk) throws {
+        self.disk = disk
         agents = try AgentInstance.all.filter { $0 != own.instance }.compactMap { instance in
             let paths = AgentPaths(root: own.root, instance: instance)
-            return try HostRecord(in: paths).map { ($0, paths) }
+            return try HostRecord(in: paths, on: disk).map { ($0, paths) }
         }
     }
 
@@ -51,6 +54,6 @@ package struct OtherClusters {
 
     private func inventory(_ host: HostRecord, _ paths: AgentPaths) throws -> Inventory? {
         let path = paths[host.cluster].inventory
-        return try FileSystem.exists(path) ? InventoryFile.read(path).inventory : nil
+        return try disk.readIfExists(path).map { try InventoryFile.parse($0, path).inventory }
     }
 }

@@ -3,7 +3,6 @@
 import AgentCore
 import AgentProtocol
 import CLI
-import CLinux
 import ClusterIO
 import Compatibility
 import Formats
@@ -19,9 +18,9 @@ package struct PreflightChecks {
     package func describe(_ request: AgentPB.DescribeRequest) throws(AgentError) -> AgentPB.DescribeResponse {
         var response = AgentPB.DescribeResponse(
             host: machine.name, version: ReleaseVersion.covey, machineId: firstLine("/etc/machine-id"), kernel: kernel,
-            supervisor: machine.backend.name, wallClock: Int64(Clock.wall()))
+            supervisor: machine.backend.name, wallClock: Int64(clamping: machine.runtime.wall))
         if !request.binary.isEmpty { response.engineVersion = engineVersion(request.binary) }
-        response.binaryDigest = machine.packageDigest.of(machine.packagedBinary)
+        response.binaryDigest = machine.packageDigest
         response.isClockSynchronized = isClockSynchronized
         guard !request.cluster.isEmpty else { return response }
         let parent = parentOfData(request)
@@ -45,7 +44,7 @@ package struct PreflightChecks {
             checks.append(check)
         }
         // The check `disk.space` reports an error.
-        if let usage = DiskSpace.usage(parent) { (response.diskFree, response.diskSize) = (usage.free, usage.size) }
+        if let space = machine.disk.space(at: parent) { (response.diskFree, response.diskSize) = (space.freeBytes, space.sizeBytes) }
         if machine.backend.name == "systemd" { checks.append(units) }
         checks.append(executableMountCheck(parent))
         if !request.binary.isEmpty {
@@ -77,13 +76,13 @@ package struct PreflightChecks {
     private func parentOfData(_ request: AgentPB.DescribeRequest) -> String {
         var path =
             machine.paths.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(machine.cluster)" : request.dataDirectory)
-        while !FileSystem.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex {
+        while !machine.disk.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex {
             path = String(path[..<slash])
         }
         return path
     }
 
-    private var isClockSynchronized: Bool { covey_clock_is_synchronised() != 0 }
+    private var isClockSynchronized: Bool { machine.runtime.isClockSynchronized }
 
     private var clock: AgentPB.Check {
         check(
@@ -101,7 +100,7 @@ package struct PreflightChecks {
 
     private func diskSpace(_ path: String) -> AgentPB.Check {
         let free: UInt64
-        do throws(SystemError) { free = try FileSystem.volume(of: path).freeBytes } catch { return check("disk.space", .fail, "\(error)") }
+        do throws(SystemError) { free = try machine.disk.volume(of: path).freeBytes } catch { return check("disk.space", .fail, "\(error)") }
         let text = "\(ByteSizeFormatter.format(free)) free in \(path)"
         return check(
             "disk.space", free < 256 << 20 ? .fail : free < 4 << 30 ? .warn : .pass, text,
@@ -110,7 +109,7 @@ package struct PreflightChecks {
 
     private func fileSystem(_ path: String) -> AgentPB.Check {
         let kind: UInt32
-        do throws(SystemError) { kind = try FileSystem.volumeType(of: path) } catch { return check("disk.filesystem", .fail, "\(error)") }
+        do throws(SystemError) { kind = try machine.disk.volumeType(of: path) } catch { return check("disk.filesystem", .fail, "\(error)") }
         let names: [UInt32: String] = [
             0x6969: "nfs", 0x0102_1994: "tmpfs", 0x794c_7630: "overlay", 0x5346_544e: "ntfs",
         ]
@@ -125,7 +124,7 @@ package struct PreflightChecks {
     /// The data directory is given to the server's user and closed to others, so it must not be shared.
     private func foreignFilesCheck(_ path: String) -> AgentPB.Check {
         let names: [String]
-        do throws(SystemError) { names = try FileSystem.namesIfExists(in: path) } catch { return check("data.empty", .fail, "\(error)") }
+        do throws(SystemError) { names = try machine.disk.namesIfExists(in: path) } catch { return check("data.empty", .fail, "\(error)") }
         guard let foreign = names.first(where: { name in !["lost+found", "quarantine", "member.", "."].contains(where: name.hasPrefix) })
         else { return check("data.empty", .pass, path) }
         return check(
@@ -135,13 +134,13 @@ package struct PreflightChecks {
     /// The advice never touches data that a server is using.
     private func emptyDataCheck(_ path: String, isInUse: Bool) -> AgentPB.Check {
         do {
-            if let conflict = try OtherClusters(than: machine.paths.agent).conflict(directories: [String(machine.displayPath(path))]) {
+            if let conflict = try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(directories: [String(machine.displayPath(path))]) {
                 return check("data.empty", .fail, conflict, "set spec.storage.dataDir to a directory of its own")
             }
         } catch { return check("data.empty", .fail, "\(error)") }
-        guard FileSystem.mayExist(path + "/member") else { return foreignFilesCheck(path) }
+        guard machine.disk.mayExist(path + "/member") else { return foreignFilesCheck(path) }
         let owner: String
-        do throws(SystemError) { owner = try WALMemberIdentity(log: path + "/member/wal").map { "the data of \($0)" } ?? "data" } catch {
+        do throws(SystemError) { owner = try WALMemberIdentity(log: path + "/member/wal", on: machine.disk).map { "the data of \($0)" } ?? "data" } catch {
             return check("data.empty", .fail, "\(error)")
         }
         if isInUse {
@@ -160,22 +159,19 @@ package struct PreflightChecks {
     private func isInUse(_ path: String) -> Bool {
         if machine.fileErrors.reporting(else: true, { try machine.unit().mainProcess > 0 }) { return true }
         // A lock that cannot be tested may be held.
-        do throws(SystemError) { return try DiskFile(opening: path + "/member/lock", O_RDONLY).isLocked() } catch {
+        do throws(SystemError) { return try machine.disk.isLocked(path + "/member/lock") } catch {
             return error.code != ENOENT && error.code != ENOTDIR
         }
     }
 
     private func port(_ port: Int, _ address: String) -> AgentPB.Check {
         do {
-            if let conflict = try OtherClusters(than: machine.paths.agent).conflict(port: port) {
+            if let conflict = try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(port: port) {
                 return check("port.\(port)", .fail, "\(address): \(conflict)", "choose another port in spec.network")
             }
         } catch { return check("port.\(port)", .fail, "\(address): \(error)") }
         do throws(SystemError) {
-            guard let place = try SocketAddress.resolve(host: address, port: String(port), passive: true).first else {
-                return check("port.\(port)", .fail, "\(address) is not a valid address")
-            }
-            close(try Socket.listen(place))
+            try machine.environment.network.checkCanListen(address, port)
             return check("port.\(port)", .pass, "free on \(address)")
         } catch {
             return check("port.\(port)", .fail, "\(address): \(error.reason)", "another process is using the port; find it with: ss -ltnp")
@@ -185,18 +181,17 @@ package struct PreflightChecks {
     /// Writes a hundred records of the size of a log entry. Elections depend on the slowest of them.
     private func diskSpeed(_ directory: String) -> (time: UInt64, AgentPB.Check) {
         let path = "\(directory)/.covey-disk-check"
-        // The directory's owner might want root to write to another file, so an existing link is removed and never followed.
+        // The directory's owner might want root to write to another file, so an existing link is replaced and never followed.
         var times: [UInt64] = []
         do throws(SystemError) {
-            try FileSystem.remove(path)
-            let file = try DiskFile(opening: path, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW)
-            defer { FileSystem.removeBestEffort(path) }
+            try machine.disk.write([], to: path, mode: 0o600)
+            defer { bestEffort { try machine.disk.remove(path) } }
             let record = [UInt8](repeating: 0x5a, count: 2300)
             for _ in 0..<100 {
-                let start = Clock.monotonic()
-                try file.append(record)
-                try file.syncData()
-                times.append(Clock.monotonic() - start)
+                let start = machine.runtime.monotonic
+                try machine.disk.apply(.append(path, record))
+                try machine.disk.apply(.sync(path))
+                times.append(machine.runtime.monotonic - start)
             }
         } catch { return (0, check("disk.fdatasync", .fail, "\(error)")) }
         times.sort()
@@ -213,9 +208,9 @@ package struct PreflightChecks {
     /// Releases are run from /var/lib/covey/versions.
     private func executableMountCheck(_ parent: String) -> AgentPB.Check {
         var path = machine.paths.versions
-        while !FileSystem.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex { path = String(path[..<slash]) }
+        while !machine.disk.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex { path = String(path[..<slash]) }
         let isRefused: Bool
-        do throws(SystemError) { isRefused = try FileSystem.volume(of: path).isMountedNoexec } catch {
+        do throws(SystemError) { isRefused = try machine.disk.volume(of: path).isMountedNoexec } catch {
             return check("releases.exec", .fail, "\(error)")
         }
         return check(
@@ -236,7 +231,7 @@ package struct PreflightChecks {
 
     private func lines(_ path: String) -> [Substring] {
         // These files are informational, and may not exist.
-        guard let bytes = bestEffort({ try FileSystem.read(path) }) else { return [] }
+        guard let bytes = bestEffort({ try machine.disk.read(path) }) else { return [] }
         return String(decoding: bytes, as: UTF8.self).split(separator: "\n").map { $0 }
     }
 
@@ -252,6 +247,6 @@ package struct PreflightChecks {
 
     /// For example `3.5.1`; empty when the binary does not run or is not an etcd of these versions.
     func engineVersion(_ binary: String) -> String {
-        EtcdUpgradeCheck.version(fromVersionLine: BinarySandbox(machine.backend).firstLine(binary) ?? "")
+        EtcdUpgradeCheck.version(fromVersionLine: machine.environment.programs.firstLine(binary) ?? "")
     }
 }

@@ -41,7 +41,7 @@ package struct Quarantine {
     }
 
     private func indexedLocations() throws -> [Location] {
-        String(decoding: try FileSystem.readIfExists(index) ?? [], as: UTF8.self).split(separator: "\n").compactMap { line in
+        String(decoding: try machine.disk.readIfExists(index) ?? [], as: UTF8.self).split(separator: "\n").compactMap { line in
             let paths = line.split(separator: " ").map(String.init)
             return paths.first.map { Location(data: $0, log: paths.dropFirst().first) }
         }
@@ -49,16 +49,15 @@ package struct Quarantine {
 
     private func indexCurrentLocation() throws {
         guard case let known = try indexedLocations(), !known.contains(current) else { return }
-        try FileSystem.makeDirectories(FileSystem.parent(of: index), mode: 0o711)
-        try FileSystem.write(Array((known + [current]).map(\.line).joined().utf8), to: index, mode: 0o600)
-        try FileSystem.syncParent(of: index)
+        try machine.disk.makeDirectories(FileSystem.parent(of: index), mode: 0o711)
+        try machine.disk.write(Array((known + [current]).map(\.line).joined().utf8), to: index, mode: 0o600)
     }
 
     /// Moves the member's data into a new entry, and returns the entry's path.
     func add(reason: String, operation: String) throws(AgentError) -> String {
         try machine.perform { try indexCurrentLocation() }
         let (owner, directories) = (MemberData(machine).read(), directories(current.data))
-        let time = FileSystem.unusedTimestamp(machine.now) { time in directories.map { "\($0)/\(time)-\(reason)" } }
+        let time = machine.disk.unusedTimestamp(machine.now) { time in directories.map { "\($0)/\(time)-\(reason)" } }
         let name = "\(time)-\(reason)"
         let manifest = JSONValue.object([
             .init("cluster", .string(machine.cluster)), .init("uid", .string(machine.host.uid)), .init("time", .number(time)),
@@ -74,18 +73,17 @@ package struct Quarantine {
         }
         machine.crashPoint("quarantine/moved")
         try moveSeparateLog(to: name)
-        try machine.perform { try FileSystem.remove(MemberData(machine).labelFile(machine.inventory)) }
+        try machine.perform { try machine.disk.remove(MemberData(machine).labelFile(machine.inventory)) }
         return path
     }
 
     private func move(to path: String, _ manifest: JSONValue) throws -> String {
-        try FileSystem.makeDirectories(path, mode: 0o755)
-        try FileSystem.write(Array(PrettyJSON.text(manifest).utf8), to: path + "/manifest.json", mode: 0o600)
-        do { try FileSystem.rename(current.data + "/member", to: path + "/member") } catch {
-            bestEffort { try FileSystem.removeFlatDirectory(path) }
+        try machine.disk.makeDirectories(path, mode: 0o755)
+        try machine.disk.write(Array(PrettyJSON.text(manifest).utf8), to: path + "/manifest.json", mode: 0o600)
+        do { try machine.disk.rename(current.data + "/member", to: path + "/member") } catch {
+            bestEffort { try machine.disk.removeTree(path) }
             throw error
         }
-        for directory in [path, FileSystem.parent(of: path), current.data] { try FileSystem.syncDirectory(directory) }
         return path
     }
 
@@ -98,7 +96,7 @@ package struct Quarantine {
     /// member must not start on it.
     package func moveOrphanedLog() throws(AgentError) {
         guard let log = current.log, MemberData(machine).read().state == .absent,
-            try machine.perform({ try WALMemberIdentity(log: log) }) != nil, try machine.unit().mainProcess == 0
+            try machine.perform({ try WALMemberIdentity(log: log, on: machine.disk) }) != nil, try machine.unit().mainProcess == 0
         else { return }
         let last = try machine.perform { try entries(at: [current]) }.last
         let interrupted = last.flatMap { $0.log == nil ? $0.entry.name : nil }
@@ -117,10 +115,10 @@ package struct Quarantine {
         var found: [String: Found] = [:]
         for location in locations {
             for directory in directories(location.data) {
-                for name in try FileSystem.namesIfExists(in: directory).filter(isPlainName) {
+                for name in try machine.disk.namesIfExists(in: directory).filter(isPlainName) {
                     // A data directory may have been used with several log directories.
                     guard case let path = "\(directory)/\(name)", found[path]?.log == nil else { continue }
-                    let log = try location.log(of: name).flatMap { try FileSystem.exists($0) ? $0 : nil }
+                    let log = try location.log(of: name).flatMap { try machine.disk.exists($0) ? $0 : nil }
                     found[path] = try entry(name, at: path, log: log).map { ($0, log) }
                 }
             }
@@ -129,9 +127,9 @@ package struct Quarantine {
     }
 
     private func entry(_ name: String, at path: String, log: String?) throws -> AgentPB.QuarantinedData? {
-        guard try FileSystem.exists(path + "/member") else { return nil }
+        guard try machine.disk.exists(path + "/member") else { return nil }
         // Data with a damaged manifest is still listed, because it may be the only copy.
-        let manifest = try FileSystem.readIfExists(path + "/manifest.json").flatMap { try? JSONValue(parsing: $0) }
+        let manifest = try machine.disk.readIfExists(path + "/manifest.json").flatMap { try? JSONValue(parsing: $0) }
         guard manifest?["uid"]?.string ?? machine.host.uid == machine.host.uid else { return nil }
         func id(_ field: String) -> UInt64 { manifest?[field]?.string.flatMap { UInt64($0, radix: 16) } ?? 0 }
         return AgentPB.QuarantinedData(
@@ -142,9 +140,9 @@ package struct Quarantine {
     }
 
     private func size(_ path: String, depth: Int = 0) throws -> UInt64 {
-        guard depth < 8, let status = try FileSystem.statusIfExists(path, followingLinks: false) else { return 0 }
+        guard depth < 8, let status = try machine.disk.statusIfExists(path, followingLinks: false) else { return 0 }
         guard status.isDirectory else { return UInt64(clamping: status.allocatedBytes) }
-        return try FileSystem.names(in: path).reduce(0) { $0 &+ (try size("\(path)/\($1)", depth: depth + 1)) }
+        return try machine.disk.names(in: path).reduce(0) { $0 &+ (try size("\(path)/\($1)", depth: depth + 1)) }
     }
 
     /// Makes an entry readable for the offline tool, which runs as the server's user, and returns its directories.
@@ -157,7 +155,7 @@ package struct Quarantine {
                 try machine.makeParentTraversable(of: path)
             }
             for path in [entry.path + "/member", log].compactMap(\.self) {
-                _ = try machine.perform { try FileSystem.setOwnerRecursively(path, user: owner.user, group: owner.group) }
+                _ = try machine.perform { try machine.disk.setOwnerRecursively(path, user: owner.user, group: owner.group) }
             }
         }
         return (entry.path, log)

@@ -39,7 +39,7 @@ package final class ServerLifecycle {
     private var boot: String {
         let path = "/proc/sys/kernel/random/boot_id"
         // Without this, a process id that is reused after a reboot could cause an unnecessary restart.
-        return bestEffort { try FileSystem.read(path) }.map { String(decoding: $0, as: UTF8.self).filter { !$0.isWhitespace } } ?? "-"
+        return bestEffort { try machine.disk.read(path) }.map { String(decoding: $0, as: UTF8.self).filter { !$0.isWhitespace } } ?? "-"
     }
 
     /// The settings in a member's files on disk that a running server would need to know. Nil when there are no files.
@@ -47,7 +47,7 @@ package final class ServerLifecycle {
         var lines: [String] = []
         var isThere = false
         for file in files {
-            guard let bytes = try FileSystem.readIfExists(file.path) else { continue }
+            guard let bytes = try machine.disk.readIfExists(file.path) else { continue }
             isThere = true
             lines += Self.settings(String(decoding: bytes, as: UTF8.self))
         }
@@ -67,7 +67,7 @@ package final class ServerLifecycle {
         let process = "\(boot) \(unit.mainProcess)"
         if let known = running, known.process == process { return known }
         // A record that cannot be read is reported, and then replaced.
-        let bytes = machine.fileErrors.reporting(else: nil) { try FileSystem.readIfExists(record()) }
+        let bytes = machine.fileErrors.reporting(else: nil) { try machine.disk.readIfExists(record()) }
         if let known = bytes.flatMap({ RunningServerSettings(String(decoding: $0, as: UTF8.self)) }), known.process == process {
             running = known
             return known
@@ -76,7 +76,7 @@ package final class ServerLifecycle {
         let found = RunningServerSettings(process: process, settings: there)
         running = found
         // On a full disk it is at least remembered while this agent runs.
-        bestEffort { try FileSystem.write(Array(found.text.utf8), to: record(), mode: 0o600) }
+        bestEffort { try machine.disk.write(Array(found.text.utf8), to: record(), mode: 0o600) }
         return found
     }
 
@@ -108,7 +108,7 @@ package final class ServerLifecycle {
             machine.emit(.unitsReloaded(by: machine.backend.name))
         } catch {
             // Checked again before anything is started, which is when it matters and is reported.
-            TerminalOutput.error("covey agent: \(machine.cluster): \(error)\n")
+            machine.warn("\(machine.cluster): \(error)")
         }
     }
 

@@ -14,14 +14,14 @@ package struct DataFormatSupport: Sendable {
 
     private let host: String
     private let store: ReleaseStore
-    private let isUnit: Bool
+    private let environment: HostEnvironment
     private let formatFile: String
     /// The active release and the rollback target.
     private let selected: [String?]
 
     package init(_ machine: Machine) {
         let selector = MemberReleaseSelector(machine)
-        (host, store, isUnit) = (machine.name, selector.releases, machine.backend.name == "systemd")
+        (host, store, environment) = (machine.name, selector.releases, machine.environment)
         formatFile = machine.paths.data(machine.inventory) + "/member/covey.json"
         selected = [selector.activeRelease(), selector.previousRelease()]
     }
@@ -29,8 +29,8 @@ package struct DataFormatSupport: Sendable {
     /// Nil if the member's data is missing, damaged or etcd's.
     private var current: Int? {
         // The server's user owns the file. Opening a FIFO, which has no size, would block the agent.
-        guard let status = bestEffort({ try FileSystem.status(formatFile, followingLinks: false) }), status.size > 0 else { return nil }
-        return bestEffort { try JSONValue(parsing: FileSystem.read(formatFile, bytesMax: 4_096)) }?["format"]?.int64.map { Int($0) }
+        guard let status = bestEffort({ try environment.disk.status(formatFile, followingLinks: false) }), status.size > 0 else { return nil }
+        return bestEffort { try JSONValue(parsing: environment.disk.read(formatFile, bytesMax: 4_096)) }?["format"]?.int64.map { Int($0) }
     }
 
     /// The newest format that the active release, the rollback target and the inventory's artifact can all read. It does not exceed the
@@ -62,6 +62,6 @@ package struct DataFormatSupport: Sendable {
     }
 
     private func ask(_ release: InstalledRelease, about format: Int) -> OfflineToolRunner.Response {
-        OfflineToolRunner(binary: store.path(release), isUnit: isUnit).run(["import", "--data-format=\(format)", "--help"])
+        environment.programs.runOfflineTool(store.path(release), ["import", "--data-format=\(format)", "--help"], writing: [])
     }
 }

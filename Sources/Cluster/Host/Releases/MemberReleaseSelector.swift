@@ -12,7 +12,7 @@ import Systemd
 
 package struct MemberReleaseSelector {
     private let machine: Machine
-    package var releases: ReleaseStore { ReleaseStore(machine.paths.versions, BinarySandbox(machine.backend)) }
+    package var releases: ReleaseStore { ReleaseStore(machine.paths.versions, on: machine.disk, machine.environment.programs) }
 
     package init(_ machine: Machine) { self.machine = machine }
 
@@ -22,10 +22,10 @@ package struct MemberReleaseSelector {
     /// The running release: from /proc if that identifies it, and otherwise from the record of the last start.
     func runningRelease(_ unit: AgentPB.UnitState) -> String? {
         guard unit.mainProcess > 0 else { return nil }
-        let binary = bestEffort { try FileSystem.linkTarget("/proc/\(unit.mainProcess)/exe") } ?? ""
+        let binary = bestEffort { try machine.disk.linkTarget("/proc/\(unit.mainProcess)/exe") } ?? ""
         if !binary.isEmpty { return releaseName(binary.hasSuffix(" (deleted)") ? String(binary.dropLast(10)) : binary) }
         // For hosts that hide the processes of other users from the agent.
-        let name = machine.fileErrors.reporting(else: "") { try OptionalFile.text(machine.paths.startedReleaseFile) }
+        let name = machine.fileErrors.reporting(else: "") { try machine.disk.textOrEmpty(machine.paths.startedReleaseFile) }
         return name.isEmpty ? nil : name
     }
 
@@ -37,9 +37,9 @@ package struct MemberReleaseSelector {
     /// Records the release with which the server was started.
     package func recordStartedRelease() throws(AgentError) {
         let release = activeRelease() ?? ""
-        guard release != "" || FileSystem.mayExist(machine.paths.startedReleaseFile) else { return }
+        guard release != "" || machine.disk.mayExist(machine.paths.startedReleaseFile) else { return }
         try machine.perform { () throws(SystemError) in
-            try FileSystem.write(Array(release.utf8), to: machine.paths.startedReleaseFile, mode: 0o600)
+            try machine.disk.write(Array(release.utf8), to: machine.paths.startedReleaseFile, mode: 0o600)
         }
     }
 
@@ -64,7 +64,7 @@ package struct MemberReleaseSelector {
 
     /// The releases that run, that start next, and that a rollback would return to.
     package func releasesInUse() throws(AgentError) -> Set<String> {
-        let targets = try machine.perform { try [machine.paths.binaryLink, machine.paths.previousBinaryLink].map(FileSystem.linkTarget) }
+        let targets = try machine.perform { try [machine.paths.binaryLink, machine.paths.previousBinaryLink].map(machine.disk.linkTarget) }
         return Set((targets.map(releaseName) + [runningRelease(try machine.unit())]).compactMap(\.self))
     }
 
@@ -95,7 +95,7 @@ package struct MemberReleaseSelector {
         guard manifest.platform == BinaryInfo.platform else {
             throw refused(manifest.directoryName, "the binary is for \(manifest.platform), but this host is \(BinaryInfo.platform)")
         }
-        let keys = ReleaseKeys(inventory.artifact, directory: machine.paths.releaseKeys)
+        let keys = ReleaseKeys(inventory.artifact, directory: machine.paths.releaseKeys, on: machine.disk)
         do throws(ReleaseKeys.Refusal) {
             return (manifest, try keys.verifySignature(bytes, signature, inventory.artifact))
         } catch { throw refused(manifest.directoryName, error.text) }
@@ -105,11 +105,11 @@ package struct MemberReleaseSelector {
         if let there = try machine.perform({ try releases.release(sha256: sha256) }) { return there }
         let place = "\(machine.paths.versions)/.incoming-\(sha256)"
         guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil,
-            let manifest = try machine.perform({ try FileSystem.readIfExists(place + "/manifest") })
+            let manifest = try machine.perform({ try machine.disk.readIfExists(place + "/manifest") })
         else { throw AgentError(.refused, "no binary with SHA-256 \(sha256.prefix(12)) was uploaded to \(machine.name)") }
         // Without the file the binary is unsigned; a damaged file counts as a wrong signature.
         let signature =
-            try machine.perform { try FileSystem.readIfExists(place + "/manifest.sig") }.map { SignatureFile.parse($0) ?? [0] } ?? []
+            try machine.perform { try machine.disk.readIfExists(place + "/manifest.sig") }.map { SignatureFile.parse($0) ?? [0] } ?? []
         let (_, signer) = try verifyManifest(manifest, signature, inventory)
         return try machine.perform { () throws(ReleaseError) in
             try releases.install(sha256, signer: signer, now: machine.now) { machine.crashPoint($0) }
@@ -121,7 +121,7 @@ package struct MemberReleaseSelector {
         let path = machine.packagedBinary
 
         if machine.backend.name == "systemd" {
-            guard let status = try machine.perform({ try FileSystem.statusIfExists(path) }), status.user == 0, status.mode & 0o022 == 0
+            guard let status = try machine.perform({ try machine.disk.statusIfExists(path) }), status.user == 0, status.mode & 0o022 == 0
             else {
                 throw refused(path, "the binary is not owned by root, or is writable by other users; install the package")
             }
@@ -143,10 +143,10 @@ package struct MemberReleaseSelector {
     package func checkConfiguration(_ release: InstalledRelease) throws(AgentError) {
         // A file that was rendered for etcd is replaced when the member migrates.
         guard release.manifest.engine == "covey", machine.renderedInventory?.engine.binary == nil,
-            let bytes = try machine.perform({ try FileSystem.readIfExists(machine.paths.configuration + "/server.yaml") })
+            let bytes = try machine.perform({ try machine.disk.readIfExists(machine.paths.configuration + "/server.yaml") })
         else { return }
         let reason = try machine.perform { () throws(PKIError) in
-            try BinarySandbox(machine.backend).configurationError(
+            try machine.environment.programs.configurationError(
                 releases.path(release), configuration: bytes, copiedTo: machine.paths.versions)
         }
         if let reason { throw refused(release.name, "the binary does not start with the existing configuration: \(reason)") }
@@ -154,7 +154,7 @@ package struct MemberReleaseSelector {
 
     /// Called before a start: refuses a binary that was changed or was not installed here.
     package func verifyActiveBinary() throws(AgentError) {
-        let target = try machine.perform { try FileSystem.linkTarget(machine.paths.binaryLink) }
+        let target = try machine.perform { try machine.disk.linkTarget(machine.paths.binaryLink) }
         guard !target.isEmpty else { return }
         guard let name = releaseName(target), let release = try machine.perform({ try releases.release(name) }),
             releases.path(release) == target
@@ -165,8 +165,4 @@ package struct MemberReleaseSelector {
         }
         try machine.perform { () throws(ReleaseError) in try releases.check(release) }
     }
-}
-
-extension BinarySandbox {
-    init(_ backend: any ServiceBackend) { self = backend.name == "systemd" && SystemdDBusClient.isPresent ? .unit : .child }
 }

@@ -7,29 +7,29 @@ import Linux
 package struct AdoptedUnitRegistry: Sendable {
     package let directories: AgentPaths
 
-    package init(directories: AgentPaths) {
-        self.directories = directories
-    }
+    private let disk: any Disk
+
+    package init(_ directories: AgentPaths, on disk: any Disk) { (self.directories, self.disk) = (directories, disk) }
 
     func record(_ cluster: String) -> String { directories[cluster].records + "/unit" }
 
     /// Nil for a member that runs under Covey's unit.
-    func name(_ cluster: String) throws(SystemError) -> String? {
-        guard let bytes = try FileSystem.readIfExists(record(cluster)), !bytes.isEmpty else { return nil }
+    package func name(_ cluster: String) throws(SystemError) -> String? {
+        guard let bytes = try disk.readIfExists(record(cluster)), !bytes.isEmpty else { return nil }
         return String(decoding: bytes, as: UTF8.self)
     }
 
     /// A unit in /etc/systemd/system cannot be masked, so one that must not start has a condition that never holds.
     private func fence(_ unit: String) -> String { "\(directories.root)/etc/systemd/system/\(unit).d/50-covey.conf" }
 
-    func isFenced(_ unit: String) throws(SystemError) -> Bool { try FileSystem.exists(fence(unit)) }
+    package func isFenced(_ unit: String) throws(SystemError) -> Bool { try disk.exists(fence(unit)) }
 
-    func setFenced(_ unit: String, _ cluster: String, _ on: Bool) throws(PKIError) {
+    package func setFenced(_ unit: String, _ cluster: String, _ on: Bool) throws(SystemError) {
         let path = fence(unit)
         guard on else {
-            try PKIFileSystem.remove(path)
+            try disk.remove(path)
             // Only when it is empty: others may have drop-ins of their own.
-            bestEffort { try FileSystem.removeEmptyDirectory(FileSystem.parent(of: path)) }
+            bestEffort { try disk.removeEmptyDirectory(FileSystem.parent(of: path)) }
             return
         }
         let text = """
@@ -39,7 +39,7 @@ package struct AdoptedUnitRegistry: Sendable {
             ConditionPathExists=/etc/covey/\(cluster)/\(unit).may-start
 
             """
-        try PKIFileSystem.makeDirectories(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]), mode: 0o755)
-        try PKIFileSystem.write(Array(text.utf8), to: path, mode: 0o644)
+        try disk.makeDirectories(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]), mode: 0o755)
+        try disk.write(Array(text.utf8), to: path, mode: 0o644)
     }
 }

@@ -7,7 +7,11 @@ import Inventory
 import Linux
 import Systemd
 
-package struct SupervisorError: Error, Equatable, CustomStringConvertible { package var description: String }
+package struct SupervisorError: Error, Equatable, CustomStringConvertible {
+    package var description: String
+
+    package init(description: String) { self.description = description }
+}
 
 package protocol ServiceBackend: AnyObject {
     /// `systemd` or `processes`.
@@ -33,11 +37,14 @@ package protocol ServiceBackend: AnyObject {
     /// Whether the backup worker runs.
     func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool
     func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError)
+    /// Reboots the host, unless it is already shutting down. Other programs may delay that.
+    func reboot() throws(SupervisorError)
     /// Called from time to time to restart children that have ended.
     func tick()
 }
 
 extension ServiceBackend {
+    package func reboot() throws(SupervisorError) { throw SupervisorError(description: "only systemd can reboot the host") }
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func lastErrorMessage(_ cluster: String) -> String { "" }
@@ -170,7 +177,7 @@ package final class SystemdBackend: ServiceBackend {
     package func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
         if let unit = try adoptedUnit(cluster) {
-            do throws(PKIError) { try foreign.setFenced(unit, cluster, on) } catch { throw SupervisorError(description: "\(error)") }
+            do throws(SystemError) { try foreign.setFenced(unit, cluster, on) } catch { throw SupervisorError(description: "\(error)") }
             return try reload()
         }
         let unit = try unit(cluster)
@@ -196,6 +203,10 @@ package final class SystemdBackend: ServiceBackend {
             let unit = "covey-backup@\(cluster).service"
             if on { try bus.start(unit) } else { try bus.stop(unit) }
         }
+    }
+
+    package func reboot() throws(SupervisorError) {
+        try withBus { bus throws(DBusError) in if try !bus.isPreparingForShutdown() { try bus.reboot() } }
     }
 
     package func tick() {}

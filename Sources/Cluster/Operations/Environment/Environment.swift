@@ -59,6 +59,8 @@ package protocol AgentTransport: Sendable {
     func call<Request: WireMessage, Response: WireMessage>(
         _ agent: AgentAddress, _ method: MethodDescriptor, _ request: Request, seconds: Int, policy: CallPolicy
     ) async throws(OperationError) -> Response
+    /// Closes the connections once their calls have ended, so that later calls use the current certificates.
+    func close()
 }
 
 package protocol Runtime: Sendable {
@@ -166,7 +168,7 @@ package protocol CertificateIssuer: Sendable {
 }
 
 extension Duration {
-    var nanoseconds: UInt64 {
+    package var nanoseconds: UInt64 {
         UInt64(clamping: components.seconds) &* 1_000_000_000 &+ UInt64(clamping: components.attoseconds / 1_000_000_000)
     }
 }

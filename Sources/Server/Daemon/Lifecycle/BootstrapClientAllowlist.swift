@@ -23,7 +23,7 @@ final class BootstrapClientAllowlist {
     func admits(_ name: String?, from remote: String) -> Bool {
         if isOpen || remote == "::1" || remote.hasPrefix("127.") || remote.hasPrefix("::ffff:127.") { return true }
         do throws(PKIError) {
-            let lines = String(decoding: try PKIFileSystem.read(path), as: UTF8.self).split(separator: "\n")
+            let lines = String(decoding: try PKIFileSystem.local.read(path), as: UTF8.self).split(separator: "\n")
             return lines.contains { $0 == name ?? "" }
         } catch {
             // If the file exists but cannot be read, nobody is admitted.

@@ -67,9 +67,9 @@ private enum ArtifactSubcommands {
         do throws(PKIError) {
             let key = try PrivateKey.generate(.ed25519)
             let line = try Ed25519PublicKeyEncoding.text(key)
-            try PKIFileSystem.makeDirectories(directory)
-            try PKIFileSystem.write(key.pem, to: path + ".key", mode: 0o600)
-            try PKIFileSystem.write(Array("\(line)\n".utf8), to: path + ".pub", mode: 0o644)
+            try PKIFileSystem.local.makeDirectories(directory)
+            try PKIFileSystem.local.write(key.pem, to: path + ".key", mode: 0o600)
+            try PKIFileSystem.local.write(Array("\(line)\n".utf8), to: path + ".pub", mode: 0o644)
             TerminalOutput.error(
                 "\(path).key is the signing key: keep it on the build machine, not on hosts. Trust it in the inventory, or with\n")
             TerminalOutput.error("/etc/covey/release-keys.d/\(name).pub on every host:\n")
@@ -92,9 +92,9 @@ private enum ArtifactSubcommands {
             let text = Array(manifest.text.utf8)
             let signature = try DetachedSignature.make(key, text)
             // The signature is written last, so that a signed binary is complete.
-            try PKIFileSystem.remove(ReleaseArtifact.signaturePath(path))
-            try PKIFileSystem.write(text, to: ReleaseArtifact.manifestPath(path), mode: 0o644)
-            try PKIFileSystem.write(
+            try PKIFileSystem.local.remove(ReleaseArtifact.signaturePath(path))
+            try PKIFileSystem.local.write(text, to: ReleaseArtifact.manifestPath(path), mode: 0o644)
+            try PKIFileSystem.local.write(
                 Array(SignatureFile.text(signature).utf8), to: ReleaseArtifact.signaturePath(path), mode: 0o644)
             printManifest(manifest, signer: signer)
             TerminalOutput.error("signed: \(ReleaseArtifact.signaturePath(path)), with \(signer)\n")

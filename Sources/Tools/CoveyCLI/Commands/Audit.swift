@@ -61,16 +61,16 @@ private struct AuditCommand {
     // MARK: Files
 
     func run(directory: String) -> Int32 {
-        do throws(PKIError) {
-            guard try !PKIFileSystem.perform({ () throws(SystemError) in try AuditLogReader.segments(directory) }).isEmpty else {
+        do throws(SystemError) {
+            guard try !AuditLogReader(directory).segments().isEmpty else {
                 TerminalOutput.problem("\(directory) contains no audit log (audit-*.log)", of: "audit")
                 return 1
             }
             if !verifies {
-                show([(directory, try AuditLogReader.last(directory, last))], isLocal: true)
+                show([(directory, try AuditLogReader(directory).last(last))], isLocal: true)
                 return 0
             }
-            return printResults([HostResult(host: directory, chain: try AuditLogReader.check(directory, nil))])
+            return printResults([HostResult(host: directory, chain: try AuditLogReader(directory).check(nil))])
         } catch {
             TerminalOutput.problem("\(error)", of: "audit")
             return 1

@@ -64,35 +64,6 @@ extension OperatorSession {
     }
 }
 
-/// Holds the lock only while the request is sent. It is not resumed: `covey op resume` closes it.
-private struct BackupRequest: Procedure {
-    static let kind = BackupNowCommand.name
-
-    let host: String
-    var archive: StoreCAArchiveCommand?
-    var pins = false
-    var number: Int64 = 0
-    var arguments: [String] { [host] }
-
-    func phases(_ operation: OpenOperation) -> [Phase] {
-        [
-            .unlisted {
-                do throws(OperationError) {
-                    if let archive { for name in operation.agents.hosts { try await operation.execute(archive, on: name) } }
-                    try await operation.execute(BackupNowCommand(pins: pins, number: number), on: host)
-                } catch {
-                    // Close the operation, even if the archive was stored: nothing is left half done.
-                    throw OperationError(.refused, text: error.text, cause: .rolledBack)
-                }
-            }
-        ]
-    }
-}
-
-extension BackupRequest {
-    init(recorded arguments: [String]) { self.init(host: arguments.first ?? "") }
-}
-
 extension StoreCAArchiveCommand {
     /// The recovery kit, encrypted to the backup recipients, for inclusion in every later backup. Nil without CA keys or recipients.
     fileprivate init?(encrypting directory: StateDirectory, for inventory: Inventory) throws(OperationError) {

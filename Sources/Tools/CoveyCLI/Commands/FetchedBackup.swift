@@ -159,7 +159,7 @@ struct BackupDownloader {
     /// `files` is nil for another cluster's backup, whose CAs must not be shared.
     private func restoreCAs(_ files: [OperatorBundleFile]?) throws {
         // An earlier attempt may have restored the client CA before its enrollment failed.
-        guard !hasOperatorIdentity, let files, try areCAsConfirmed || !PKIFileSystem.exists(directory.pki) else { return }
+        guard !hasOperatorIdentity, let files, try areCAsConfirmed || !PKIFileSystem.local.exists(directory.pki) else { return }
         guard let archive = RecoveryKit(files) else {
             let why =
                 files.contains { $0.name == OperatorBundleFile.encryptedCAs }
@@ -184,7 +184,7 @@ struct BackupDownloader {
     /// The CAs in a backup may be much older than its record, which knows the certificates and the evictions since then.
     /// If the CAs come from the same backup, they cannot vouch for it.
     private func restoreCertificateIndexes(_ files: [OperatorBundleFile]?, verifying: Bool) throws {
-        guard try PKIFileSystem.exists(directory.pki), let file = files?.first(where: { $0.name == OperatorBundleFile.record }) else {
+        guard try PKIFileSystem.local.exists(directory.pki), let file = files?.first(where: { $0.name == OperatorBundleFile.record }) else {
             return
         }
         let record: ClusterRecord

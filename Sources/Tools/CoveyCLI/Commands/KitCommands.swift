@@ -121,8 +121,8 @@ private struct KitImport {
         let path = values.text("file")
         let existing: InventoryDocument?, document: InventoryDocument, directory: StateDirectory
         do {
-            let kit = try RecoveryKit(encrypted: try PKIFileSystem.read(source), identities, source: source)
-            existing = try PKIFileSystem.exists(path) ? InventoryFile.read(path).document : nil
+            let kit = try RecoveryKit(encrypted: try PKIFileSystem.local.read(source), identities, source: source)
+            existing = try PKIFileSystem.local.exists(path) ? InventoryFile.read(path).document : nil
             document = try inventory(existing, kit)
             directory = try StateDirectory(values.text("state-dir"), cluster: document.inventory.name, uid: kit.uid)
             try kit.install(in: directory, of: document.inventory)
@@ -134,7 +134,7 @@ private struct KitImport {
                 TerminalOutput.error("added metadata.uid to \(path)\n")
             }
         } else {
-            try PKIFileSystem.write(Array(document.text.utf8), to: path, mode: 0o644)
+            try PKIFileSystem.local.write(Array(document.text.utf8), to: path, mode: 0o644)
             TerminalOutput.error("Wrote \(path), without hooks. If the cluster has changed since: \(Remedy.pull.command(file: path))\n")
         }
         // Loading the CAs issues this machine's certificates, which read-only commands only renew.

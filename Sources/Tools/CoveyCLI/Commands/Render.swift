@@ -72,7 +72,7 @@ private struct RenderCommand {
     }
 
     private static func write(_ text: String, to path: String) throws(PKIError) {
-        if let slash = path.lastIndex(of: "/") { try PKIFileSystem.makeDirectories(String(path[..<slash]), mode: 0o755) }
-        try PKIFileSystem.write(Array(text.utf8), to: path, mode: 0o644)
+        if let slash = path.lastIndex(of: "/") { try PKIFileSystem.local.makeDirectories(String(path[..<slash]), mode: 0o755) }
+        try PKIFileSystem.local.write(Array(text.utf8), to: path, mode: 0o644)
     }
 }

@@ -298,8 +298,8 @@ struct SnapshotFileInfo {
 
     init(_ path: String) throws(OperationError) {
         written = try FileChunkReader(path).modified
-        let facts: FileDigest.Summary
-        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw OperationError(.usage, text: "\(error)") }
+        let facts: FileDigest
+        do throws(PKIError) { facts = try PKIFileSystem.local.digest(path) } catch { throw OperationError(.usage, text: "\(error)") }
         guard SnapshotFileLayout.layout(fileBytes: Int(clamping: facts.size)).hasDigest else {
             throw OperationError(
                 .usage,

@@ -5,8 +5,6 @@ import ClusterIO
 import Operations
 
 extension Subcommand {
-    private static let procedures: [any Procedure.Type] = ProcedureRegistry.all + [CARotationProcedure.self]
-
     static let resumeOperation = Subcommand.onCluster(
         Command(
             "resume", "[ID]", "resume an interrupted operation",
@@ -15,7 +13,7 @@ extension Subcommand {
                 CommonOptions.catchUpTimeout, CommonOptions.soak, CommonOptions.yes,
             ])
     ) { command, session throws(OperationError) in
-        try await session.coordinator.resume(command.words.first, overrides: try command.overrides(), among: procedures)
+        try await session.coordinator.resume(command.words.first, overrides: try command.overrides(), among: ProcedureRegistry.ofOperator)
         command.writeKitIfCreated(session)
         EvictionChecklist(session).printAfterResume()
         return 0
@@ -26,7 +24,7 @@ extension Subcommand {
             "abort", "[ID]", "abort an operation, and roll back what can be rolled back",
             options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
-        try await session.coordinator.abort(command.words.first, among: procedures)
+        try await session.coordinator.abort(command.words.first, among: ProcedureRegistry.ofOperator)
         return 0
     }
 }

@@ -28,7 +28,8 @@ private struct HandshakeMatrix {
         let direct = hasCertificate ? targets.filter { $0.role == CARole.client.rawValue } : []
         let credentials = session.identity.toMembers
         let probe = HandshakeProbe(trustedCA: credentials.trustedCA, certificate: credentials.certificate, key: credentials.key)
-        let own = zip(direct, await ConnectivityCheck.probeAll(direct) { _ in probe }).map {
+        let handshakes = await direct.concurrentMap { target in await runBlocking { LinuxNetwork().reach(target, with: probe) } }
+        let own = zip(direct, handshakes).map {
             ConnectivityProber.Result(from: "operator", target: $0, handshake: $1)
         }
         return own + (await hosts.concurrentMap { await prober.probe(from: $0.name, targets) }).joined()

@@ -35,7 +35,7 @@ struct ClusterReclaim: Sendable {
 
     private func run() throws -> Int32 {
         let hasCAs = ClusterCAs.areOnThisMachine(command.directory)
-        guard try !hasCAs || PKIFileSystem.exists(marker) else {
+        guard try !hasCAs || PKIFileSystem.local.exists(marker) else {
             throw OperationError(
                 .refused,
                 text:
@@ -124,18 +124,18 @@ struct ClusterReclaim: Sendable {
         func path(of role: CARole) -> String { "\(command.directory.pki)/\(role.rawValue)-ca" }
         // If only the agent CA was lost, the others are kept.
         let roles = try CARole.issuedByCovey(inventory).filter {
-            try $0.settings(inventory).files == nil && !PKIFileSystem.exists(path(of: $0) + ".key")
+            try $0.settings(inventory).files == nil && !PKIFileSystem.local.exists(path(of: $0) + ".key")
         }
         let bundles = try roles.map { role in
             try agreed("the \(role.rawValue) CA", responses.mapValues { $0["\(role.rawValue)CA"]?.string ?? "" })
         }
         try command.directory.create()
-        try PKIFileSystem.makeDirectories(command.directory.pki)
-        try PKIFileSystem.write([], to: marker, mode: 0o600)
+        try PKIFileSystem.local.makeDirectories(command.directory.pki)
+        try PKIFileSystem.local.write([], to: marker, mode: 0o600)
         // Hosts that never had a member have no bundle, so a new CA is created for them.
         for (role, bundle) in zip(roles, bundles) where !bundle.isEmpty {
             let trusted = try Certificate.chain(pem: Array(bundle.utf8), source: "the hosts' \(role.rawValue) CA")
-            try PKIFileSystem.write(trusted[0].pem, to: path(of: role) + ".crt", mode: 0o644)
+            try PKIFileSystem.local.write(trusted[0].pem, to: path(of: role) + ".crt", mode: 0o644)
             events.log("the members trust \(trusted[0].commonName); its key is lost")
             for other in trusted.dropFirst() { events.log("! they also trust \(other.commonName), until the next rotation begins") }
         }

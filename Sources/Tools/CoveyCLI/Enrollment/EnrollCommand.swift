@@ -210,7 +210,7 @@ struct EnrollCommand: Sendable {
     /// Has the host generate a key. The response contains the signing request.
     func request(_ host: Inventory.Host) throws -> JSONValue {
         let path = directory.pki + "/agent-ca.crt"
-        let pin = try PKIFileSystem.exists(path) ? CAFingerprint.of(Certificate.load(path)[0]) : ""
+        let pin = try PKIFileSystem.local.exists(path) ? CAFingerprint.of(Certificate.load(path)[0]) : ""
         let response = try join(
             host, "request", (try HostRecord(host, in: file.inventory).json.members ?? []) + [.init("pin", .string(pin))])
         guard response["request"]?.string != nil else {

@@ -20,12 +20,3 @@ extension ClusterCAs {
         }
     }
 }
-
-extension OperatorCertificateGrant {
-    package static let missingCAKeysFailure = OperationError(
-        .refused,
-        text:
-            "this command needs the CA keys; run it on the machine where `covey enroll` was first run, "
-            + "or restore them here: covey kit import FILE"
-    )
-}

@@ -25,7 +25,7 @@ struct RecoveryKit {
         let evicted = try directory.evictedHosts().map { $0 + "\n" }.joined()
         var files = [OperatorBundleFile(OperatorBundleFile.caDirectory + StateDirectory.evictedHostsFile, Array(evicted.utf8))]
         for name in try FileSystem.names(in: directory.pki) where isIncluded(name) {
-            files.append(OperatorBundleFile(OperatorBundleFile.caDirectory + name, try PKIFileSystem.read("\(directory.pki)/\(name)")))
+            files.append(OperatorBundleFile(OperatorBundleFile.caDirectory + name, try PKIFileSystem.local.read("\(directory.pki)/\(name)")))
         }
         return files
     }
@@ -64,7 +64,7 @@ struct RecoveryKit {
     {
         do {
             var export = Export(path: try path ?? unusedPath(command), recipients: recipients)
-            guard try !PKIFileSystem.exists(export.path) else {
+            guard try !PKIFileSystem.local.exists(export.path) else {
                 throw OperationError(.refused, text: "\(export.path) already exists and will not be overwritten")
             }
             if recipients.isEmpty { export.recipients = (command.inventory.backup?.caRecipients ?? []).compactMap { AgeRecipient($0) } }
@@ -73,9 +73,8 @@ struct RecoveryKit {
                 (export.identity, export.recipients) = (identity, [identity.recipient])
             }
             let inventory = OperatorBundleFile(OperatorBundleFile.inventory, Array(command.file.document.text.utf8))
-            try PKIFileSystem.write(
+            try PKIFileSystem.local.write(
                 encrypted(try files(of: command.directory) + [inventory], to: export.recipients), to: export.path, mode: 0o600)
-            try PKIFileSystem.syncParent(of: export.path)
             return export
         } catch { throw OperationError(error) }
     }
@@ -84,7 +83,7 @@ struct RecoveryKit {
         let parent = command.file.path.lastIndex(of: "/").map { String(command.file.path[...$0]) } ?? ""
         let stem = "\(parent)\(command.inventory.name)-recovery-kit"
         var (path, number) = (stem + ".age", 1)
-        while try PKIFileSystem.exists(path) {
+        while try PKIFileSystem.local.exists(path) {
             number += 1
             path = "\(stem)-\(number).age"
         }
@@ -140,27 +139,26 @@ struct RecoveryKit {
             throw .library(
                 what: "the recovery kit of cluster \(uid)", reason: "does not belong to cluster \(inventory.uid ?? inventory.name)")
         }
-        guard try !PKIFileSystem.exists(directory.pki) else {
+        guard try !PKIFileSystem.local.exists(directory.pki) else {
             throw .library(what: directory.pki, reason: "already exists, and CAs are never overwritten; move it aside if it is not needed")
         }
         let staging = "\(directory.pki).\(Hexadecimal.encode(SecureRandom.bytes(4)))"
         defer { bestEffort { try FileSystem.removeFlatDirectory(staging) } }
         try directory.create()
-        try PKIFileSystem.makeDirectories(staging)
+        try PKIFileSystem.local.makeDirectories(staging)
         for file in files where file.name.hasPrefix(OperatorBundleFile.caDirectory) {
             let name = String(file.name.dropFirst(OperatorBundleFile.caDirectory.count))
             guard !name.utf8.contains(UInt8(ascii: "/")), Self.isIncluded(name) || name == StateDirectory.evictedHostsFile else {
                 continue
             }
             if onlyClientCA, !name.hasPrefix("client-ca."), !["issued", "revoked"].contains(name) { continue }
-            try PKIFileSystem.write(file.bytes, to: "\(staging)/\(name)", mode: name.hasSuffix(".crt") ? 0o644 : 0o600)
+            try PKIFileSystem.local.write(file.bytes, to: "\(staging)/\(name)", mode: name.hasSuffix(".crt") ? 0o644 : 0o600)
         }
         if !onlyClientCA {
             _ = try CertificateAuthority(
                 certificate: Certificate.load(staging + "/agent-ca.crt")[0],
                 key: PrivateKey.load(staging + "/agent-ca.key", mustBePrivate: true))
         }
-        try PKIFileSystem.rename(staging, to: directory.pki)
-        try PKIFileSystem.syncParent(of: directory.pki)
+        try PKIFileSystem.local.rename(staging, to: directory.pki)
     }
 }

@@ -1,18 +1,17 @@
 // TLS handshakes with this host's certificates.
 
 import ClusterIO
-import Host
 import Planner
 
 extension HandshakeProbe {
     /// Uses the member's certificate for `role` in `directory`.
-    static func of(_ role: CARole, _ directory: String) -> HandshakeProbe {
+    package static func of(_ role: CARole, _ directory: String) -> HandshakeProbe {
         HandshakeProbe(
             trustedCA: "\(directory)/\(role.bundle)", certificate: "\(directory)/\(role.rawValue).crt",
             key: "\(directory)/\(role.rawValue).key")
     }
 
-    static func ofAgent(_ paths: ClusterPaths) -> HandshakeProbe {
+    package static func ofAgent(_ paths: ClusterPaths) -> HandshakeProbe {
         HandshakeProbe(trustedCA: paths.ca, certificate: paths.certificate, key: paths.key, usesHTTP2: true)
     }
 }

@@ -5,7 +5,6 @@ import AgentAPI
 import AgentProtocol
 import CLI
 import Certificates
-import ClusterIO
 import Crypto
 import Inventory
 import JSON
@@ -15,34 +14,34 @@ import Planner
 import Primitives
 import Protobuf
 
-struct CARotationProcedure: Procedure {
-    static let kind = "rotate-ca"
+package struct CARotationProcedure: Procedure {
+    package static let kind = "rotate-ca"
 
     let role: CAKind
     /// The CA to replace. A new one is created only while this one still issues certificates.
-    let from: String
+    package let from: String
     /// For how many seconds no client may have used a certificate of the old CA before it is distrusted.
     let quietPeriod: Int64
     /// Clients that may lose access, by name or address.
     let waived: Set<String>
     /// The old key may have been stolen, so it does not cross-sign the new CA, and no client is waited for.
     let isCompromised: Bool
-    var overrides = SafetyCheckOverrides()
+    package var overrides = SafetyCheckOverrides()
 
     /// Continues the rotation that is under way, or begins one. After a theft it does both, because every existing key is suspect.
-    init(_ role: CAKind, in directory: StateDirectory, quietPeriod: Int64, waived: Set<String>, isCompromised: Bool) throws(OperationError)
+    package init(_ role: CAKind, in directory: StateDirectory, quietPeriod: Int64, waived: Set<String>, isCompromised: Bool) throws(OperationError)
     {
         let names = try Self.store(role, in: directory).names
         (self.role, from) = (role, (isCompromised ? names.next : names.previous) ?? names.current)
         (self.quietPeriod, self.waived, self.isCompromised) = (quietPeriod, waived, isCompromised)
     }
 
-    var arguments: [String] {
+    package var arguments: [String] {
         [role.rawValue, "--from=\(from)", "--quiet=\(quietPeriod)"] + (isCompromised ? ["--compromised"] : [])
             + waived.sorted().map { "--waive=\($0)" } + overrides.arguments
     }
 
-    init(recorded arguments: [String]) throws(OperationError) {
+    package init(recorded arguments: [String]) throws(OperationError) {
         guard let role = arguments.words.first.flatMap({ CAKind(rawValue: $0) }), let from = arguments.values(of: "from").first,
             let quietPeriod = arguments.values(of: "quiet").first.flatMap({ Int64($0) })
         else { throw OperationError(text: "the recorded arguments of the CA rotation are invalid") }
@@ -51,12 +50,12 @@ struct CARotationProcedure: Procedure {
         overrides = SafetyCheckOverrides(recorded: arguments)
     }
 
-    static func store(_ role: CAKind, in directory: StateDirectory) throws(OperationError) -> CAStore {
-        do { return try CAStore(directory.pki, role) } catch { throw OperationError(error) }
+    package static func store(_ role: CAKind, in directory: StateDirectory) throws(OperationError) -> CAStore {
+        do { return try CAStore(directory.pki, role, on: directory.disk) } catch { throw OperationError(error) }
     }
 
     /// Why Covey cannot rotate this CA; nil if it can.
-    static func obstacle(_ role: CAKind, _ inventory: Inventory) -> String? {
+    package static func obstacle(_ role: CAKind, _ inventory: Inventory) -> String? {
         guard let settings = CARole(rawValue: role.rawValue)?.settings(inventory) else { return nil }
         if settings.isNone { return "spec.tls.\(role.rawValue)CA has mode none: there is no CA to rotate." }
         guard settings.files != nil || settings.externalDirectory != nil else { return nil }
@@ -65,7 +64,7 @@ struct CARotationProcedure: Procedure {
             + "CA from the bundle"
     }
 
-    func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         guard coordinator.environment.certificates != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let membership = try coordinator.checking { try view.activeMembership() }
         let inventory = view.record?.inventory.inventory ?? coordinator.inventory
@@ -114,7 +113,7 @@ struct CARotationProcedure: Procedure {
             }
     }
 
-    func phases(_ operation: OpenOperation) throws(OperationError) -> [Phase] {
+    package func phases(_ operation: OpenOperation) throws(OperationError) -> [Phase] {
         let steps = try CARotationSteps(self, role, operation)
         return [
             Phase("trust", "every host trusts the new CA") {
@@ -249,7 +248,7 @@ private struct CARotationSteps: Sendable {
     /// Loading the CAs also updates the operator's own certificates and CA bundles, which the next connections must use.
     private func reloadCredentials() throws {
         try issuer.reload()
-        if role == .agent { (operation.environment.transport as? GRPCAgentTransport)?.close() }
+        if role == .agent { operation.environment.transport.close() }
     }
 
     // MARK: Hosts
@@ -364,21 +363,32 @@ private struct CARotationSteps: Sendable {
     }
 
     private func show(_ clients: [CARotation.Client], needing ca: String) {
-        var list = TableOutput(["STILL NEEDS \(ca.uppercased())", "ADDRESS", "SEEN"])
-        for client in clients {
-            list.add([client.name.reported, client.address.reported, client.age == 0 ? "now" : "\(client.age) s ago"], nil)
-        }
-        operation.console.show(list.text)
+        let rows = clients.map { [$0.name.reported, $0.address.reported, $0.age == 0 ? "now" : "\($0.age) s ago"] }
+        operation.console.show(TextTable.text([["STILL NEEDS \(ca.uppercased())", "ADDRESS", "SEEN"]] + rows))
     }
 }
 
 extension AgentPool {
     /// The usage is nil if the member does not respond, or runs etcd, which does not record its clients.
-    func clientCertificateUsage(of members: [String]) async -> [(member: String, usage: ClientCertificateUsage?)] {
+    package func clientCertificateUsage(of members: [String]) async -> [(member: String, usage: ClientCertificateUsage?)] {
         await members.sorted().concurrentMap { member in
             // Callers treat a missing report as unknown, and never as "no clients".
             let json = try? JSONValue(parsing: await self.memberPage("/covey/clients", of: member))
             return (member, json.flatMap { ClientCertificateUsage($0) })
         }
     }
+}
+
+extension OperatorCertificateGrant {
+    package static let missingCAKeysFailure = OperationError(
+        .refused,
+        text:
+            "this command needs the CA keys; run it on the machine where `covey enroll` was first run, "
+            + "or restore them here: covey kit import FILE"
+    )
+}
+
+extension ProcedureRegistry {
+    /// Also those that need the CAs on this machine.
+    package static let ofOperator = all + [CARotationProcedure.self]
 }

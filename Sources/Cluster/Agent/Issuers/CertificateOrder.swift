@@ -7,22 +7,8 @@ import Crypto
 import Host
 import Inventory
 import Linux
+import Operations
 import Planner
-
-protocol ExternalIssuer {
-    /// Returns the certificate and its intermediate CAs as PEM. It blocks, and the caller verifies the result.
-    func sign(_ request: IssuerRequest) throws -> [UInt8]
-}
-
-struct IssuerRequest {
-    var kind: CertificateKind
-    var commonName: String
-    /// DNS names and IP addresses.
-    var names: [String]
-    var lifetimeSeconds: Int64
-    /// The signing request, which has the same names.
-    var pem: [UInt8]
-}
 
 struct IssuerError: Error, CustomStringConvertible {
     let description: String
@@ -35,12 +21,14 @@ struct CertificateOrder: Sendable {
     private let inventory: Inventory
     private let me: Inventory.Host
     private let paths: ClusterPaths
-    private static var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
+    private let environment: HostEnvironment
+    private var now: Int64 { environment.runtime.now }
 
     /// Kinds without an issuer are left out.
     init(_ kinds: [CertificateKind], _ inventory: Inventory, _ host: ManagedHost) throws(AgentError) {
         self.kinds = kinds.filter { host.certificates.hasIssuer($0, inventory) }
         (self.inventory, me, paths) = (inventory, try host.machine.entry(in: inventory), host.machine.paths)
+        environment = host.machine.environment
     }
 
     /// Changes nothing on the host: the new keys exist only in the result.
@@ -56,20 +44,20 @@ struct CertificateOrder: Sendable {
 
     private func obtainCertificate(_ kind: CertificateKind) async throws -> ExternalCertificate {
         let (key, names) = (try PrivateKey.generate(), kind.names(me, inventory))
-        let profile = kind.profile(me, inventory, now: Self.now)
+        let profile = kind.profile(me, inventory, now: now)
         let request = IssuerRequest(
             kind: kind, commonName: profile.commonName, names: names, lifetimeSeconds: RenewalRules(inventory, me.name).lifetime,
             pem: try CertificateSigningRequest.create(key: key, commonName: profile.commonName, hosts: names).pem)
         let bundleFile = ExternalCertificate.bundleFile(kind, inventory, root: paths.root)
-        let (bundle, response) = try await runBlocking {
-            Result { (try FileSystem.read(bundleFile), try IssuerSettings.issuer(paths.agent.issuerFile(kind.ca)).sign(request)) }
+        let (bundle, response) = try await environment.runtime.offload { [environment] in
+            Result { (try environment.disk.read(bundleFile), try environment.openIssuer(paths.agent.issuerFile(kind.ca)).sign(request)) }
         }.get()
         let trusted = try Certificate.chain(pem: bundle, source: bundleFile)
         let chain = try Certificate.chain(pem: response, source: "the response")
         let leaf = chain[0]
         // Not every issuer backdates, and its clock may be slightly ahead.
-        if case let early = leaf.notBefore - Self.now, (1...3).contains(early) { try await Task.sleep(for: .seconds(early)) }
-        if let problem = kind.problem(chain, key, trusted: trusted, me, inventory, now: Self.now) {
+        if case let early = leaf.notBefore - now, (1...3).contains(early) { await environment.runtime.sleep(.seconds(early)) }
+        if let problem = kind.problem(chain, key, trusted: trusted, me, inventory, now: now) {
             throw IssuerError("the certificate was rejected: \(problem)")
         }
         // With authentication on, the common name is the user.

@@ -1,8 +1,7 @@
 // File errors that the agent has no caller to return to: those of its periodic tasks, and those that must not fail a whole observation.
 // Each is logged, and those of an observation become the finding `file.unreadable`.
 
-import ClusterIO
-import Linux
+import Operations
 
 package final class FileErrorLog {
     /// How long the same error is not logged again, in nanoseconds. Tasks retry every few seconds.
@@ -11,6 +10,10 @@ package final class FileErrorLog {
     private var loggedAt: [String: UInt64] = [:]
     /// The errors since `beginObservation`.
     private(set) var recent: Set<String> = []
+    private let runtime: any Runtime
+    private let events: any EventLog
+
+    init(_ runtime: any Runtime, _ events: any EventLog) { (self.runtime, self.events) = (runtime, events) }
 
     /// Returns the result of `body`. If it throws, reports the error and returns `fallback`.
     package func reporting<Value>(else fallback: Value, _ body: () throws -> Value) -> Value {
@@ -26,10 +29,10 @@ package final class FileErrorLog {
 
     private func record(_ text: String) {
         recent.insert(text)
-        let now = Clock.monotonic()
+        let now = runtime.monotonic
         loggedAt = loggedAt.filter { now - $0.value < Self.repeatInterval }
         guard loggedAt[text] == nil else { return }
         loggedAt[text] = now
-        TerminalOutput.error("covey agent: \(text)\n")
+        events.warn(text)
     }
 }
