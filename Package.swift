@@ -131,21 +131,23 @@ let package = Package(
             ]),
 
         // Cluster
+        module("Advice", "Sources/Cluster/Advice", []),
         module("AgentProtocol", "Sources/Cluster/AgentProtocol", ["Primitives", "Protobuf"], exclude: ["agent.proto"]),
         module("AgentCore", "Sources/Cluster/AgentCore", ["AgentProtocol", "Formats", "Inventory", "Planner", "Primitives", "Protobuf"]),
         module(
             "ClusterIO", "Sources/Cluster/ClusterIO",
             [
-                "AgentAPI", "AgentProtocol", "BackupModel", "CLI", "CLinux", "Certificates", "Compatibility", "CoveyClient", "Crypto",
-                "Formats", "GRPC", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "TLS",
-                "Telemetry", "Transport",
+                "Advice", "AgentAPI", "AgentProtocol", "BackupModel", "CLI", "CLinux", "Certificates", "Compatibility", "CoveyClient",
+                "Crypto", "Formats", "GRPC", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf",
+                "TLS", "Telemetry", "Transport",
             ]),
-        module("Inventory", "Sources/Cluster/Inventory", ["BackupModel", "CLI", "Digest", "Formats", "JSON", "Primitives", "YAML"]),
+        module(
+            "Inventory", "Sources/Cluster/Inventory", ["Advice", "BackupModel", "CLI", "Digest", "Formats", "JSON", "Primitives", "YAML"]),
         module(
             "Planner", "Sources/Cluster/Planner",
             [
-                "AgentProtocol", "BackupModel", "CLI", "Compatibility", "Digest", "Formats", "Inventory", "JSON", "Primitives", "Protobuf",
-                "Recovery",
+                "Advice", "AgentProtocol", "BackupModel", "CLI", "Compatibility", "Digest", "Formats", "Inventory", "JSON", "Primitives",
+                "Protobuf", "Recovery",
             ]),
         module("Recovery", "Sources/Cluster/Recovery", ["JSON", "Primitives"]),
         module("BackupModel", "Sources/Cluster/Backup/Model", ["JSON", "Primitives", "Protobuf"]),
@@ -155,46 +157,45 @@ let package = Package(
         module(
             "Backup", "Sources/Cluster/Backup/Archive",
             [
-                "BackupModel", "BackupTargets", "CoveyClient", "Crypto", "Digest", "Formats", "Inventory", "JSON", "LMDB", "Linux",
-                "MVCC", "Primitives", "Protobuf", "WAL", "Zstandard",
+                "Advice", "BackupModel", "BackupTargets", "CoveyClient", "Crypto", "Digest", "Formats", "Inventory", "JSON", "LMDB",
+                "Linux", "MVCC", "Primitives", "Protobuf", "WAL", "Zstandard",
             ]),
         module(
             "Certificates", "Sources/Cluster/Certificates",
             [
-                "AgentProtocol", "CLI", "CLinux", "Crypto", "Digest", "Formats", "Inventory", "JSON", "Linux", "Planner", "Primitives",
-                "Protobuf",
+                "Advice", "AgentProtocol", "CLI", "CLinux", "Crypto", "Digest", "Formats", "Inventory", "JSON", "Linux", "Planner",
+                "Primitives", "Protobuf",
             ]),
         module(
             "AgentAPI", "Sources/Cluster/AgentAPI",
             [
-                "AgentProtocol", "Certificates", "CoveyClient", "Crypto", "Inventory", "Linux", "Operations", "Planner", "Primitives",
-                "Protobuf",
+                "Advice", "AgentProtocol", "Certificates", "CoveyClient", "Crypto", "Inventory", "Linux", "Operations", "Planner",
+                "Primitives", "Protobuf",
             ]),
         module(
             "Operations", "Sources/Cluster/Operations",
             [
-                "AgentProtocol", "BackupModel", "Formats", "Inventory", "JSON", "Planner", "Primitives", "Protobuf", "Recovery",
+                "Advice", "AgentProtocol", "BackupModel", "Formats", "Inventory", "JSON", "Planner", "Primitives", "Protobuf", "Recovery",
                 "StateMachine",
             ]),
         module(
             "Host", "Sources/Cluster/Host",
             [
-                "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "BackupModel", "CLI", "CLinux", "Certificates", "ClusterIO",
+                "Advice", "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "BackupModel", "CLI", "Certificates", "ClusterIO",
                 "Compatibility", "Console", "Crypto", "Digest", "Formats", "Inventory", "JSON", "Linux", "Operations", "Planner",
                 "Primitives", "Recovery", "Systemd", "YAML",
             ]),
         module(
             "Agent", "Sources/Cluster/Agent",
             [
-                "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates", "ClusterIO",
-                "Compatibility", "Console",
-                "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "Host", "Inventory", "JSON", "Linux", "Operations", "Planner",
-                "Primitives", "Protobuf", "Recovery", "Systemd", "TLS", "Telemetry", "Transport", "YAML",
+                "Advice", "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates",
+                "ClusterIO", "Compatibility", "Console", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "Host", "Inventory", "JSON",
+                "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "Systemd", "TLS", "Telemetry", "Transport", "YAML",
             ]),
         module(
             "Console", "Sources/Cluster/Console",
             [
-                "AgentProtocol", "ClusterIO", "Crypto", "Digest", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner",
+                "Advice", "AgentProtocol", "ClusterIO", "Crypto", "Digest", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner",
                 "Primitives", "Protobuf", "TLS", "Transport",
             ],
             resources: ["page.html", "page.css", "elements.js", "charts.js", "queries.js", "page.js"].map { .embedInCode("Page/" + $0) }),
@@ -218,9 +219,9 @@ let package = Package(
         module(
             "CoveyCLI", "Sources/Tools/CoveyCLI",
             [
-                "AgentAPI", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates", "ClusterIO", "Compatibility",
-                "Console", "CoveyClient", "Crypto", "Digest", "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner",
-                "Primitives", "Protobuf", "Recovery", "TLS", "Telemetry", "Transport",
+                "Advice", "AgentAPI", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates", "ClusterIO",
+                "Compatibility", "Console", "CoveyClient", "Crypto", "Digest", "Formats", "GRPC", "Inventory", "JSON", "Linux",
+                "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "TLS", "Telemetry", "Transport",
             ]),
         module(
             "Proxies", "Sources/Tools/Proxies",
@@ -282,8 +283,8 @@ let package = Package(
         tests(
             "PlannerTests", "Tests/Unit/Planner",
             [
-                "AgentCore", "AgentProtocol", "BackupModel", "Formats", "Inventory", "InventorySupport", "JSON", "Planner", "Primitives",
-                "Protobuf", "TestSupport",
+                "Advice", "AgentCore", "AgentProtocol", "BackupModel", "Formats", "Inventory", "InventorySupport", "JSON", "Planner",
+                "Primitives", "Protobuf", "TestSupport",
             ],
             data: true),
         tests("RecoveryTests", "Tests/Unit/Recovery", ["JSON", "Primitives", "Recovery"]),
@@ -335,7 +336,7 @@ let package = Package(
         tests(
             "BackupTests", "Tests/Unit/Backup",
             [
-                "Backup", "BackupModel", "BackupTargets", "Crypto", "Digest", "Formats", "Linux", "MVCC", "Primitives", "Protobuf",
+                "Backup", "BackupModel", "BackupTargets", "Crypto", "Digest", "Formats", "JSON", "Linux", "MVCC", "Primitives", "Protobuf",
                 "TestSupport", "Zstandard",
             ]),
         tests("TelemetryTests", "Tests/Unit/Telemetry", ["JSON", "Linux", "Primitives", "Systemd", "Telemetry"]),
@@ -346,7 +347,7 @@ let package = Package(
 
 // Code outside the request path is optimized for size, which also compiles faster (docs/adr/0029-build-time.md).
 let optimizedForSize = [
-    "AgentProtocol", "AgentCore", "ClusterIO",
+    "Advice", "AgentProtocol", "AgentCore", "ClusterIO",
     "CLI", "Inventory", "Planner", "Recovery", "BackupModel", "BackupTargets", "Certificates", "AgentAPI", "Operations", "Host", "Agent",
     "Console", "EtcdToolSupport", "Etcdctl", "CoveyCLI",
 ]

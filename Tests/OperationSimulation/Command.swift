@@ -1,5 +1,6 @@
 // The operator's commands, as the command line runs them, and the operator who follows their advice.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Operations

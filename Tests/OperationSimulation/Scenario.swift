@@ -1,6 +1,7 @@
 // One seed: a cluster, two operators who run commands and make mistakes, and faults. When the faults end, an operator follows the printed
 // remedies, which must lead to a healthy cluster that still has its data.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Operations

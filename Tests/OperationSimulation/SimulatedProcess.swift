@@ -1,6 +1,7 @@
 // One run of a command, or of an agent's reconciler: the `Environment` that the production `Coordinator` runs in. It can crash, pause, and
 // lose messages at every call.
 
+import Advice
 import AgentCore
 import AgentProtocol
 import Inventory
@@ -108,7 +109,8 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, LocalFil
         }
         if !isQuery {
             world.trace(
-                "  \(machine.principal) -> \(host.name) \(method.path.split(separator: "/").last!) \(response == nil ? failure.message : "")"
+                "  \(machine.principal) -> \(host.name) \(method.path.split(separator: "/").last!) "
+                    + "\(response == nil ? failure.message : "")"
             )
         }
         if let liar = host.liar { response = liar.distort(response) }

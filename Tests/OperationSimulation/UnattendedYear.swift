@@ -1,6 +1,7 @@
 // A year without an operator. Each episode injects faults that leave a majority alive, disturbs the repair, and waits until the agents have
 // restored the full fault tolerance. The quorum must never be lost. The time between episodes is skipped.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Operations

@@ -84,7 +84,9 @@ extension Disk {
     }
 
     /// Nil if the path cannot be read, or if its file system reports no size.
-    package func space(at path: String) -> FileSystem.Volume? { bestEffort { try volume(of: path) }.flatMap { $0.sizeBytes > 0 ? $0 : nil } }
+    package func space(at path: String) -> FileSystem.Volume? {
+        bestEffort { try volume(of: path) }.flatMap { $0.sizeBytes > 0 ? $0 : nil }
+    }
 }
 
 // MARK: Durable changes

@@ -1,5 +1,6 @@
 // Calls agents over gRPC with mutual TLS, on one connection per agent.
 
+import Advice
 import AgentProtocol
 import CoveyClient
 import Inventory
@@ -90,7 +91,8 @@ package final class GRPCAgentTransport: AgentTransport {
         case .handshakeFailed(let reason), .notConnected(let reason):
             error.cause = .unreachable
             if ClientError(code: .unavailable, message: reason).isCertificateExpired {
-                error.text += "; the agent's certificate or this machine's has expired. Check both clocks, then run: covey enroll \(host)"
+                error.text +=
+                    "; the agent's certificate or this machine's has expired. Check both clocks, then run: \(Remedy.enroll(host: host))"
             }
         case .status(let status):
             switch status.code {

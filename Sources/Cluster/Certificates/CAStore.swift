@@ -69,7 +69,8 @@ package struct CAStore: Sendable {
 
     /// The CAs of this role that were rotated away.
     package func retired() throws(PKIError) -> [Certificate] {
-        try files.names(in: directory + "/retired").filter { $0.hasPrefix(name + "-") && $0.hasSuffix(".crt") }.map { file throws(PKIError) in
+        try files.names(in: directory + "/retired").filter { $0.hasPrefix(name + "-") && $0.hasSuffix(".crt") }.map {
+            file throws(PKIError) in
             try files.certificates("\(directory)/retired/\(file)")[0]
         }
     }

@@ -6,6 +6,7 @@
 //
 // Operators whom another operator admitted (`covey operator`) have only the last two.
 
+import Advice
 import Crypto
 import Formats
 import Inventory
@@ -37,7 +38,9 @@ package struct ClusterCAs: Sendable {
     package static func areOnThisMachine(_ directory: StateDirectory) -> Bool { directory.disk.mayExist(directory.pki + "/agent-ca.key") }
 
     /// Creates missing CAs. Only enrollment may do this, because existing hosts would not trust a new CA.
-    package static func creatingIfMissing(_ directory: StateDirectory, _ inventory: Inventory, now: Int64 = wallSeconds) throws(PKIError) -> ClusterCAs {
+    package static func creatingIfMissing(_ directory: StateDirectory, _ inventory: Inventory, now: Int64 = wallSeconds) throws(PKIError)
+        -> ClusterCAs
+    {
         try ClusterCAs(directory, inventory, now: now, makesMissing: true)
     }
 
@@ -83,7 +86,9 @@ package struct ClusterCAs: Sendable {
             (bundles[kind], crossCertificates[kind]) = (store.bundle, store.crossCertificate)
         }
         guard let agents = issuing[.agent] else { throw Self.incompletePair(missing: directory.pki + "/agent-ca.key") }
-        if let external = try ExternalOperatorCertificate(inventory, to: directory.client, now: now, on: directory.disk) { bundles[.client] = external.bundle }
+        if let external = try ExternalOperatorCertificate(inventory, to: directory.client, now: now, on: directory.disk) {
+            bundles[.client] = external.bundle
+        }
         (self.agents, self.issuing, self.current) = (agents, issuing, current)
         (self.bundles, self.crossCertificates) = (bundles, crossCertificates)
         try renewOperatorCertificates()
@@ -94,21 +99,24 @@ package struct ClusterCAs: Sendable {
             throw .library(what: path, reason: "belongs to cluster \(owner), not to \(uid); check metadata.uid and --state-dir")
         }
         guard ca.secondsLeft(now: now) > 0 else {
-            let remedy = kind == .agent ? ". If that is right, move the CA and its key aside, then run: covey enroll --reclaim" : ""
+            let remedy =
+                kind == .agent
+                ? ". If that is right, move the CA and its key aside, then run: \(Remedy.enroll(host: nil, .reclaiming))" : ""
             throw .library(what: path, reason: "the CA has expired according to this machine's clock\(remedy)")
         }
     }
 
     /// For a machine that has no credentials for a cluster.
     package static let noAccessAdvice = """
-        For a new cluster: covey enroll
-        If another machine manages the cluster: covey operator request NAME
-        If that machine is lost: covey kit import FILE, or without a recovery kit: covey enroll --reclaim
+        For a new cluster: \(Remedy.enroll(host: nil))
+        If another machine manages the cluster: \(Remedy.requestGrant(name: "NAME"))
+        If that machine is lost: \(Remedy.importRecoveryKit()), or without a recovery kit: \(Remedy.enroll(host: nil, .reclaiming))
         """
 
     /// For a machine whose certificates the agents reject.
     package static func outdatedAdvice(_ path: String) -> String {
-        "the CAs may have been rotated. Get a new grant (covey operator request), or move \(path) aside and run: covey enroll --reclaim"
+        "the CAs may have been rotated. Get a new grant (\(Remedy.requestGrant(name: nil))), or move \(path) aside and run: "
+            + "\(Remedy.enroll(host: nil, .reclaiming))"
     }
 
     private static func missingCA(_ path: String) -> PKIError { .library(what: path, reason: "does not exist.\n\(noAccessAdvice)") }
@@ -118,7 +126,7 @@ package struct ClusterCAs: Sendable {
         .library(
             what: path,
             reason: "does not exist, but the CA's other file (key or certificate) does. Nothing was changed. Restore the file "
-                + "from a copy of this directory, or restore all CAs from the recovery kit: covey kit import FILE")
+                + "from a copy of this directory, or restore all CAs from the recovery kit: \(Remedy.importRecoveryKit())")
     }
 
     /// Any command renews the operator's certificates once two thirds of their lifetime have passed.
@@ -186,8 +194,9 @@ package struct ClusterCAs: Sendable {
         }
         throw .library(
             what: "\(directory.pki)/\(role.rawValue)-ca.key",
-            reason: "does not exist, so this CA cannot issue certificates. Restore the key (covey kit import FILE), or replace the CA: "
-                + "covey certs rotate-ca \(role.rawValue)")
+            reason:
+                "does not exist, so this CA cannot issue certificates. Restore the key (\(Remedy.importRecoveryKit())), or replace the CA: "
+                + Remedy.rotateCA(role: role.rawValue).description)
     }
 
     // MARK: Issuing. Only the key is taken from a request; names and addresses come from the inventory.

@@ -4,6 +4,7 @@
 //     .covey/main/tokens/ID.json    unused
 //     .covey/main/tokens/ID.used    used
 
+import Advice
 import Crypto
 import Digest
 import Glibc
@@ -27,7 +28,7 @@ package struct EnrollmentTokens: Sendable {
         case records(String)
 
         package var description: String {
-            let again = "create a new one on the operator's machine: covey enroll --token HOST"
+            let again = "create a new one on the operator's machine: \(Remedy.enroll(host: "HOST", .withToken))"
             return switch self {
             case .notValid: "the token is not valid: compare it with the printed command, or \(again)"
             case .used: "the token has been used already (tokens are single-use); \(again)"

@@ -35,7 +35,9 @@ package struct ExternalCertificate: Sendable {
     }
 
     /// `root` is the agent's root directory, which is prepended to the path in the inventory.
-    package init(_ kind: CertificateKind, _ host: Inventory.Host, _ inventory: Inventory, root: String, now: Int64, on disk: any Disk) throws(Refusal) {
+    package init(_ kind: CertificateKind, _ host: Inventory.Host, _ inventory: Inventory, root: String, now: Int64, on disk: any Disk)
+        throws(Refusal)
+    {
         let directory = root + (Self.directory(kind, inventory) ?? "")
         let path = "\(directory)/\(kind.rawValue)"
         let setting = "spec.tls.\(kind.ca.rawValue)CA"

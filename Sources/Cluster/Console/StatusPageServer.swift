@@ -6,6 +6,7 @@
 //     GET /status.json   the current state, for scripts
 //     GET /query/NAME    a `ConsoleQuery`; only in `covey ui`
 
+import Advice
 import HTTP1
 import JSON
 import Linux
@@ -130,7 +131,9 @@ package final class StatusPageServer {
                 call, status: 200, headers: StatusPageHTML.common + [(name: "Content-Type", value: "application/json")], body: state)
         case "/events" where request.method == "GET": follow(call)
         case let path where path.hasPrefix(ConsoleQuery.pathPrefix):
-            guard access.isPersonal, let queryHandler else { return refuse(call, 403, "this needs your own identity; run: covey ui") }
+            guard access.isPersonal, let queryHandler else {
+                return refuse(call, 403, "this needs your own identity; run: \(Remedy.show(.statusPage))")
+            }
             run(request, call, queryHandler)
         // A browser that already has a session opened the one-time link again, so redirect it to the page.
         case StatusPageAccess.linkPath:

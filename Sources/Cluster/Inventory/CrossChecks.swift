@@ -1,5 +1,6 @@
 // Checks that involve several keys: values that must differ, fit together, or add up.
 
+import Advice
 import CLI
 
 extension Inventory {
@@ -234,7 +235,7 @@ extension Inventory {
         func isGiven(_ path: String) -> Bool { resolved.find(path)?.place != nil }
         guard engine.binary != nil else {
             guard isGiven("spec.server.binary") else { return [] }
-            let remedy = "write engine: etcd, or keep it for migrating back: covey migrate --to etcd"
+            let remedy = "write engine: etcd, or keep it for migrating back: \(Remedy.migrate(engine: "etcd"))"
             return [warning("spec.server.binary", "has no effect while the engine is covey", remedy)]
         }
         let all = [
@@ -280,7 +281,7 @@ extension Inventory {
             found.append(
                 warning(
                     "\(path).allowUnsigned", "allows unsigned releases to run",
-                    "sign them: covey artifact sign BINARY --key KEY"))
+                    "sign them: \(Remedy.signRelease)"))
         }
         if engine.binary != nil && artifact.file == nil && (artifact.sha256 != nil || version != nil) {
             found.append(

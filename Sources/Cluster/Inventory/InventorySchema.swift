@@ -78,7 +78,7 @@ package enum InventorySchema {
             "The version to run. A release with another version is refused."),
         SettingDefinition(
             "accessLog", .choice(["writes", "reads", "all"]), becomes: "--access-log-calls",
-            "Which requests the access log records: the client and the keys, never the values. Off if unset. See: covey who."),
+            "Which requests the access log records: the client and the keys, never the values. Off if unset. See `covey who`."),
         SettingDefinition(
             "accessLogPrefixes", .text(keyPrefixes), follows: "all keys", becomes: "--access-log-prefixes",
             "Limits the access log to keys with these comma-separated prefixes."),

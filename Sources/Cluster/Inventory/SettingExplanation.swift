@@ -1,5 +1,6 @@
 // `covey plan --explain KEY`: what a setting does, which values it takes, and where its current value comes from.
 
+import Advice
 import CLI
 
 package struct SettingExplanation: Sendable, Equatable {
@@ -24,7 +25,7 @@ package struct SettingExplanation: Sendable, Equatable {
             switch self {
             case .unknown(let key, let near):
                 "there is no setting \(key)"
-                    + (near.isEmpty ? "; see: covey schema" : "; did you mean " + near.joined(separator: ", ") + "?")
+                    + (near.isEmpty ? "; see: \(Remedy.show(.schema))" : "; did you mean " + near.joined(separator: ", ") + "?")
             case .ambiguous(let key, let paths):
                 "\(key) could be " + paths.joined(separator: ", ") + "; give more of the path"
             }

@@ -1,3 +1,4 @@
+import Advice
 import AgentProtocol
 import Inventory
 import Testing

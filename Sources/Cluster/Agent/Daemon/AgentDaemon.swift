@@ -1,5 +1,6 @@
 // `covey agent`, the daemon on each host. It serves requests on port 2378, runs the controllers, and reports to systemd.
 
+import Advice
 import AgentAPI
 import AgentCore
 import ClusterIO
@@ -67,7 +68,9 @@ final class AgentDaemon {
         guard let host = try HostRecord(in: directories, on: LinuxDisk()) else {
             throw AgentError(
                 .failed,
-                "this host is not enrolled (\(directories.hostFile) does not exist); on the operator's machine, run: covey enroll HOST")
+                "this host is not enrolled (\(directories.hostFile) does not exist); on the operator's machine, run: "
+                    + "\(Remedy.enroll(host: "HOST"))"
+            )
         }
         guard let binary = MemberProcess.ownBinary() else {
             throw AgentError(.failed, "cannot find the covey binary through /proc/self/exe")
@@ -121,7 +124,7 @@ final class AgentDaemon {
                 .failed,
                 "this host was enrolled as \(host.name) at \(host.address), which is not one of its addresses. Was "
                     + "\(paths.identity) copied from that host? To give this host its own identity, run on the operator's "
-                    + "machine: covey enroll HOST")
+                    + "machine: \(Remedy.enroll(host: "HOST"))")
         }
         try serveMetrics(host)
         if let notice = try page?.listen(settings.page) { TerminalOutput.error("covey agent: \(notice)\n") }

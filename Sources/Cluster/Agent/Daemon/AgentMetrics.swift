@@ -1,5 +1,6 @@
 // The agent's metrics for Prometheus. `Templates/covey-alerts.yaml` has the alert rules.
 
+import Advice
 import AgentProtocol
 import Compatibility
 import Host
@@ -47,7 +48,7 @@ struct ClusterObservation: Sendable {
 
     /// What is wrong here, also for STATUS=; empty when nothing is.
     var warning: String {
-        let differs = differences > 0 ? ["differs from the inventory: covey apply"] : []
+        let differs = differences > 0 ? ["differs from the inventory: \(Remedy.apply)"] : []
         return (findings.map { $0.text.uppercased() } + differs).joined(separator: ", ")
     }
 }
@@ -215,6 +216,6 @@ final class AgentMetrics: Sendable {
             $0.operation?.state == "failed" || $0.operation?.state == "aborted" ? 1 : 0
         }
         each("covey_operation_epoch", "Fencing epoch of the last operation. Increases monotonically.") { Double($0.operation?.epoch ?? 0) }
-        each("covey_cluster_paused", "1 while operations are paused (covey pause).") { $0.isPaused ? 1 : 0 }
+        each("covey_cluster_paused", "1 while operations are paused (`covey pause`).") { $0.isPaused ? 1 : 0 }
     }
 }

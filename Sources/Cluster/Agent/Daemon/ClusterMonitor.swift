@@ -2,6 +2,7 @@
 // checks that need a quiet period. A leader with a slow disk is asked to transfer its leadership. While the status page is open, the
 // members are probed more often.
 
+import Advice
 import AgentAPI
 import AgentProtocol
 import ClusterIO
@@ -109,7 +110,7 @@ struct ClusterMonitor: Controller {
         async let scraped = wantsCounters ? MetricsSampler.scrape(hosts, http) : [:]
         let views = await [String: MemberView].observe(clients(hosts, local))
         var evidence = ClusterReport.Observations(ledger: local.ledger)
-        evidence.applyCommand = "covey apply"
+        evidence.applyCommand = Remedy.apply.description
         evidence.add(await pages)
         evidence.add(name, local.seen)
         (evidence.syncTimes[name], evidence.disks[name]) = (local.observation.syncTime, local.observation.disk)

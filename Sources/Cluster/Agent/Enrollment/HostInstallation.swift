@@ -1,6 +1,7 @@
 // `covey agent install` and `uninstall`, for hosts without a package. The binary contains everything that a package would install, and uses
 // the same paths, so a package can take over later.
 
+import Advice
 import ClusterIO
 import Glibc
 import Host
@@ -90,7 +91,7 @@ enum HostInstallation {
             try host.checkHasNoMember(
                 to: "be uninstalled",
                 otherwise: ". If the host was down when its member was removed or the cluster was decommissioned, run on it: "
-                    + (["sudo covey agent uninstall --abandon-member"] + instance.arguments).joined(separator: " "))
+                    + "sudo \(Remedy.onAgent(.abandonMember, instance: instance.arguments))")
         }
         let member = abandonsMember ? try host?.machine.unit().mainProcess : nil
         if others.isEmpty, let process = try runningServer(except: member) {

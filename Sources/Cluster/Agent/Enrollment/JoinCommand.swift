@@ -1,6 +1,7 @@
 // `covey agent join` gives an agent its identity. `covey enroll` runs it twice over ssh: `request` generates a key, which never leaves the
 // host, and `install` delivers the certificate. The input is JSON on standard input, because other users can see a command line.
 
+import Advice
 import Certificates
 import ClusterIO
 import Crypto
@@ -62,7 +63,8 @@ struct JoinCommand {
             throw Refusal(description: "--instance differs from spec.instance of cluster \(host.cluster). Nothing was changed")
         }
         // Units and directories are named after the cluster.
-        for (other, paths) in try OtherClusters(than: directories, on: LinuxDisk()).agents where other.cluster == host.cluster || other.uid == host.uid {
+        for (other, paths) in try OtherClusters(than: directories, on: LinuxDisk()).agents
+        where other.cluster == host.cluster || other.uid == host.uid {
             throw Refusal(
                 description: "this host has cluster \(other.cluster) (\(other.uid)) as instance \(paths.instance.number). Nothing was "
                     + "changed. Another cluster needs its own name and UID, and a cluster's spec.instance cannot be changed")
@@ -138,7 +140,7 @@ struct JoinCommand {
             throw Refusal(description: "the certificate does not match the key generated on this host")
         }
         guard let host = HostRecord(try JSONValue(parsing: FileSystem.read(pendingHost))) else {
-            throw Refusal(description: "\(pendingHost) is damaged; run covey enroll again")
+            throw Refusal(description: "\(pendingHost) is damaged; run \(Remedy.enroll(host: nil)) again")
         }
         let (old, isReclaimed) = (try EnrolledHost(directories), try check(host, release: release, reclaim: reclaim))
         if let old, old.machine.host.uid != host.uid {

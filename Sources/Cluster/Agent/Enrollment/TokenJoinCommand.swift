@@ -1,5 +1,6 @@
 // `covey agent join --server ... --token ... --ca-pin ...`, run on the host. It verifies the CA before it sends the token.
 
+import Advice
 import AgentProtocol
 import Certificates
 import ClusterIO
@@ -52,7 +53,7 @@ struct TokenJoinCommand: Sendable {
             try command.savePendingHost(record)
             let started = try command.installCertificate(
                 certificate: response.certificate, ca: response.ca, pin: CAFingerprint.of(ca), release: release)
-            TerminalOutput.data("\(host) joined; its agent \(started ? "runs" : "starts with: covey agent")\n")
+            TerminalOutput.data("\(host) joined; its agent \(started ? "runs" : "starts with: \(Remedy.onAgent(.run))")\n")
             return nil
         } catch let error as ClientError {
             guard [.deadlineExceeded, .unavailable].contains(error.code) else { return error.message }

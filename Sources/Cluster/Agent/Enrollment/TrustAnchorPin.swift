@@ -3,6 +3,7 @@
 //
 // `covey agent release`, run by root on the host, prints a token that admits one other CA or cluster, once, within 15 minutes.
 
+import Advice
 import Certificates
 import ClusterIO
 import Crypto
@@ -20,7 +21,7 @@ struct TrustAnchorPin {
     init(_ directories: AgentPaths) { self.directories = directories }
 
     /// The command line that prints a token.
-    var command: String { (["covey agent release"] + directories.instance.arguments).joined(separator: " ") }
+    var command: Remedy { .onAgent(.release, instance: directories.instance.arguments) }
     private var tokens: EnrollmentTokens { EnrollmentTokens(directory: directories.identity + "/releases") }
     private var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
 
@@ -64,10 +65,10 @@ struct TrustAnchorPin {
             description: """
                 this host is already enrolled with the CA "\(current.commonName)" (\(CAFingerprint.of(current).prefix(23))...). Nothing \
                 was changed.
-                To manage its cluster from another machine, run there: covey operator request
-                To enroll it again, run on the machine that has this CA: covey enroll
+                To manage its cluster from another machine, run there: \(Remedy.requestGrant(name: nil))
+                To enroll it again, run on the machine that has this CA: \(Remedy.enroll(host: nil))
                 If the host missed a rotation of that CA, run on this host: \(command)
-                If that CA is lost: covey kit import FILE, or covey enroll --reclaim, or on this host: \(command)
+                If that CA is lost: \(Remedy.importRecoveryKit()), or \(Remedy.enroll(host: nil, .reclaiming)), or on this host: \(command)
                 """)
     }
 
@@ -95,7 +96,7 @@ struct TrustAnchorPin {
                 """
                 This host is enrolled with the CA "\(current.commonName)". For \
                 \(CertificateExpiryWarning.span(Self.releaseSeconds)), this token allows one enrollment with another CA:
-                covey enroll HOST --release TOKEN, or covey agent join ... --release TOKEN.
+                \(Remedy.enroll(host: "HOST", .releasing)), or the same option of `covey agent join`.
                 After that, the machine with the current CA can no longer manage this host. Its member keeps running.
                 A host with member data or a running server can be enrolled only for the same cluster UID.
 

@@ -1,6 +1,7 @@
 // Makes the cluster match the inventory file on this host without an operator, as far as `ReconcileRules` allow. It runs the procedure of
 // `covey apply` with the agent's identity. Failures are retried with a backoff, which a changed file resets.
 
+import Advice
 import AgentCore
 import ClusterIO
 import Host
@@ -93,7 +94,7 @@ struct Reconciler: Controller {
         await publish(ReconcileStatus(message: "this host \(what)", isCoordinating: true))
         do {
             guard try await ApplyProcedure.run(makeCoordinator(document)) != .cannotRepair else {
-                throw OperationError(text: "the cluster has problems that an agent cannot repair; see: covey status")
+                throw OperationError(text: "the cluster has problems that an agent cannot repair; see: \(Remedy.show(.status))")
             }
             clearFailure()
             // The pause prevents a busy loop if the next observation asks for the same change.

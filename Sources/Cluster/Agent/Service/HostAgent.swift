@@ -1,5 +1,6 @@
 // The agent of one host: its steps, queries and controllers. It knows neither Linux nor gRPC, so the simulator runs it unchanged (ADR 47).
 
+import Advice
 import AgentCore
 import AgentProtocol
 import Host

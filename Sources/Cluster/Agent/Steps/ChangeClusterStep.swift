@@ -34,7 +34,9 @@ struct ChangeClusterStep: LongRunningStep {
         return (try host.member.client(), request.request)
     }
 
-    static func work(_ plan: (client: any MemberAPI, request: AgentPB.ChangeClusterRequest), _ runtime: any HostRuntime) async throws(AgentError) {
+    static func work(_ plan: (client: any MemberAPI, request: AgentPB.ChangeClusterRequest), _ runtime: any HostRuntime)
+        async throws(AgentError)
+    {
         do throws(OperationError) { try await plan.client.perform(plan.request) } catch { throw AgentError(ofMember: error) }
     }
 

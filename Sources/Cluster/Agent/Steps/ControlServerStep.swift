@@ -1,5 +1,6 @@
 // Starts, stops, enables and masks the server, as far as `MemberGuard` allows.
 
+import Advice
 import AgentCore
 import AgentProtocol
 import Host
@@ -40,7 +41,7 @@ struct ControlServerStep: SynchronousStep {
 
     /// What to append to a refused start. Nil if the data and the membership are not the reason.
     private var advice: String? {
-        let (record, data, rebuild) = (request.step.record, MemberData(machine).read(), "covey member rebuild \(machine.name)")
+        let (record, data, rebuild) = (request.step.record, MemberData(machine).read(), Remedy.rebuild(host: machine.name).description)
         guard let member = record.activeMembership?.member(named: machine.name), data.state != .unknown else { return "" }
         if data.state == .absent { return member.wasStarted ? "; to resync from the other members: \(rebuild)" : nil }
         if record.owner(of: data, on: machine.name) == .currentMember { return nil }

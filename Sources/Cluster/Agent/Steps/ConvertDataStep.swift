@@ -2,6 +2,7 @@
 // beside it. The server must be stopped. The caller masks the unit first, because starting the wrong engine on the data would
 // damage it.
 
+import Advice
 import AgentCore
 import ClusterIO
 import Host
@@ -35,7 +36,7 @@ struct ConvertDataStep: JSONCommandStep, LongRunningStep {
             throw AgentError(
                 .refused,
                 "there is no data in \(machine.displayPath(places.data)) on \(machine.name); to resync from the other members: "
-                    + "covey member rebuild \(machine.name)")
+                    + Remedy.rebuild(host: machine.name).description)
         }
         try host.adoptedUnit.takeDataOwnership()
         return Plan(places: places, engine: engine)

@@ -31,7 +31,9 @@ struct ObtainCertificatesStep: LongRunningStep {
 
     func begin() throws(AgentError) -> CertificateOrder { try CertificateOrder(CertificateKind.allCases, request.inventory, host) }
 
-    static func work(_ order: CertificateOrder, _ runtime: any HostRuntime) async throws(AgentError) -> [CertificateKind: ExternalCertificate] {
+    static func work(_ order: CertificateOrder, _ runtime: any HostRuntime) async throws(AgentError) -> [CertificateKind:
+        ExternalCertificate]
+    {
         try await order.obtain()
     }
 

@@ -30,7 +30,9 @@ struct RenderFilesStep: SynchronousStep {
             throw AgentError(.refused, "\(machine.name) has nothing to render: \(machine.cluster) has no members")
         }
         if machine.renderedInventory?.digest != inventory.digest,
-            let conflict = try machine.perform({ try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(with: inventory, me) })
+            let conflict = try machine.perform({
+                try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(with: inventory, me)
+            })
         {
             throw AgentError(.refused, "\(machine.name): \(conflict)")
         }

@@ -1,5 +1,6 @@
 // Everything that can go wrong between a cluster, its snapshots and a backup target, as one error type.
 
+import Advice
 import BackupModel
 import BackupTargets
 import Crypto
@@ -56,7 +57,8 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
             "\(cause).\nTo use that much, choose: --timeline \(ClusterIDText.text(timeline.id)) --revision \(point.revision)"
         case .needsKey(let name, let recipients):
             "\(name) is encrypted to \(recipients.joined(separator: ", ")); pass one of their private keys: --identity FILE"
-        case .pruned(let name): "backup \(name.short) expired and was pruned while it was read; for newer ones, see: covey backup ls"
+        case .pruned(let name):
+            "backup \(name.short) expired and was pruned while it was read; for newer ones, see: \(Remedy.show(.backups))"
         case .failed(let what): what
         case .cancelled: "cancelled"
         }

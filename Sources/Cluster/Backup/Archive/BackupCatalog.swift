@@ -1,5 +1,6 @@
 // The backups of one cluster in all its targets. It chooses the timeline and the target, and falls back on another copy of the same data.
 
+import Advice
 import BackupModel
 import Crypto
 import Linux
@@ -47,7 +48,9 @@ package final class BackupCatalog {
     /// Finds a timeline by the beginning of its ID.
     package func timeline(_ text: String) throws(ArchiveError) -> BackupTimeline {
         let found = history.entries.map(\.timeline).filter { ClusterIDText.text($0.id).hasPrefix(text) }
-        guard found.count == 1 else { throw .failed("\(found.isEmpty ? "no" : "more than one") timeline is \(text); see: covey backup ls") }
+        guard found.count == 1 else {
+            throw .failed("\(found.isEmpty ? "no" : "more than one") timeline is \(text); see: \(Remedy.show(.backups))")
+        }
         return found[0]
     }
 
@@ -57,7 +60,7 @@ package final class BackupCatalog {
         let all = Set(sources.flatMap(\.listing.allManifests).map(\.name)).filter { timeline == nil || $0.timeline == timeline }.sorted()
         let exact = all.filter { $0.description == text || "\($0.revision)" == text }
         let found = exact.isEmpty ? all.filter { $0.short.hasPrefix(text) } : exact
-        guard let last = found.last else { throw .failed("there is no backup \(text); see: covey backup ls") }
+        guard let last = found.last else { throw .failed("there is no backup \(text); see: \(Remedy.show(.backups))") }
         guard found.allSatisfy({ $0.timeline == last.timeline && $0.revision == last.revision }) else {
             throw .failed("\(text) matches several backups: " + found.map(\.short).joined(separator: ", ") + "; use a longer prefix")
         }
@@ -70,11 +73,11 @@ package final class BackupCatalog {
     ) throws(ArchiveError) -> [Candidate] {
         if chosen == nil, point == .newest, let lost = lostTimeline {
             throw .failed(
-                "the newest timeline, \(lost.short), has no authenticated full backup. If the cluster runs: covey backup now\n"
-                    + "To use an earlier timeline, and lose this one's writes, add --timeline ID; see: covey backup ls")
+                "the newest timeline, \(lost.short), has no authenticated full backup. If the cluster runs: \(Remedy.backUpNow)\n"
+                    + "To use an earlier timeline, and lose this one's writes, add --timeline ID; see: \(Remedy.show(.backups))")
         }
         guard let timeline = chosen ?? history.timeline(at: point) else {
-            throw .failed(failures.isEmpty ? "there are no backups; see: covey backup ls" : failures.joined(separator: "\n"))
+            throw .failed(failures.isEmpty ? "there are no backups; see: \(Remedy.show(.backups))" : failures.joined(separator: "\n"))
         }
         if chosen == nil { try checkIsUnambiguous(timeline, point) }
         var found = sources.flatMap { source in
@@ -100,7 +103,7 @@ package final class BackupCatalog {
         }
         throw .failed(
             "timelines \(other.short) and \(timeline.short) ran at the same time, so one belongs to a copy of the cluster. "
-                + "Choose one with --timeline ID; see: covey backup ls")
+                + "Choose one with --timeline ID; see: \(Remedy.show(.backups))")
     }
 
     private func whyNoBase(_ timeline: BackupTimeline, _ point: RestoreChain.RestorePoint) -> ArchiveError {
@@ -117,15 +120,17 @@ package final class BackupCatalog {
             let own = TimelineHistory(sources.flatMap(\.listing.manifests)).timeline(at: point).flatMap { $0 == timeline ? nil : $0 }
             return .failed(
                 "backup \(last.manifest.name.short) of timeline \(id) is not authenticated: \(last.reason). It may be forged, or belong to "
-                    + "a cluster with a copy of the inventory.\nImport the newest recovery kit: covey kit import FILE\n"
+                    + "a cluster with a copy of the inventory.\nImport the newest recovery kit: \(Remedy.importRecoveryKit())\n"
                     + (own.map { "To use the authenticated timeline instead, add: --timeline \($0.short)\n" } ?? "")
                     + "Only if you know that \(timeline.short) is this cluster's timeline, and trust the target, add: --accept-unsigned")
         }
         guard let oldest = sources.flatMap({ $0.listing.bases(of: timeline) }).min(by: { $0.name < $1.name }) else {
-            return .failed("timeline \(id) has no verified backup. Add --accept-unverified or --timeline ID; see: covey backup ls")
+            return .failed("timeline \(id) has no verified backup. Add --accept-unverified or --timeline ID; see: \(Remedy.show(.backups))")
         }
         return .failed(
-            "timeline \(id) can be restored from \(oldest.taken), revision \(oldest.facts.revision), and not before; see: covey backup ls")
+            "timeline \(id) can be restored from \(oldest.taken), revision \(oldest.facts.revision), and not before; see: "
+                + "\(Remedy.show(.backups))"
+        )
     }
 
     /// Returns the result for the first candidate that works. If none does, throws the error of the one that got furthest.

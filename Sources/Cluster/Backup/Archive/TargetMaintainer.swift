@@ -1,6 +1,7 @@
 // What follows each verified backup in a target: the changes since the previous backup are replayed and compared with it, older files are
 // read again, and the target is pruned and its change files merged.
 
+import Advice
 import BackupModel
 import Crypto
 import Linux
@@ -125,5 +126,11 @@ actor TargetMaintainer {
         if let difference = await testRestore.difference(of: path, from: backup.facts) { return "\(what) were replayed, but \(difference)" }
         log("\(what) were replayed, and give the cluster's hash")
         return nil
+    }
+}
+
+extension BackupReport {
+    package static func notice(unauthenticatedFiles count: Int64) -> String {
+        "\(count) unauthenticated files are never pruned (see \(Remedy.show(.prunableBackups)))"
     }
 }

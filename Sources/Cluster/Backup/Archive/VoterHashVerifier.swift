@@ -1,6 +1,7 @@
 // Collects the members' KV hash and key count at a revision. A backup is correct if the members agree with each other and with a member
 // restored from the backup.
 
+import Advice
 import BackupModel
 import CoveyClient
 import Primitives
@@ -24,7 +25,7 @@ package struct VoterHashVerifier: Equatable, Sendable {
         package var description: String {
             switch self {
             case .compacted: "the members have compacted that revision in the meantime"
-            case .differ(let words): "the members' data hashes differ: \(words.joined(separator: ", ")); see: covey doctor"
+            case .differ(let words): "the members' data hashes differ: \(words.joined(separator: ", ")); see: \(Remedy.show(.diagnosis))"
             case .unavailable(let why): "cannot get a hash from the members: \(why)"
             }
         }

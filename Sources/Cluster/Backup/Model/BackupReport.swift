@@ -56,10 +56,6 @@ package struct BackupReport: Equatable, Sendable {
         BackupHealth(schedule, verified: verified?.taken, since: since, now: now, storeBytes: targets.map(\.snapshotBytes).max() ?? 0)
     }
 
-    package static func notice(unauthenticatedFiles count: Int64) -> String {
-        "\(count) unauthenticated files are never pruned (see covey backup prune --dry-run)"
-    }
-
     // MARK: JSON
 
     package var json: JSONValue {

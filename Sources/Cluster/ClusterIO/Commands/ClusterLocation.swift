@@ -6,6 +6,7 @@
 //  4. the context that `covey context use` has selected
 //  5. on a host, the cluster that it belongs to
 
+import Advice
 import CLI
 import Certificates
 import Glibc
@@ -35,7 +36,8 @@ package struct ClusterLocation: Sendable {
             guard try FileSystem.exists(found.inventory) else {
                 throw OperationError(
                     .usage,
-                    text: "\(found.inventory), the inventory of context \(name), is gone. Remove the context: covey context rm \(name)")
+                    text: "\(found.inventory), the inventory of context \(name), is gone. Remove the context: \(Remedy.removeContext(name))"
+                )
             }
             return ClusterLocation(inventory: found.inventory, stateDirectory: found.stateDirectory)
         }
@@ -78,9 +80,9 @@ package struct ClusterLocation: Sendable {
             return "This host has several clusters. Add one of: " + hosted.map { "-f \($0)" }.joined(separator: ", ")
         }
         return FileSystem.isAccessible("/etc/covey") && geteuid() != 0
-            ? "To use this host's cluster, run the command with sudo. Otherwise: covey context ls"
-            : "Name a cluster with -f FILE or --context NAME (covey context ls), or describe a new one: "
-                + "covey init ADDRESS... > cluster.yaml"
+            ? "To use this host's cluster, run the command with sudo. Otherwise: \(Remedy.show(.contexts))"
+            : "Name a cluster with -f FILE or --context NAME (\(Remedy.show(.contexts))), or describe a new one: "
+                + Remedy.writeInventory.description
     }
 
     /// Sets the command's inventory and state directory, unless its command line has them.

@@ -47,7 +47,7 @@ package struct TerminalConsole: OperatorConsole {
         guard !impact.losses.isEmpty, confirmation != .assumeYes else { return }
         guard confirmation == .prompt else {
             let losses = impact.losses.map(\.text).joined(separator: "; ")
-            throw OperationError(.refused, text: "only an operator can confirm this change, which \(losses)", remedies: [.apply])
+            throw OperationError(.refused, text: "only an operator can confirm this change, which \(losses)")
         }
         guard isatty(STDIN_FILENO) == 1, isatty(STDERR_FILENO) == 1 else {
             throw OperationError(.refused, text: "this operation needs confirmation.\nReview the plan, and add --yes")

@@ -37,7 +37,8 @@ package struct AuditLogReader: Sendable {
     }
 
     /// Verifies a directory of log files, either the original or a copy. `owner` is nil if it is unknown.
-    package func check(of owner: AuditChain.LogOwner? = nil, _ anchor: AuditChain.Anchor?
+    package func check(
+        of owner: AuditChain.LogOwner? = nil, _ anchor: AuditChain.Anchor?
     ) throws(SystemError) -> AuditChain {
         var chain = AuditChain(of: owner, anchor: anchor)
         let segments = try segments()

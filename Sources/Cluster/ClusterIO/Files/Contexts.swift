@@ -3,6 +3,7 @@
 //     ~/.config/covey/contexts/NAME    where the cluster's inventory and state directory are
 //     ~/.config/covey/current          the name of the context that `covey context use` has selected
 
+import Advice
 import Certificates
 import Inventory
 import JSON
@@ -35,14 +36,14 @@ package struct Contexts: Sendable {
             let (bytes, file) = (try FileSystem.read(path(name)), path(name))
             guard let json = try? JSONValue(parsing: bytes), let inventory = json["inventory"]?.string,
                 let state = json["stateDirectory"]?.string
-            else { throw OperationError(.usage, text: "\(file) is damaged; remove it: covey context rm \(name)") }
+            else { throw OperationError(.usage, text: "\(file) is damaged; remove it: \(Remedy.removeContext(name))") }
             return ClusterContext(name: name, inventory: inventory, stateDirectory: state)
         }
     }
 
     package func named(_ name: String) throws -> ClusterContext {
         if let context = try all().first(where: { $0.name == name }) { return context }
-        throw OperationError(.usage, text: "there is no context \(name); see: covey context ls")
+        throw OperationError(.usage, text: "there is no context \(name); see: \(Remedy.show(.contexts))")
     }
 
     package func currentName() throws -> String? {

@@ -1,6 +1,7 @@
 // `covey certs rotate-ca`: replaces a CA while clients and members keep working. `CARotation` derives each step from the CAs on this
 // machine and from what the hosts report, so the rotation continues wherever it was interrupted.
 
+import Advice
 import AgentAPI
 import AgentProtocol
 import CLI
@@ -29,7 +30,8 @@ package struct CARotationProcedure: Procedure {
     package var overrides = SafetyCheckOverrides()
 
     /// Continues the rotation that is under way, or begins one. After a theft it does both, because every existing key is suspect.
-    package init(_ role: CAKind, in directory: StateDirectory, quietPeriod: Int64, waived: Set<String>, isCompromised: Bool) throws(OperationError)
+    package init(_ role: CAKind, in directory: StateDirectory, quietPeriod: Int64, waived: Set<String>, isCompromised: Bool)
+        throws(OperationError)
     {
         let names = try Self.store(role, in: directory).names
         (self.role, from) = (role, (isCompromised ? names.next : names.previous) ?? names.current)
@@ -138,7 +140,7 @@ package struct CARotationProcedure: Procedure {
             }
         } catch {
             // The rotation is complete, and the members may have been cut off before it began.
-            operation.console.log("! \(error.text); see: covey status")
+            operation.console.log("! \(error.text); see: \(Remedy.show(.status))")
         }
     }
 }
@@ -192,7 +194,8 @@ private struct CARotationSteps: Sendable {
             }
             guard step != previous else {
                 throw OperationError(
-                    .stopped, text: "the CA rotation is stuck: step \(step) ran, but the hosts report no change. Run `covey doctor`")
+                    .stopped,
+                    text: "the CA rotation is stuck: step \(step) ran, but the hosts report no change. Run: \(Remedy.show(.diagnosis))")
             }
             previous = step
             try operation.runtime.checkInterruption(before: "the next step of the rotation")
@@ -384,7 +387,7 @@ extension OperatorCertificateGrant {
         .refused,
         text:
             "this command needs the CA keys; run it on the machine where `covey enroll` was first run, "
-            + "or restore them here: covey kit import FILE"
+            + "or restore them here: \(Remedy.importRecoveryKit())"
     )
 }
 

@@ -3,6 +3,7 @@
 //     spec.server.artifact.keys: {release-2026: "ed25519:Qm3..."}
 //     /etc/covey/release-keys.d/release-2026.pub     the same line, or a public key in PEM form
 
+import Advice
 import Crypto
 import Inventory
 import Linux
@@ -50,7 +51,7 @@ package struct ReleaseKeys: Sendable {
         if signature.isEmpty {
             guard artifact.allowsUnsigned else {
                 throw Refusal(
-                    text: "the binary is not signed; run covey artifact sign BINARY --key KEY, or set "
+                    text: "the binary is not signed; run \(Remedy.signRelease), or set "
                         + "spec.server.artifact.allowUnsigned: true")
             }
             return ""

@@ -4,6 +4,7 @@
 // The key and the certificate cannot be renamed atomically. A reader keeps the old pair if they do not match (`TLSContext`), and the agent
 // completes an interrupted switch before it serves.
 
+import Advice
 import AgentCore
 import AgentProtocol
 import ClusterIO
@@ -65,10 +66,10 @@ package final class AgentCertificateManager {
         let own = state()
         var warning = CertificateExpiryWarning()
         if !own.problem.isEmpty {
-            (warning.level, warning.text) = (.fail, "agent certificate \(own.problem); run: covey enroll \(machine.name)")
+            (warning.level, warning.text) = (.fail, "agent certificate \(own.problem); run: \(Remedy.enroll(host: machine.name))")
         } else if case let left = own.notAfter - machine.now, left < 90 * 86_400 {
             warning.level = .warn
-            warning.text = "agent certificate expires in \(CertificateExpiryWarning.span(left)), run: covey certs rotate-ca agent"
+            warning.text = "agent certificate expires in \(CertificateExpiryWarning.span(left)), run: \(Remedy.rotateCA(role: "agent"))"
         }
         if warning.level != loggedLevel { machine.emit(.identityAge(warning)) }
         loggedLevel = warning.level

@@ -1,5 +1,6 @@
 // This host's intermediate CAs. Their keys are generated here, and their name constraints allow only this host's own certificates.
 
+import Advice
 import AgentCore
 import AgentProtocol
 import Certificates
@@ -56,11 +57,11 @@ package struct IntermediateCAs {
         let (role, me) = (kind.ca, try machine.entry(in: inventory))
         let name = "the intermediate \(role.rawValue) CA"
         guard try machine.exists(path(role) + ".crt") else {
-            throw AgentError(.refused, "\(name) is missing on \(me.name); run: covey ca distribute")
+            throw AgentError(.refused, "\(name) is missing on \(me.name); run: \(Remedy.distributeCAs)")
         }
         let ca = try machine.perform { try load(role) }
         if let problem = try machine.perform({ try problem(ca, role, inventory) }) {
-            throw AgentError(.refused, "\(name) on \(me.name) \(problem); run: covey ca distribute")
+            throw AgentError(.refused, "\(name) on \(me.name) \(problem); run: \(Remedy.distributeCAs)")
         }
         try machine.perform {
             // An inventory file from configuration management may lack the UID.

@@ -1,6 +1,7 @@
 // The certificates of this host's member. New ones go into a new directory, which one renamed link activates. If the ports do not present
 // them, the link is switched back. Keys are generated here and never leave the host.
 
+import Advice
 import AgentCore
 import AgentProtocol
 import Certificates
@@ -157,7 +158,9 @@ package final class MemberCertificates {
             }
             try machine.perform { () throws(ExternalCertificate.Refusal) in
                 let given = try ExternalCertificate(kind, me, inventory, root: machine.paths.root, now: machine.now, on: machine.disk)
-                do throws(PKIError) { try given.write(kind, to: next, on: machine.disk) } catch { throw ExternalCertificate.Refusal(description: "\(error)") }
+                do throws(PKIError) { try given.write(kind, to: next, on: machine.disk) } catch {
+                    throw ExternalCertificate.Refusal(description: "\(error)")
+                }
             }
         }
     }
@@ -205,7 +208,9 @@ package final class MemberCertificates {
     /// Describes when the certificates will be renewed.
     private func renewalSchedule(_ leaves: [MemberCertificateState]) -> String {
         if leaves.allSatisfy({ $0.directory != nil }) { return "external" }
-        guard leaves.allSatisfy({ $0.renewsItself || $0.directory != nil }) else { return "manual: covey certs renew \(machine.name)" }
+        guard leaves.allSatisfy({ $0.renewsItself || $0.directory != nil }) else {
+            return "manual: \(Remedy.renewCertificates(host: machine.name))"
+        }
         let next = leaves.filter { $0.directory == nil }.map(\.begins).min() ?? machine.now
         return next > machine.now ? "automatically in \(CertificateExpiryWarning.span(next - machine.now))" : "automatically, now"
     }
@@ -301,7 +306,8 @@ package final class MemberCertificates {
                 }
                 guard kinds.contains(kind) else { return }
                 let (chain, key) = (try machine.pki.certificates("\(next)/\(name).crt"), try machine.pki.key("\(next)/\(name).key"))
-                var problem = kind.problem(chain, key, trusted: try machine.pki.certificates("\(next)/\(bundle)"), me, inventory, now: machine.now)
+                var problem = kind.problem(
+                    chain, key, trusted: try machine.pki.certificates("\(next)/\(bundle)"), me, inventory, now: machine.now)
                 let age = RenewalRules(inventory, me.name).age(chain[0].notBefore, chain[0].notAfter, now: machine.now)
                 if isIssued && mustBeFresh && age != .fresh { problem = problem ?? "would be due at once, because its CA expires" }
                 if obtained[kind] != nil && mustBeFresh && age != .fresh { problem = problem ?? "would be due at once" }

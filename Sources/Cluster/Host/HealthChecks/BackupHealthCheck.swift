@@ -1,6 +1,7 @@
 // Checks the age of the last verified backup, and whether the targets accept uploads. Only the host that takes the backups reports this,
 // or the one whose worker has stopped reporting, because a target directory can be local to each host.
 
+import Advice
 import AgentCore
 import Backup
 import BackupModel
@@ -37,7 +38,8 @@ enum BackupHealthCheck: HostHealthCheck {
         if let problem { return HealthFinding(problem: .backupTarget, evidence: problem) }
         if let target = report.targets.first(where: { $0.damage != nil }), let damage = target.damage {
             return HealthFinding(
-                problem: .backupDamage, evidence: "\(target.name): \(damage). See covey backup verify, and then run: covey backup now")
+                problem: .backupDamage,
+                evidence: "\(target.name): \(damage). See \(Remedy.show(.backupIntegrity)), and then run: \(Remedy.backUpNow)")
         }
         if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
             return HealthFinding(problem: .backupTarget, evidence: late)
@@ -67,7 +69,7 @@ enum BackupHealthCheck: HostHealthCheck {
         }
         if report.isEncrypted, report.verified != nil {
             let hasKeys = areCAKeysCurrent && report.targets.allSatisfy(\.hasCAKeys)
-            text += hasKeys ? "; with the CA keys" : "; WITHOUT the current CA keys (covey backup now adds them)"
+            text += hasKeys ? "; with the CA keys" : "; WITHOUT the current CA keys (\(Remedy.backUpNow) adds them)"
         }
         if !report.isEncrypted { text += "; NOT ENCRYPTED" }
         for target in report.targets where target.unauthenticatedFiles > 0 {

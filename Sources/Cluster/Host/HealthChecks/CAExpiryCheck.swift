@@ -1,5 +1,6 @@
 // Warns well before a CA expires, because only an operator can rotate it.
 
+import Advice
 import Crypto
 import Inventory
 import Linux
@@ -20,7 +21,7 @@ enum CAExpiryCheck: HostHealthCheck {
             else { continue }
             return HealthFinding(
                 problem: .caExpiry,
-                evidence: "the \(role) CA is valid only until \(UTCTime.text(ca.notAfter)): covey certs rotate-ca \(role)")
+                evidence: "the \(role) CA is valid only until \(UTCTime.text(ca.notAfter)): \(Remedy.rotateCA(role: role))")
         }
         return nil
     }

@@ -12,7 +12,9 @@ enum DiskSpaceCheck: HostHealthCheck {
         let (state, configuration) = (machine.paths.records, machine.paths.configuration)
         for directory in [member.data, member.log, state, configuration] {
             // `MissingDataCheck` reports a missing directory.
-            guard let volume = try FileSystem.ifExists({ () throws(SystemError) in try machine.disk.volume(of: directory) }) else { continue }
+            guard let volume = try FileSystem.ifExists({ () throws(SystemError) in try machine.disk.volume(of: directory) }) else {
+                continue
+            }
             let (free, size) = (volume.freeBytes, volume.sizeBytes)
             guard free < min(freeBytesMin, size / smallDiskShare) else { continue }
             let effect = [state, configuration].contains(directory) ? "operations and renewals will fail" : "the member will stop"

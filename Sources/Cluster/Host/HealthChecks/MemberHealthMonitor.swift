@@ -1,6 +1,7 @@
 // Runs the checks for this host's member every few seconds and reports what they find: in `covey status`, in the agent's status
 // line, in the metrics, and in the journal when a problem begins and ends.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Planner
@@ -60,7 +61,7 @@ package final class MemberHealthMonitor {
             if let problem = problems[name] {
                 machine.emit(.problemFound(problem))
             } else {
-                machine.emit(.driftFound("\(name); covey apply corrects it"))
+                machine.emit(.driftFound("\(name); \(Remedy.apply) corrects it"))
             }
         }
         for name in before.subtracting(current).sorted() {

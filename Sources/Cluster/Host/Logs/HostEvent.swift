@@ -1,6 +1,7 @@
 // The events that an agent logs to the journal or the terminal, each with its ID (`journalctl MESSAGE_ID=`, explained in
 // `Units/catalog`), level, text and fields.
 
+import Advice
 import AgentProtocol
 import ClusterIO
 import Linux
@@ -84,7 +85,7 @@ package enum HostEvent: Sendable {
         case .serverRetired:
             return whole(
                 JournalMessageID.succeeded, .warning,
-                "\(host) is no longer a member of \(cluster): its server was stopped and masked. To rejoin: covey apply")
+                "\(host) is no longer a member of \(cluster): its server was stopped and masked. To rejoin: \(Remedy.apply)")
         case .maintenance(let text, let isFailure): return here(JournalMessageID.maintenance, isFailure ? .warning : .notice, text)
         case .problemFound(let text): return here(JournalMessageID.hostProblem, .error, text)
         case .problemResolved(let text): return here(JournalMessageID.hostProblem, .notice, "resolved: " + text)

@@ -130,7 +130,8 @@ package final class ManagedHost {
         seen.bootId = errors.reporting(else: "") { try bootID() }
         seen.inventoryDigest = rendered?.digest.hex ?? ""
         seen.configurationDigest = errors.reporting(else: "") {
-            try machine.disk.readIfExists(machine.paths.configuration + "/server.yaml").map { Hexadecimal.encode(SHA256Digest.hash($0)) } ?? ""
+            try machine.disk.readIfExists(machine.paths.configuration + "/server.yaml").map { Hexadecimal.encode(SHA256Digest.hash($0)) }
+                ?? ""
         }
         seen.file = inventoryFileState()
         seen.certificates = certificates.states(machine.inventory)

@@ -5,6 +5,7 @@
 //     to Covey    the unit is stopped and fenced, the server's user gets the data, and covey-server@NAME takes over
 //     and back    the data is converted and returned to its owner, and the unit runs as before
 
+import Advice
 import AgentCore
 import Linux
 
@@ -29,7 +30,8 @@ package struct AdoptedUnit {
                 throw AgentError(
                     .refused,
                     "the member on \(machine.name) runs under the unit \(present), which Covey does not manage. To let Covey "
-                        + "run it: covey migrate --to covey. To keep it as it is, set unit: \(present) for \(machine.name) in the "
+                        + "run it: \(Remedy.migrate(engine: "covey")). To keep it as it is, set unit: "
+                        + "\(present) for \(machine.name) in the "
                         + "inventory")
             }
             // Nothing starts it at the next boot; that it may not start is seen to already.

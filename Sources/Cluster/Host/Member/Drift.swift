@@ -1,6 +1,7 @@
 // Compares the files, unit and certificates on this host with what `covey apply` would put there now. Differences are shown in
 // plans and in `covey status`, and `covey apply` repairs them.
 
+import Advice
 import AgentCore
 import AgentProtocol
 import Glibc
@@ -48,7 +49,8 @@ package struct Drift {
         describeLocalSettings(&seen)
         let wanted: [RenderedFile]
         do throws(AgentError) { wanted = try files.rendered(inventory, me, ledger) } catch {
-            seen.differences.append(.init(kind: .file, what: error.message, remedy: "correct it on \(machine.name), then run covey apply"))
+            seen.differences.append(
+                .init(kind: .file, what: error.message, remedy: "correct it on \(machine.name), then run \(Remedy.apply)"))
             return
         }
         (seen.needsRestart, seen.needsMove) = (server.needsRestart(unit, wanted), server.needsMove(unit, wanted))
@@ -117,7 +119,9 @@ package struct Drift {
     /// Keys that root copied back belong to root, and the server fails at its next start.
     private func unreadable(_ path: String) -> String? {
         guard let owner = machine.serverOwner else { return nil }
-        do throws(SystemError) { if try FilePermissionCheck(machine).hasAccess(owner, read: path) { return nil } } catch { return "\(error)" }
+        do throws(SystemError) { if try FilePermissionCheck(machine).hasAccess(owner, read: path) { return nil } } catch {
+            return "\(error)"
+        }
         return "the server cannot read the private key"
     }
 

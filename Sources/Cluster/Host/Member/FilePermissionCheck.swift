@@ -86,8 +86,7 @@ package struct FilePermissionCheck {
     }
 
     /// As the system decides it: by the first of owner, group and others that fits.
-    func hasAccess(_ owner: (user: UInt32, group: UInt32), read path: String, isDirectory: Bool = false) throws(SystemError) -> Bool
-    {
+    func hasAccess(_ owner: (user: UInt32, group: UInt32), read path: String, isDirectory: Bool = false) throws(SystemError) -> Bool {
         guard let status = try machine.disk.statusIfExists(path) else { return true }
         let wanted: UInt32 = isDirectory ? 0o1 : 0o4
         let shift: UInt32 = status.user == owner.user ? 6 : status.group == owner.group ? 3 : 0

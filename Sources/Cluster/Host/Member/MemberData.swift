@@ -33,7 +33,8 @@ package struct MemberData {
             guard try machine.disk.namesIfExists(in: directory).contains("member") else { return AgentPB.MemberData(state: .absent) }
             let owner = try WALMemberIdentity(log: machine.paths.separateLog(inventory) ?? directory + "/member/wal", on: machine.disk)
             return AgentPB.MemberData(
-                state: .present, token: try MemberIdentityFile.token(labelFile(inventory), on: machine.disk) ?? "", clusterId: owner?.cluster.rawValue ?? 0,
+                state: .present, token: try MemberIdentityFile.token(labelFile(inventory), on: machine.disk) ?? "",
+                clusterId: owner?.cluster.rawValue ?? 0,
                 memberId: owner?.member.rawValue ?? 0)
         } catch { return AgentPB.MemberData(state: .unknown, reason: "\(error)") }
     }

@@ -6,6 +6,7 @@
 //
 // A separate write-ahead log is created in WAL/.founded, and then staged as WAL.founded.
 
+import Advice
 import AgentCore
 import ClusterIO
 import Crypto
@@ -84,7 +85,7 @@ package struct MemberDataPaths: Sendable {
             source = received(backup.sha256)
             do throws(PKIError) {
                 guard try disk.pki.digest(source).sha256 == backup.sha256 else {
-                    return "the backup was corrupted in transfer; run covey op abort and start again"
+                    return "the backup was corrupted in transfer; run \(Remedy.abort(operation: nil)) and start again"
                 }
             } catch { return "\(error)" }
         }

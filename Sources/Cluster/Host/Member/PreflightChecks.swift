@@ -1,5 +1,6 @@
 // Checks whether this host can run a member. Each check has its evidence and its advice.
 
+import Advice
 import AgentCore
 import AgentProtocol
 import CLI
@@ -27,7 +28,8 @@ package struct PreflightChecks {
         var checks = [clock, swap, diskSpace(parent), fileSystem(parent)]
         if let record = try machine.record(), record.membership != nil {
             let foreign = MemberData(machine).ownershipProblem(record)
-            checks.append(check("data.owner", foreign == nil ? .pass : .fail, foreign ?? "no data of another member", "see covey status"))
+            checks.append(
+                check("data.owner", foreign == nil ? .pass : .fail, foreign ?? "no data of another member", "see \(Remedy.show(.status))"))
             if record.membership?.member(named: machine.name) == nil, try machine.unit().mainProcess == 0 {
                 checks += request.ports.map { port(Int($0), request.address) }
             }
@@ -69,7 +71,8 @@ package struct PreflightChecks {
     package func libraries(_ replaced: Int) -> AgentPB.Check {
         let evidence = "the member still uses \(replaced) shared libraries that have since been replaced on disk"
         return check(
-            "member.libraries", replaced == 0 ? .pass : .warn, replaced == 0 ? "up to date" : evidence, "covey restart \(machine.name)")
+            "member.libraries", replaced == 0 ? .pass : .warn, replaced == 0 ? "up to date" : evidence,
+            Remedy.restart(host: machine.name).description)
     }
 
     /// The nearest existing directory above the data.
@@ -100,7 +103,9 @@ package struct PreflightChecks {
 
     private func diskSpace(_ path: String) -> AgentPB.Check {
         let free: UInt64
-        do throws(SystemError) { free = try machine.disk.volume(of: path).freeBytes } catch { return check("disk.space", .fail, "\(error)") }
+        do throws(SystemError) { free = try machine.disk.volume(of: path).freeBytes } catch {
+            return check("disk.space", .fail, "\(error)")
+        }
         let text = "\(ByteSizeFormatter.format(free)) free in \(path)"
         return check(
             "disk.space", free < 256 << 20 ? .fail : free < 4 << 30 ? .warn : .pass, text,
@@ -134,23 +139,27 @@ package struct PreflightChecks {
     /// The advice never touches data that a server is using.
     private func emptyDataCheck(_ path: String, isInUse: Bool) -> AgentPB.Check {
         do {
-            if let conflict = try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(directories: [String(machine.displayPath(path))]) {
+            if let conflict = try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(directories: [
+                String(machine.displayPath(path))
+            ]) {
                 return check("data.empty", .fail, conflict, "set spec.storage.dataDir to a directory of its own")
             }
         } catch { return check("data.empty", .fail, "\(error)") }
         guard machine.disk.mayExist(path + "/member") else { return foreignFilesCheck(path) }
         let owner: String
-        do throws(SystemError) { owner = try WALMemberIdentity(log: path + "/member/wal", on: machine.disk).map { "the data of \($0)" } ?? "data" } catch {
+        do throws(SystemError) {
+            owner = try WALMemberIdentity(log: path + "/member/wal", on: machine.disk).map { "the data of \($0)" } ?? "data"
+        } catch {
             return check("data.empty", .fail, "\(error)")
         }
         if isInUse {
             return check(
                 "data.empty", .fail, "a running member uses \(owner) in \(path), but the agent has no record of it",
-                "do not touch the data; covey apply restores the record from the other hosts")
+                "do not touch the data; \(Remedy.apply) restores the record from the other hosts")
         }
         return check(
             "data.empty", .fail, "\(path) contains \(owner), but the agent has no record of it",
-            "if an etcd uses it: covey adopt; if it is this cluster's, covey apply adds the record; if it is not needed: "
+            "if an etcd uses it: \(Remedy.adopt); if it is this cluster's, \(Remedy.apply) adds the record; if it is not needed: "
                 + "mv \(path) \(path).old")
     }
 

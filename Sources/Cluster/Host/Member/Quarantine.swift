@@ -6,6 +6,7 @@
 //
 // The index outlives the agent's own state, so entries are found after an uninstallation, and whatever the inventory says by then.
 
+import Advice
 import AgentCore
 import AgentProtocol
 import Formats
@@ -148,7 +149,7 @@ package struct Quarantine {
     /// Makes an entry readable for the offline tool, which runs as the server's user, and returns its directories.
     func open(_ name: String) throws(AgentError) -> (data: String, wal: String?) {
         guard let (entry, log) = try allEntries().first(where: { $0.entry.name == name }) else {
-            throw AgentError(.refused, "\(machine.name) has no quarantine entry \"\(name.reported)\"; see: covey quarantine ls")
+            throw AgentError(.refused, "\(machine.name) has no quarantine entry \"\(name.reported)\"; see: \(Remedy.show(.quarantine))")
         }
         if let owner = machine.serverOwner {
             for path in [FileSystem.parent(of: entry.path), entry.path, entry.path + "/member"] {

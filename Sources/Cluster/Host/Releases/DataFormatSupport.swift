@@ -29,7 +29,9 @@ package struct DataFormatSupport: Sendable {
     /// Nil if the member's data is missing, damaged or etcd's.
     private var current: Int? {
         // The server's user owns the file. Opening a FIFO, which has no size, would block the agent.
-        guard let status = bestEffort({ try environment.disk.status(formatFile, followingLinks: false) }), status.size > 0 else { return nil }
+        guard let status = bestEffort({ try environment.disk.status(formatFile, followingLinks: false) }), status.size > 0 else {
+            return nil
+        }
         return bestEffort { try JSONValue(parsing: environment.disk.read(formatFile, bytesMax: 4_096)) }?["format"]?.int64.map { Int($0) }
     }
 

@@ -1,6 +1,7 @@
 // Collects the facts for the safety checks from the agents, and evaluates them. Conditions that pass by themselves, such as a recent
 // election, are waited for.
 
+import Advice
 import AgentProtocol
 import BackupModel
 import Inventory
@@ -196,8 +197,7 @@ package struct SafetyChecker: Sendable {
             throw OperationError(
                 .refused,
                 text:
-                    "CLOCK: the clock of \(name) differs by \(clock.difference(from: median) / 1_000_000) ms: \(remedy.command(file: ""))",
-                remedies: [remedy])
+                    "CLOCK: the clock of \(name) differs by \(clock.difference(from: median) / 1_000_000) ms: \(remedy.command(file: ""))")
         }
         if let versions = list({ $0.version + ($0.engineVersion.isEmpty ? "" : ", etcd \($0.engineVersion)") }) {
             let advice = list({ $0.version }) == nil ? "Install the same etcd on all hosts." : sameBinaryAdvice
@@ -211,8 +211,7 @@ package struct SafetyChecker: Sendable {
     }
 
     private var sameBinaryAdvice: String {
-        let option = coordinator.file == Remedy.defaultFile ? "" : " -f \(coordinator.file)"
-        return "Install the same package on these hosts. If Covey has installed them, this gives them this machine's binary and restarts "
-            + "no member: covey enroll HOST... --binary \"$(command -v covey)\"\(option)"
+        "Install the same package on these hosts. If Covey has installed them, this gives them this machine's binary and restarts "
+            + "no member: \(Remedy.enroll(host: "HOST...", .reinstalling).command(file: coordinator.file))"
     }
 }

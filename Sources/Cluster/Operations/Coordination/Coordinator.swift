@@ -1,6 +1,7 @@
 // Runs operations: observe, propose, confirm, lock, run the phases, unlock. Operators' commands and the agents' reconciler both use it.
 // An operation that stops midway stays open, so that nothing else starts until it has been resumed or aborted.
 
+import Advice
 import AgentProtocol
 import Formats
 import Inventory
@@ -65,24 +66,22 @@ package struct Coordinator: Sendable {
             return OperationError(
                 .locked,
                 text: "cluster is locked by operation \(open.id): \(open.owner) is \(action.text)\n"
-                    + "Try again when it has finished, or end it: \(abort.command(file: file))", remedies: [abort])
+                    + "Try again when it has finished, or end it: \(abort.command(file: file))")
         }
         if let open = view.operation, open.state == "open" {
             let remedies = [Remedy.resume(operation: open.id), .abort(operation: open.id)]
             let idle = max(0, environment.runtime.now - open.changed)
             let state =
                 open.outcome.isEmpty
-                ? "Wait for it to finish (covey op show \(open.id)). Its last step was \(idle) s ago. If it is no longer running"
+                ? "Wait for it to finish (\(Remedy.show(.operation(open.id)))). Its last step was \(idle) s ago. If it is no longer running"
                 : "It has stopped: \(open.outcome.reported). Next"
             return OperationError(
                 .locked,
-                text: "cluster is locked by operation \(open.id) (\(open.kind)) of \(open.owner)\n\(state): \(remedies.text(file: file))",
-                remedies: remedies)
+                text: "cluster is locked by operation \(open.id) (\(open.kind)) of \(open.owner)\n\(state): \(remedies.text(file: file))")
         }
         guard let reason = view.record?.pauseReason, !reason.isEmpty else { return nil }
         return OperationError(
-            .locked, text: "\(inventory.name) is paused: \(reason)\nTo allow operations again: \(Remedy.unpause.command(file: file))",
-            remedies: [.unpause])
+            .locked, text: "\(inventory.name) is paused: \(reason)\nTo allow operations again: \(Remedy.unpause.command(file: file))")
     }
 
     /// The open operation, if it has this ID.
@@ -114,8 +113,7 @@ package struct Coordinator: Sendable {
                     .refused,
                     text:
                         "\(open.id) applies the hosts' inventory file, which differs from \(file). "
-                        + "Use that file, or: \(abort.command(file: file))",
-                    remedies: [abort])
+                        + "Use that file, or: \(abort.command(file: file))")
             }
             console.log("\(open.id) continues with the inventory that it was started with")
         }
@@ -132,7 +130,6 @@ package struct Coordinator: Sendable {
             guard error.kind == .refused else { throw error }
             let abort = Remedy.abort(operation: open.id)
             error.text += "\n\(open.id) is still open. To give it up: \(abort.command(file: file))"
-            error.remedies.append(abort)
             throw error
         }
     }
@@ -155,10 +152,10 @@ package struct Coordinator: Sendable {
         do throws(OperationError) { try await procedure?.abort(operation) } catch { failure = error }
         try await operation.close("aborted", "by \(environment.owner)", isAborted: true)
         console.log("operation \(open.id) was aborted")
-        if open.maintenance != nil { console.log("the agents will try again; to prevent that: covey pause") }
+        if open.maintenance != nil { console.log("the agents will try again; to prevent that: \(Remedy.pause)") }
         guard let failure else { return }
         throw OperationError(
-            text: "the rollback is incomplete: \(failure.text)\nTo complete it: \(Remedy.apply.command(file: file))", remedies: [.apply])
+            text: "the rollback is incomplete: \(failure.text)\nTo complete it: \(Remedy.apply.command(file: file))")
     }
 
     func execute(_ procedure: some Procedure, _ proposal: Proposal, _ view: ClusterView, resuming: AgentPB.Operation?)
@@ -200,7 +197,7 @@ package struct Coordinator: Sendable {
             impact.losses.append(.bypassHosts(view.ledger?.voters.map(\.name).filter { view.agents[$0] == nil } ?? []))
         }
         if resuming == nil, proposal.isEmergency, let open = view.record?.openOperation {
-            console.show("  - The open operation \(open.id) is ended as it stands. Afterwards, see: covey status\n")
+            console.show("  - The open operation \(open.id) is ended as it stands. Afterwards, see: \(Remedy.show(.status))\n")
         }
         if !proposal.isImpactShown || impact.losses != proposal.impact.losses { console.show(impact.text) }
         try await console.confirm(impact)
@@ -259,7 +256,7 @@ package struct Coordinator: Sendable {
                 try await operation.close("failed", error.text)
                 if error.kind == .refused { return error }
                 return OperationError(
-                    text: "\(error.text)\nNothing was changed by this operation, and it is closed.", remedies: error.remedies)
+                    text: "\(error.text)\nNothing was changed by this operation, and it is closed.")
             }
             try await operation.commit { $0.operation?.outcome = error.text.reported }
         } catch let second where second.cause == .fenced {
@@ -272,7 +269,7 @@ package struct Coordinator: Sendable {
         let report = ClusterReport(operation.inventory, view, file: file, now: environment.runtime.wall)
         let isDown = report.level >= .noQuorum && view.record?.activeMembership != nil && !operation.record.allows(.outage)
         let state = isDown ? "current state: \(report.level.name): \(report.reasons.prefix(2).joined(separator: "; "))\n" : ""
-        return OperationError(.stopped, text: "STOPPED: \(error.text)\n\(state)next: \(remedies.text(file: file))", remedies: remedies)
+        return OperationError(.stopped, text: "STOPPED: \(error.text)\n\(state)next: \(remedies.text(file: file))")
     }
 
     // MARK: The inventory file

@@ -1,6 +1,7 @@
 // The coordinator's side of the cluster record: it obtains a majority's promises for a ballot, and then commits records under that ballot
 // until another coordinator obtains a higher one. It is the proposer of Multi-Paxos (ADR 30).
 
+import Advice
 import AgentProtocol
 import Planner
 import Protobuf
@@ -122,15 +123,16 @@ actor OperationLock {
         guard acceptors.count - missing.count < needed else { return }
         let stopped = missing.filter { !record.evicted.contains($0) }
         let remedies =
-            stopped.prefix(1).map { view.agents[$0] == nil ? Remedy.startAgent(host: $0, agents.instance) : .checkDisk(host: $0) }
+            stopped.prefix(1).map {
+                view.agents[$0] == nil ? Remedy.startAgent(host: $0, unit: agents.instance.unit) : .checkDisk(host: $0)
+            }
             + (request.requiresAllHosts ? [] : [.recover])
         throw OperationError(
             .refused,
             text: "the agents of \(needed) of \(acceptors.count) voters are needed, but:\n"
                 + missing.map { "  \($0): \(reasons[$0] ?? "it has no cluster record")\n" }.joined()
                 + "Next: \(remedies.text(file: environment.files.inventoryPath))"
-                + (record.hasForcedAcceptors ? "\nTo continue without a host, switch it off and add: --exclude HOST" : ""),
-            remedies: remedies)
+                + (record.hasForcedAcceptors ? "\nTo continue without a host, switch it off and add: --exclude HOST" : ""))
     }
 
     // MARK: Commits

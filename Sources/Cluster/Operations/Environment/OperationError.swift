@@ -1,6 +1,7 @@
 // The error of an operation or a command. Logic looks at `kind` and `cause`, never at `text`. `CommandFailure` derives the exit code, and
 // says whether anything was changed, which the code that throws cannot know.
 
+import Advice
 import Planner
 
 package struct OperationError: Error, Equatable, CustomStringConvertible {
@@ -41,19 +42,17 @@ package struct OperationError: Error, Equatable, CustomStringConvertible {
     }
 
     package var kind: Kind
+    /// What happened, and the `Remedy` to run next. Of several, the preferred one comes first.
     package var text: String
     package var cause: Cause?
-    /// The commands that `text` recommends, the preferred one first.
-    package var remedies: [Remedy]
 
-    package init(_ kind: Kind = .failed, text: String, cause: Cause? = nil, remedies: [Remedy] = []) {
+    package init(_ kind: Kind = .failed, text: String, cause: Cause? = nil) {
         self.kind = kind
         self.text = text
         self.cause = cause
-        self.remedies = remedies
     }
 
-    package init(_ refusal: Refusal, file: String) { self.init(.refused, text: refusal.text(file: file), remedies: refusal.remedies) }
+    package init(_ refusal: Refusal, file: String) { self.init(.refused, text: refusal.text(file: file)) }
 
     /// Wraps an error of another type.
     package init(_ error: any Error) { self = error as? OperationError ?? OperationError(text: "\(error)") }

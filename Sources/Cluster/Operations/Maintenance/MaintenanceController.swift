@@ -1,5 +1,6 @@
 // One agent's part in self-healing (ADR 33). `observe` and `act` run in two loops, so that the host keeps voting during its own operations.
 
+import Advice
 import AgentProtocol
 import BackupModel
 import Inventory
@@ -127,7 +128,8 @@ package final class MaintenanceController: Sendable {
         guard let facts = view.members[host]?.facts, let quota = view.record?.inventory.inventory.quotaBytes else { return }
         state.growth.record(facts.storeBytesInUse, at: now)
         state.growthWarning = state.growth.timeLeft(quota: quota).map {
-            "at its current growth, the store reaches the quota in \(ClusterReport.age($0.components.seconds)); see covey du"
+            "at its current growth, the store reaches the quota in \(ClusterReport.age($0.components.seconds)); "
+                + "see \(Remedy.show(.diskUsage))"
         }
     }
 

@@ -1,6 +1,7 @@
 // Creates a cluster, or changes it to match an inventory. `covey apply`, the commands for members, and the agents' reconciler all use it.
 // The plan is computed again under the lock, and may then lose nothing more than what was confirmed.
 
+import Advice
 import AgentProtocol
 import Formats
 import Inventory
@@ -76,11 +77,11 @@ package final class ApplyProcedure: Procedure {
                 let after = try await procedure.planOnceStarted(coordinator, target, &view)
                 guard !after.unhealthyMembers.isEmpty else { break }
                 coordinator.console.show(after.unhealthyMembers.map { "  ! \($0.host): \($0.what)\n" }.joined())
-                coordinator.console.show("covey apply cannot repair the problems above. Run: covey status\n")
+                coordinator.console.show("\(Remedy.apply) cannot repair the problems above. Run: \(Remedy.show(.status))\n")
                 return .cannotRepair
             }
             guard plan.kind == .repair else { break }
-            if isLast { throw OperationError(text: "members that were started have stopped again; see: covey status") }
+            if isLast { throw OperationError(text: "members that were started have stopped again; see: \(Remedy.show(.status))") }
         }
         return outcome
     }
@@ -104,7 +105,7 @@ package final class ApplyProcedure: Procedure {
         }
         let voters = Set(coordinator.inventory.voters.map(\.name) + options.adding).subtracting(options.removing)
         guard !voters.isEmpty else {
-            throw OperationError(.refused, text: "COUNT: the change would leave no voters.\nTo end the cluster: covey decommission")
+            throw OperationError(.refused, text: "COUNT: the change would leave no voters.\nTo end the cluster: \(Remedy.decommission)")
         }
         return try coordinator.edited(view) { try $0.withVoters(voters) }
     }
@@ -216,7 +217,7 @@ package final class ApplyProcedure: Procedure {
         for host in operation.inventory.hosts
         where host.role == .spare && !operation.record.revoked.contains(where: { $0.owner == host.name }) {
             do throws(OperationError) { try await CertificateProvisioner(operation).installIntermediates([host.name]) } catch {
-                operation.console.log(host.name, "! it cannot replace a member yet: \(error.text). Later, run: covey ca distribute")
+                operation.console.log(host.name, "! it cannot replace a member yet: \(error.text). Later, run: \(Remedy.distributeCAs)")
             }
         }
     }

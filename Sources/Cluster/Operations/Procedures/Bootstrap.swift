@@ -1,5 +1,6 @@
 // The phases that create a cluster on empty hosts. Until the membership is active, clients are not admitted and everything can be undone.
 
+import Advice
 import AgentProtocol
 import Formats
 import Inventory
@@ -141,7 +142,7 @@ struct Bootstrap: Sendable {
         throw OperationError(
             .refused,
             text: "PORTS: \(problems.joined(separator: "; ")).\nFind the other process there (ss -ltnp), or choose "
-                + "other ports. To manage a running etcd cluster, use covey adopt.")
+                + "other ports. To manage a running etcd cluster, use \(Remedy.adopt).")
     }
 
     private func requireConnectivity(members: [Inventory.Host], joining: [Inventory.Host], else kind: OperationError.Kind)
@@ -152,7 +153,9 @@ struct Bootstrap: Sendable {
         guard !connectivity.failures.isEmpty, !operation.overrides.checks.contains(check) else { return }
         throw OperationError(
             kind,
-            text: "\(check): \(connectivity.messages.joined(separator: "; "))\n\(SafetyFacts.Connectivity.remedy) covey preflight\n"
+            text:
+                "\(check): \(connectivity.messages.joined(separator: "; "))\n\(SafetyFacts.Connectivity.remedy) "
+                + "\(Remedy.show(.preflight))\n"
                 + "To override this check at your own risk: --override \(check) --reason TEXT")
     }
 }

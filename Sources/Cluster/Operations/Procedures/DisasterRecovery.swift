@@ -4,6 +4,7 @@
 // The old majority may be gone, so the hosts that take part decide on their own. That is why the operator must confirm that the writes of
 // the others are lost.
 
+import Advice
 import AgentProtocol
 import BackupModel
 import Formats
@@ -53,7 +54,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         let hosts = participants(coordinator.inventory, view)
         guard hosts.contains(spec.host) else {
             throw OperationError(
-                .refused, text: "the agent on \(spec.host) is unreachable", remedies: [.startAgent(host: spec.host, view.instance)])
+                .refused, text: "the agent on \(spec.host) is unreachable")
         }
         try coordinator.checking {
             for host in coordinator.inventory.hosts where hosts.contains(host.name) { try view.checkAddress(of: host) }
@@ -78,7 +79,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         if view.record == nil {
             coordinator.console.show(
                 "  - No host has the cluster record. Certificates that were issued after the recovery kit or backup was written are\n"
-                    + "    unknown, and stay valid. If a host was compromised since then, rotate all CAs: covey certs rotate-ca\n")
+                    + "    unknown, and stay valid. If a host was compromised since then, rotate all CAs: \(Remedy.rotateCA(role: nil))\n")
         }
         proposal.impact.losses += casToReplace(coordinator.inventory, view, coordinator.environment).map(Loss.replaceCA)
         proposal.acceptors = hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true || $0 == spec.host }
@@ -126,8 +127,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             .refused,
             text:
                 "the members on \(running.map(\.name).joined(separator: ", ")) are serving, but cannot be stopped because their agents are "
-                + "unreachable.\nStart their agents, or switch the hosts off.",
-            remedies: running.map { .startAgent(host: $0.name, view.instance) })
+                + "unreachable.\nStart their agents, or switch the hosts off.")
     }
 
     package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
@@ -269,7 +269,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             .stopped,
             text:
                 "\(returned.joined(separator: " and ")) came back online and may have data that was presumed lost. "
-                + "Nothing has been discarded yet: covey op abort restarts the old members")
+                + "Nothing has been discarded yet: \(Remedy.abort(operation: nil)) restarts the old members")
     }
 
     private func startFirstMember(_ operation: OpenOperation) async throws(OperationError) {
@@ -280,7 +280,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             }
             try await operation.commit { $0.hasRecoveryKit = false }
             try operation.environment.certificates?.replaceLostCA(role)
-            operation.console.log("created a new \(role.rawValue) CA. To distrust the lost one: covey certs rotate-ca \(role.rawValue)")
+            operation.console.log("created a new \(role.rawValue) CA. To distrust the lost one: \(Remedy.rotateCA(role: role.rawValue))")
         }
         for role in CARole.allCases { try await CertificateProvisioner(operation).recordRotation(role) }
         try await hosts.prepareToStart(name)
@@ -290,7 +290,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         try await operation.commit { $0.raiseRevisionFloor(to: facts?.revision ?? 0) }
         // A full store refuses writes, and only clients can free its space.
         if let facts, facts.errors.contains(where: { $0.contains("NOSPACE") }) || facts.storeBytes >= operation.inventory.quotaBytes {
-            return operation.console.log(name, "the data fills the quota, so writes will fail; afterwards, see: covey status")
+            return operation.console.log(name, "the data fills the quota, so writes will fail; afterwards, see: \(Remedy.show(.status))")
         }
         if operation.record.membership?.members.count == 1, operation.record.membership?.isClosed == true {
             try await Bootstrap(operation).testWrites([name])
@@ -377,8 +377,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         if view.dataOwner(on: spec.host) == .currentMember { return Impact() }
         let remedies = [Remedy.resume(operation: open.id), .recover]
         throw OperationError(
-            .refused, text: "the old timeline has ended, which cannot be undone. Next: \(remedies.text(file: coordinator.file))",
-            remedies: remedies)
+            .refused, text: "the old timeline has ended, which cannot be undone. Next: \(remedies.text(file: coordinator.file))")
     }
 
     package func abort(_ operation: OpenOperation) async throws(OperationError) {
@@ -406,7 +405,7 @@ extension Coordinator {
     package func newTimeline(on name: String, _ view: ClusterView, bump: Int64) throws(OperationError) -> ClusterRebuildSpec {
         guard let host = inventory.hosts.first(where: { $0.name == name }) else {
             throw OperationError(
-                .refused, text: "\(name) is not a host in \(file). Add it, or: \(Remedy.pull.command(file: file))", remedies: [.pull])
+                .refused, text: "\(name) is not a host in \(file). Add it, or: \(Remedy.pull.command(file: file))")
         }
         let token = Bootstrap.newToken(inventory.name, environment.runtime)
         let initial = InitialMembers(token: token, members: [(host.name, [host.peerURL])])

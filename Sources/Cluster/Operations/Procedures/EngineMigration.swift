@@ -1,6 +1,7 @@
 // `covey migrate`: changes the members from etcd to Covey, or back, one by one. Each keeps its host, identity, log, addresses and
 // certificates; its data is converted in place while its unit is masked, and compared with the others' before the next one is touched.
 
+import Advice
 import Inventory
 import Planner
 
@@ -114,7 +115,7 @@ package struct EngineMigration: Procedure {
                 "\(failure.text)\n\(name) runs \(otherEngine) again. Members that were already migrated stay migrated; "
                 + "the cluster is serving with both engines.\nTo continue: "
                 + "\(again.command(file: operation.coordinator.file))   |   to revert all members: "
-                + back.command(file: operation.coordinator.file), cause: .rolledBack, remedies: [again, back])
+                + back.command(file: operation.coordinator.file), cause: .rolledBack)
     }
 
     private func convert(_ name: String, into release: String?, _ operation: OpenOperation) async throws(OperationError) {

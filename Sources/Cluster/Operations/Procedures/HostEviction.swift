@@ -1,6 +1,7 @@
 // `covey host evict`: removes a compromised host without contacting it or believing anything that it says. Its certificates are revoked by
 // the opening record, so it is cut off before its member is removed. No open operation and no pause can delay this.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Planner
@@ -28,11 +29,10 @@ package struct HostEviction: EmergencyProcedure {
         if let membership = record.activeMembership, let member = membership.member(named: name) {
             let working = view.workingGroup(among: others.map(\.memberID)).count
             guard (others.count { view.agents[$0.name] != nil }) > membership.voters.count / 2 || !member.wasStarted else {
-                let file = coordinator.file == Remedy.defaultFile ? "" : " -f \(coordinator.file)"
                 throw OperationError(
                     .refused,
                     text: "the other voters' hosts are no majority without \(name).\nBring them back, or continue "
-                        + "without \(name) and then evict it: covey recover plan --exclude \(name)\(file)", remedies: [.recover])
+                        + "without \(name) and then evict it: \(Remedy.planRecovery(excluding: [name]).command(file: coordinator.file))")
             }
             // The eviction goes on as long as a quorum is left.
             impact = Impact(losses: [.removeMember(name: name, id: member.memberID)], tolerance: 0)
@@ -41,7 +41,7 @@ package struct HostEviction: EmergencyProcedure {
             if working <= max(membership.voters.count, view.raftVoters.count) / 2, member.wasStarted {
                 impact.losses.append(.outage)
                 coordinator.console.show(
-                    "The other members have no quorum without \(name). Check first whether you can repair that: covey status\n")
+                    "The other members have no quorum without \(name). Check first whether you can repair that: \(Remedy.show(.status))\n")
             }
         }
         if record.activeMembership != nil, mayHaveConnections(record), others.contains(where: { Self.runsEtcd($0.name, current, view) }) {
@@ -82,9 +82,9 @@ package struct HostEviction: EmergencyProcedure {
                         throw OperationError(
                             .stopped,
                             text: "\(error.text)\nThe certificates of \(name) are revoked, but it is still a member.\n"
-                                + "Repair the other members (covey status), then: \(Remedy.evict(host: name).command(file: file))\n"
-                                + "If they cannot regain a quorum: \(Remedy.recover.command(file: file))", cause: .rolledBack,
-                            remedies: [.apply, .recover])
+                                + "Repair the other members (\(Remedy.show(.status))), then: "
+                                + "\(Remedy.evict(host: name).command(file: file))\n"
+                                + "If they cannot regain a quorum: \(Remedy.recover.command(file: file))", cause: .rolledBack)
                     }
                 })
         }

@@ -1,5 +1,6 @@
 // The short procedures, and the list of all that `covey op resume` can continue.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Planner
@@ -43,7 +44,7 @@ package struct RollingRestart: Procedure {
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         if let host = view.record?.drained.first(where: { $0 == only ?? $0 }) {
             let text = "\(host) is drained. To start it: \(Remedy.apply.command(file: coordinator.file))"
-            throw OperationError(.refused, text: text, remedies: [.apply])
+            throw OperationError(.refused, text: text)
         }
         return try await proposeStop(coordinator, view, isResuming: isResuming)
     }
@@ -97,7 +98,7 @@ package struct MoveLeaderProcedure: Procedure {
                 .usage, text: "\(wanted) is not a member of \(ledger.cluster); members: \(voters.joined(separator: ", "))")
         }
         guard healthy.contains(wanted) else {
-            throw OperationError(.refused, text: "\(wanted) is not a healthy voter. See: covey status")
+            throw OperationError(.refused, text: "\(wanted) is not a healthy voter. See: \(Remedy.show(.status))")
         }
         return view.leader == wanted ? nil : wanted
     }

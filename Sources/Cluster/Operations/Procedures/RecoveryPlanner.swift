@@ -1,5 +1,6 @@
 // Finds out which data the hosts still have, and prepares a recovery from it. It changes nothing.
 
+import Advice
 import AgentProtocol
 import Planner
 import Primitives
@@ -105,7 +106,7 @@ package struct RecoveryPlanner: Sendable {
                     ? Refusal(
                         "QUORUM", "\(what): enough members are running, but they cannot reach each other",
                         "Restart a server that hangs with systemctl on its host. If a host cannot be trusted, add --exclude HOST. "
-                            + "Otherwise check them", .verifyConnections)
+                            + "Otherwise check them", .show(.connections))
                     : Refusal(
                         "QUORUM", "\(what): start \(start.joined(separator: ", "))",
                         "If one cannot start, add --exclude HOST. Otherwise run", .apply)
@@ -116,7 +117,7 @@ package struct RecoveryPlanner: Sendable {
             let away = assessment.unreachable.map(\.name)
             let wait = away.isEmpty ? "Check" : "Wait for \(away.joined(separator: ", ")), or check"
             let refusal = Refusal(
-                "DATA", "no reachable host has data of \(ledger.cluster)", "\(wait) covey quarantine ls, or restore from a backup",
+                "DATA", "no reachable host has data of \(ledger.cluster)", "\(wait) \(Remedy.show(.quarantine)), or restore from a backup",
                 .restore)
             throw OperationError(refusal, file: coordinator.file)
         }
@@ -128,7 +129,7 @@ package struct RecoveryPlanner: Sendable {
         if view.dataOwner(on: best.name) == .formerMember {
             losses = [
                 "CERTAIN DATA LOSS: \(best.name) is no longer a member, and its data ends at revision \(restored), at an unknown time. "
-                    + "Everything that was written since then is lost. A backup may be more recent: covey backup ls"
+                    + "Everything that was written since then is lost. A backup may be more recent: \(Remedy.show(.backups))"
             ]
         }
         return RecoveryPlan(
@@ -159,8 +160,7 @@ package struct RecoveryPlanner: Sendable {
                 text:
                     "the plan is out of date: \(objection).\n"
                     + "Create a new plan: \(Remedy.recover.command(file: coordinator.file))"
-                    + plan.excluded.map { " --exclude \($0)" }.joined(),
-                remedies: [.recover])
+                    + plan.excluded.map { " --exclude \($0)" }.joined())
         }
         return assessment
     }
@@ -175,8 +175,7 @@ package struct RecoveryPlanner: Sendable {
         let highest = max(RevisionBump.isPlausible(seen) ? seen : 0, view.record?.revisionFloor ?? 0)
         guard restored < RevisionBump.revisionMax, let bump = RevisionBump.bump(restored: restored, seen: highest) else {
             throw OperationError(
-                .refused, text: "the data has revision \(restored), which only tampering can explain; use other data, such as a backup",
-                remedies: [.restore])
+                .refused, text: "the data has revision \(restored), which only tampering can explain; use other data, such as a backup")
         }
         return bump
     }
@@ -199,7 +198,7 @@ package struct RecoveryPlanner: Sendable {
         DisasterRecovery, revision: Int64
     ) {
         guard try await quarantine(on: host).contains(where: { $0.name == entry }) else {
-            throw OperationError(.usage, text: "\(host) has no quarantined data named \(entry); see: covey quarantine ls")
+            throw OperationError(.usage, text: "\(host) has no quarantined data named \(entry); see: \(Remedy.show(.quarantine))")
         }
         let state = try await offlineState(host, quarantined: entry)
         let revision = state.revisionMax ?? 1

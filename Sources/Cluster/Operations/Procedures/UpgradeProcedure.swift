@@ -1,6 +1,7 @@
 // `covey upgrade`, `covey rollback` and `covey finalize`: give every member another release. The old one can be restored until the upgrade
 // is finalized, which lets the members write their data in the newest format.
 
+import Advice
 import Inventory
 import Planner
 
@@ -41,7 +42,7 @@ package struct UpgradeProcedure: Procedure {
                     return operation.console.log("every member already runs \(Set(releases.values).sorted().joined(separator: ", "))")
                 }
                 try await restarter.roll(behind, into: .staged(releases, canary: changed.isEmpty ? canary : soak))
-                operation.console.log("to revert: covey rollback. To make the upgrade permanent: covey finalize")
+                operation.console.log("to revert: \(Remedy.rollBack). To make the upgrade permanent: \(Remedy.finalize)")
             },
             .unlisted { try await publishIfOnlyReleaseChanged(operation) },
         ]
@@ -54,7 +55,8 @@ package struct UpgradeProcedure: Procedure {
         guard operation.inventory.voters.map(\.name).sorted() == operation.voters.sorted(),
             agents.values.allSatisfy({ $0.differences.isEmpty && !$0.needsRestart })
         else {
-            return operation.console.log("\(operation.coordinator.file) has changes other than the release; apply them with: covey apply")
+            return operation.console.log(
+                "\(operation.coordinator.file) has changes other than the release; apply them with: \(Remedy.apply)")
         }
         try await HostSteps(operation).publish()
     }

@@ -1,6 +1,7 @@
 // Gives hosts their certificates. By default each host gets intermediate CAs that are constrained to its own names, and then issues and
 // renews its certificates itself. Whatever is issued is committed to the record before a host receives it, so any operator can revoke it.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Planner
@@ -174,10 +175,10 @@ package struct CertificateProvisioner: Sendable {
                 .refused,
                 text:
                     "CLOCK: the clocks of \(host) and of this machine differ by \(CertificateExpiryWarning.span(abs(own - others[0]))), so "
-                    + "no certificate can be issued. Synchronize the one that is wrong: timedatectl set-ntp true", remedies: [remedy])
+                    + "no certificate can be issued. Synchronize the one that is wrong: timedatectl set-ntp true")
         }
         return OperationError(
-            .refused, text: "CLOCK: \(host) cannot issue certificates, because \(problem): \(remedy.command(file: ""))", remedies: [remedy])
+            .refused, text: "CLOCK: \(host) cannot issue certificates, because \(problem): \(remedy.command(file: ""))")
     }
 
     /// The CAs of this machine, provided that most members trust them. A host with certificates from other CAs would be isolated.
@@ -189,7 +190,7 @@ package struct CertificateProvisioner: Sendable {
                 .refused,
                 text:
                     "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Run the command on the machine "
-                    + "that has them, or restore them here: covey kit import FILE")
+                    + "that has them, or restore them here: \(Remedy.importRecoveryKit())")
         }
         try checkOwnClock(view, environment)
         // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.
@@ -206,7 +207,8 @@ package struct CertificateProvisioner: Sendable {
                     "CERT: the members of \(inventory.name) do not trust the \(role.rawValue) CA on this machine "
                     + "(sha256:\(own.prefix(16))...): only \(trusting) of \(bundles.count) do. "
                     + "Use the machine that has the cluster's current CAs.\n"
-                    + "If it is lost and no recovery kit has them, move the state directory aside and run: covey enroll --reclaim"
+                    + "If it is lost and no recovery kit has them, move the state directory aside and run: "
+                    + "\(Remedy.enroll(host: nil, .reclaiming))"
             )
         }
         return issuer

@@ -1,5 +1,6 @@
 // The steps that start, stop and configure servers, and that put an inventory into effect.
 
+import Advice
 import AgentProtocol
 import BackupModel
 import Inventory
@@ -59,7 +60,7 @@ package struct HostSteps: Sendable {
         guard operation.record.allows(.quarantine(host: host)) else { return }
         do throws(OperationError) { try await clear(host, reason: reason) } catch {
             if operation.runtime.isInterrupted { throw error }
-            operation.console.log(host, "its data was left in place: \(error.text). The next covey apply quarantines it")
+            operation.console.log(host, "its data was left in place: \(error.text). The next \(Remedy.apply) quarantines it")
         }
     }
 

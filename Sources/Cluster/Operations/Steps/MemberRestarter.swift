@@ -1,6 +1,7 @@
 // Restarts members one after the other, each only while the others keep a quorum. A member that gets another release is observed as a
 // canary, and gets its old release back if it does worse than the others.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Planner
@@ -255,7 +256,8 @@ package struct MemberRestarter: Sendable {
         try await operation.execute(RollbackTargetCommand(to: rollback.before), on: name)
         let agents = await operation.observe(.hosts).agents
         let changed = operation.voters.filter { $0 != name && agents[$0].map { $0.runningRelease != rollback.release } == true }
-        let rest = changed.isEmpty ? "" : "; \(changed.joined(separator: ", ")) still run the new release (to revert them: covey rollback)"
+        let rest =
+            changed.isEmpty ? "" : "; \(changed.joined(separator: ", ")) still run the new release (to revert them: \(Remedy.rollBack))"
         let data =
             isDown
             ? ", but refuses to start because its data differs from the other members'" : dataDiffers ? ". Its data still differs" : ""

@@ -1,6 +1,7 @@
 // Adds, removes and moves members. An agent makes each call, and its outcome is read from the member list that several voters agree on,
 // never from the response. A removal is committed to the record before it is made.
 
+import Advice
 import AgentProtocol
 import Formats
 import Inventory
@@ -152,7 +153,7 @@ package struct MembershipChanger: Sendable {
             timesLevel = lag <= MemberView.lagMax ? timesLevel + 1 : 0
             guard timesLevel > 1 else { return .wait(timesLevel == 0 ? "\(lag) entries behind" : "it has only just caught up") }
             guard view.tolerance(of: list.filter { !$0.isLearner || $0.id == id }.map(\.id)) >= tolerance else {
-                return .wait("not fully connected to the other voters; run: covey certs verify")
+                return .wait("not fully connected to the other voters; run: \(Remedy.show(.connections))")
             }
             return .call(.promote, id: id)
         }
@@ -172,7 +173,7 @@ package struct MembershipChanger: Sendable {
             let left = view.tolerance(of: list.filter { !$0.isLearner && $0.id != id }.map(\.id))
             guard left < tolerance else { return nil }
             return "the remaining voters " + (left < 0 ? "would have no quorum" : "could tolerate \(left) failures instead of \(tolerance)")
-                + ", because some are down or cannot reach each other. Check them: covey status"
+                + ", because some are down or cannot reach each other. Check them: \(Remedy.show(.status))"
         }
         // Removing the leader costs an election, which must not be a reason to keep a broken one.
         let staying = operation.voters.filter { $0 != name }

@@ -1,3 +1,5 @@
+import Advice
+
 /// The expiry warning for a host's certificates.
 package struct CertificateExpiryWarning: Sendable, Equatable {
     package enum Level: Int, Sendable, Comparable {
@@ -18,7 +20,7 @@ package struct CertificateExpiryWarning: Sendable, Equatable {
         guard let worst = ages.min(by: { $0.left < $1.left }) else { return }
         let remedy =
             given[worst.name].map { CertificateExpiryWarning.remedy(worst.name, $0, host) }
-            ?? "run: covey certs \(worst.age == .expired ? "repair" : "renew") \(host)"
+            ?? "run: \(worst.age == .expired ? Remedy.repairCertificates(host: host) : .renewCertificates(host: host))"
         switch worst.age {
         case .fresh: return
         case .due:

@@ -2,6 +2,7 @@
 // only in a cluster of its own version or lower, and a cluster of Covey alone is at 3.5 or higher
 // (docs/reference/compatibility-versions.md).
 
+import Advice
 import Compatibility
 
 package struct EngineMigrationCheck: Sendable, Equatable {
@@ -23,7 +24,8 @@ package struct EngineMigrationCheck: Sendable, Equatable {
                     + "Install it there, or set another path in spec.server.binary.")
         }
         guard let level = release(cluster) else {
-            return EngineMigrationCheck(obstacle: "the members do not report the cluster's version.\nWait until they do: covey status")
+            return EngineMigrationCheck(
+                obstacle: "the members do not report the cluster's version.\nWait until they do: \(Remedy.show(.status))")
         }
         let older = etcdVersions.sorted { $0.key < $1.key }.first { release($0.value).map { $0 < level } ?? true }
         guard let older else { return EngineMigrationCheck() }
@@ -33,14 +35,16 @@ package struct EngineMigrationCheck: Sendable, Equatable {
         }
         return EngineMigrationCheck(
             obstacle:
-                "\(what).\nDowngrade the cluster first, one minor version at a time: covey ctl downgrade enable 3.\(level.minor - 1)\n"
+                "\(what).\nDowngrade the cluster first, one minor version at a time: "
+                + "\(Remedy.client(.enableDowngrade(version: "3.\(level.minor - 1)")))\n"
                 + "The downgrade is complete when /version shows it on every member; "
                 + "docs/reference/compatibility-versions.md has the steps.")
     }
 
     package static func toCovey(_ cluster: String) -> EngineMigrationCheck {
         guard let level = release(cluster) else {
-            return EngineMigrationCheck(obstacle: "the members do not report the cluster's version.\nWait until they do: covey status")
+            return EngineMigrationCheck(
+                obstacle: "the members do not report the cluster's version.\nWait until they do: \(Remedy.show(.status))")
         }
         let back =
             level.minor < 5

@@ -2,6 +2,7 @@
 // patch release. Earlier patch releases store a member list that the next minor version misreads: removed members reappear and voters
 // become learners (see upstream's upgrade guides for 3.6 and 3.7).
 
+import Advice
 import Compatibility
 
 package struct EtcdUpgradeCheck: Sendable, Equatable {
@@ -43,19 +44,19 @@ package struct EtcdUpgradeCheck: Sendable, Equatable {
                 if level?.release == next.release { continue }
                 obstacle =
                     "\(host) does not report its version, so the change to etcd \(text) cannot be checked.\n"
-                    + "Start its member first: covey apply. If it hangs, restart it on its host with systemctl."
+                    + "Start its member first: \(Remedy.apply). If it hangs, restart it on its host with systemctl."
                 return
             }
             if now.release == next.release { continue }
             if next < now {
                 guard let level else {
-                    obstacle = "the members do not report the cluster's version.\nWait until they do: covey status"
+                    obstacle = "the members do not report the cluster's version.\nWait until they do: \(Remedy.show(.status))"
                     return
                 }
                 guard level.release > next.release else { continue }
                 obstacle =
                     "the cluster version is \(level.short), which is too new for etcd \(text) on \(host).\nDowngrade the cluster "
-                    + "first, one minor version at a time: covey ctl downgrade enable \(level.major).\(level.minor - 1)"
+                    + "first, one minor version at a time: \(Remedy.client(.enableDowngrade(version: "\(level.major).\(level.minor - 1)")))"
                 return
             }
             if next.minor - now.minor > 1 {
@@ -67,12 +68,12 @@ package struct EtcdUpgradeCheck: Sendable, Equatable {
                 obstacle =
                     "\(host) runs etcd \(now), and \(next.short) may misread its member list: removed members could reappear and "
                     + "voters become learners.\nUpgrade to 3.\(now.minor).\(patch) or later first, or migrate through Covey: "
-                    + "covey migrate --to covey, then --to etcd with \(next.short) installed."
+                    + "\(Remedy.migrate(engine: "covey")), then --to etcd with \(next.short) installed."
                 return
             }
             note =
                 "once the last member runs \(next.short) the cluster version is \(next.short), and a rollback requires: "
-                + "covey ctl downgrade enable \(now.short)"
+                + Remedy.client(.enableDowngrade(version: now.short)).description
         }
     }
 }

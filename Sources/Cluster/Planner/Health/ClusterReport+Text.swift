@@ -1,5 +1,6 @@
 // The report as text and as JSON.
 
+import Advice
 import CLI
 import Inventory
 import JSON

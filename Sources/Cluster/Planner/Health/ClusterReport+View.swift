@@ -1,5 +1,6 @@
 // The health report of a cluster that is observed through its agents.
 
+import Advice
 import AgentProtocol
 import Inventory
 
@@ -72,7 +73,7 @@ extension ClusterReport {
         }
         for name in record.distrustedByLastRecovery {
             reasons.append(
-                "the recovery excluded \(name), and covey apply would add it again. If it is compromised, first run: "
+                "the recovery excluded \(name), and \(Remedy.apply) would add it again. If it is compromised, first run: "
                     + Remedy.evict(host: name).command(file: file))
         }
         for fork in view.forks {
@@ -123,7 +124,7 @@ extension ClusterReport {
                     advise("other members know \(name) at another address. If it has moved, correct the inventory", [.enroll(host: name)])
                 }
                 // A replacement needs a quorum.
-                let remedies = [.startAgent(host: name, inventory.instance)] + (level == .noQuorum ? [] : replacement)
+                let remedies = [.startAgent(host: name, unit: inventory.instance.unit)] + (level == .noQuorum ? [] : replacement)
                 advise("\(name) may be down, or cut off from this machine", remedies)
                 continue
             }
@@ -134,7 +135,7 @@ extension ClusterReport {
             } else if health?.isHealthy == true {
                 guard health?.peers != nil, !working.contains(member.memberID) else { continue }
                 tolerance = max(0, working.count - quorum)
-                worsen(tolerance == 0 ? .atRisk : .degraded, "\(name) is not connected to all other voters", .verifyConnections)
+                worsen(tolerance == 0 ? .atRisk : .degraded, "\(name) is not connected to all other voters", .show(.connections))
             } else if !isBusy, votersHealthy >= quorum, agent.problems.contains(where: { $0.name == HealthProblem.restarts.rawValue }) {
                 let replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? []
                 advise("if the cause of the crashes on \(name) cannot be repaired", [.rebuild(host: name)] + replacement)
@@ -143,7 +144,7 @@ extension ClusterReport {
             } else if !isBusy, votersHealthy >= quorum, !agent.problems.contains(where: { $0.verdict == .fail }),
                 agent.certificates.allSatisfy(\.problem.isEmpty)
             {
-                advise("if \(name) does not recover", [.verifyConnections, .apply, .rebuild(host: name)])
+                advise("if \(name) does not recover", [.show(.connections), .apply, .rebuild(host: name)])
             }
         }
         for (name, agent) in view.agents.sorted(by: { $0.key < $1.key }) {
@@ -159,7 +160,7 @@ extension ClusterReport {
             }
             for (role, digests) in [(CARole.client, agent.clientTrustDigests), (.peer, agent.peerTrustDigests)]
             where isMember && digests.contains(where: (view.record?.distrustedCAs ?? []).contains) {
-                worsen(.degraded, "\(name) trusts a \(role.rawValue) CA that was rotated away: covey certs rotate-ca \(role.rawValue)")
+                worsen(.degraded, "\(name) trusts a \(role.rawValue) CA that was rotated away: \(Remedy.rotateCA(role: role.rawValue))")
             }
             if let reason = view.invalidRecords[name], view.agents.count > 1, view.invalidRecords.count == view.agents.count {
                 worsen(.degraded, "\(name) has a record that cannot be verified (\(reason)); this machine's agent CA may be out of date")
@@ -193,7 +194,10 @@ extension ClusterReport {
         }
         assessClocks(view, time: time)
         if !inventory.renewsOnHosts, !CARole.inUse(inventory).isEmpty {
-            notes.append("certificates do not renew automatically (spec.tls.renewal); before they expire, run: covey certs renew")
+            notes.append(
+                "certificates do not renew automatically (spec.tls.renewal); before they expire, run: "
+                    + "\(Remedy.renewCertificates(host: nil))"
+            )
         }
     }
 

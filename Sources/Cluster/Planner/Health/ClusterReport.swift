@@ -1,6 +1,7 @@
 // Assesses a cluster's health from the ledger, the members' reports and the inventory. The ledger defines the membership; the inventory is
 // only compared with it. The worst finding determines the health level.
 
+import Advice
 import CLI
 import Inventory
 import JSON
@@ -136,7 +137,7 @@ package struct ClusterReport: Sendable, Equatable {
         /// The file system with each member's data, by host.
         package var disks: [String: DiskCapacity] = [:]
         /// The command that makes the cluster match the inventory.
-        package var applyCommand = "covey apply"
+        package var applyCommand = Remedy.apply.description
         /// Informational notes from agents, such as the reconciler's status.
         package var notes: [String] = []
         /// By host: problems that endanger its member. `differences` lists its drift, and `ownSettings` its local overrides.
@@ -162,7 +163,7 @@ package struct ClusterReport: Sendable, Equatable {
             ledger: Ledger? = nil, source: String = "ledger", certificates: [String: Int64]? = nil, identities: [String: Int64] = [:],
             unreachableAgents: Set<String> = [], units: [String: String] = [:], releases: [String: Releases] = [:],
             syncTimes: [String: UInt64] = [:],
-            ages: [String: Int64] = [:], applyCommand: String = "covey apply", notes: [String] = [],
+            ages: [String: Int64] = [:], applyCommand: String = Remedy.apply.description, notes: [String] = [],
             problems: [String: [String]] = [:], warnings: [String: [String]] = [:], differences: [String: [String]] = [:],
             ownSettings: [String: [String]] = [:],
             observed: UInt64? = nil
@@ -256,7 +257,7 @@ package struct ClusterReport: Sendable, Equatable {
         let binaries = Dictionary(grouping: running, by: \.value.runs).sorted { $0.key < $1.key }
         if binaries.count > 1 {
             let list = binaries.map { "\($0.value.map(\.key).joined(separator: ", ")) \($0.key)" }.joined(separator: "; ")
-            drift.append("members run different releases (\(list)): finish with covey upgrade, or revert with covey rollback")
+            drift.append("members run different releases (\(list)): finish with \(Remedy.upgrade), or revert with \(Remedy.rollBack)")
         }
         assessUnreachableAgents(evidence.unreachableAgents)
         for (host, problems) in evidence.findings.sorted(by: { $0.key < $1.key }) {
@@ -346,7 +347,7 @@ package struct ClusterReport: Sendable, Equatable {
             worsen(
                 .degraded,
                 "\(tolerance) voters may fail, and spec.policy.minTolerance requires \(inventory.minimumTolerance); add a host to the "
-                    + "inventory, and run: covey member add HOST")
+                    + "inventory, and run: \(Remedy.add(host: "HOST"))")
         }
         for row in rows where row.isMember {
             if !row.isVoter, row.view?.isHealthy != true { worsen(.degraded, "\(row.host.name) has not finished joining") }
@@ -380,7 +381,7 @@ package struct ClusterReport: Sendable, Equatable {
             advice =
                 "\(voters - missing.count) of \(voters) are reachable but do not serve. Check their errors below, restart a server that "
                 + "hangs with systemctl on its host, and check their connections"
-            remedies = [.verifyConnections, .recover]
+            remedies = [.show(.connections), .recover]
         } else if needed <= candidates.count {
             advice = "to restore quorum, bring back \(needed) of: \(candidates.joined(separator: ", ")). If that is impossible"
         }
@@ -409,7 +410,7 @@ package struct ClusterReport: Sendable, Equatable {
         worsen(
             .degraded,
             "\(who) unreachable, so disks, files and certificates there are not monitored",
-            .startAgent(host: unseen[0], rows[0].host.instance))
+            .startAgent(host: unseen[0], unit: rows[0].host.instance.unit))
     }
 
     private mutating func assess(_ row: Row, _ inventory: Inventory) {
@@ -428,7 +429,8 @@ package struct ClusterReport: Sendable, Equatable {
                     error.contains("NOSPACE")
                     ? "Delete keys, compact and defragment, or raise spec.storage.quota and apply it"
                     : "Rebuild the corrupt member, if there is one"
-                worsen(.atRisk, "\(host): \(error)" + (error.contains("alarm:") ? ". \(repair). Then: covey ctl alarm disarm" : ""))
+                worsen(
+                    .atRisk, "\(host): \(error)" + (error.contains("alarm:") ? ". \(repair). Then: \(Remedy.client(.disarmAlarms))" : ""))
             }
             if facts.storeBytes > inventory.quotaBytes / 5 * 4 {
                 worsen(

@@ -1,6 +1,7 @@
 // One observation of a cluster: the newest verified record, and what each host reports about itself. A conclusion about the cluster needs
 // the record or the agreement of several hosts.
 
+import Advice
 import AgentProtocol
 import Inventory
 
@@ -47,7 +48,7 @@ package struct ClusterView: Sendable {
             throw Refusal(
                 "AGENTS", "no agent is reachable, so the cluster's state is unknown (\(host): \(reason))",
                 "Check this machine's network. Enroll the hosts, or start their agents", .enroll(host: host),
-                .startAgent(host: host, instance))
+                .startAgent(host: host, unit: instance.unit))
         }
         if record == nil, let (host, agent) = agents.filter({ !$0.value.recordProblem.isEmpty }).min(by: { $0.key < $1.key }) {
             throw Refusal("RECORD", "\(host): \(agent.recordProblem)", "Check its disks", .checkDisk(host: host))
@@ -55,7 +56,7 @@ package struct ClusterView: Sendable {
         guard record == nil, let (host, reason) = invalidRecords.min(by: { $0.key < $1.key }) else { return }
         throw Refusal(
             "RECORD", "\(host) has a record that cannot be verified: \(reason)",
-            "If the cluster's CAs were lost and replaced, take the cluster over: covey enroll --reclaim")
+            "If the cluster's CAs were lost and replaced, take the cluster over: \(Remedy.enroll(host: nil, .reclaiming))")
     }
 
     /// Throws if the host's agent is enrolled at another address.

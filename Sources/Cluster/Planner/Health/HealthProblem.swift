@@ -1,6 +1,7 @@
 // Problems that a member does not report itself. The agent's host health checks detect them, and they appear in `covey status`, `covey
 // doctor`, the metrics and the journal.
 
+import Advice
 import AgentProtocol
 import Protobuf
 

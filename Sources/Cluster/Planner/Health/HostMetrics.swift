@@ -1,6 +1,7 @@
 // Parses the metrics that every agent publishes about its host: fsync latency, health findings and drift. It is for callers without a
 // certificate that agents accept: `covey status` on a host, and agents that observe their cluster.
 
+import Advice
 import AgentProtocol
 import Protobuf
 

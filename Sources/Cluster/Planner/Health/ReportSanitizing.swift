@@ -1,6 +1,7 @@
 // A host may report anything. Reports are sanitized once, on arrival, so that no later arithmetic overflows and no text can pose as a line
 // of the command's own output or as its advice.
 
+import Advice
 import AgentProtocol
 
 extension Int64 {
@@ -71,7 +72,7 @@ extension AgentPB.ObserveResponse {
     private static func remedy(_ kind: AgentPB.HostDifference.Kind) -> String {
         kind == .certificate
             ? "issue a new certificate with the external CA, and install it on the host; the agent loads it automatically"
-            : "correct it on the host, then run covey apply"
+            : "correct it on the host, then run \(Remedy.apply)"
     }
 
     package var isRunning: Bool { (unit?.mainProcess ?? 0) > 0 }

@@ -1,5 +1,6 @@
 // One host's opinion on which voters are dead. All times are on its monotonic clock.
 
+import Advice
 import AgentProtocol
 import Inventory
 
@@ -92,7 +93,7 @@ extension ClusterView {
         if inventory.artifact.file != nil, !hasCurrentRelease(host) { return "only an operator can upload spec.server.artifact.file" }
         let held = agent.intermediates.filter(\.problem.isEmpty).map(\.name)
         guard !CARole.issuedByCovey(inventory).allSatisfy({ held.contains($0.rawValue) && inventory.renewsOnHosts }) else { return nil }
-        return inventory.renewsOnHosts ? "it lacks intermediate CAs (covey ca distribute)" : "spec.tls.renewal is operator"
+        return inventory.renewsOnHosts ? "it lacks intermediate CAs (\(Remedy.distributeCAs))" : "spec.tls.renewal is operator"
     }
 
     /// Whether the host would start the release that another member runs.

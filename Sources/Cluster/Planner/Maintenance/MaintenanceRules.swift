@@ -1,5 +1,6 @@
 // Decides what maintenance one voter's agent should start, from one observation (ADR 33).
 
+import Advice
 import AgentProtocol
 import Inventory
 
@@ -68,7 +69,7 @@ package struct MaintenanceRules: Sendable {
 
     private var whyNoSpare: String {
         let reasons = spares.map { "\($0.name): \(view.obstacle(toJoining: $0.name) ?? "ready"); " }.joined()
-        return "no spare is ready (\(reasons)add one with role: spare, and run covey apply)"
+        return "no spare is ready (\(reasons)add one with role: spare, and run \(Remedy.apply))"
     }
 
     /// The host itself if only its data is lost, and then the spares: those in the emptiest zone first, and unused ones before others.

@@ -27,7 +27,7 @@ package struct TopPrefix: Sendable, Equatable {
     /// Explains an empty list when authentication may be the reason; nil otherwise.
     package static func notice(_ counts: [String: MemberCounters]) -> String? {
         guard counts.values.contains(where: \.isAuthEnabled), counts.values.allSatisfy(\.prefixes.isEmpty) else { return nil }
-        return "No key prefixes are shown. Authentication is on, so they appear only in covey top and covey ui, and only when the "
+        return "No key prefixes are shown. Authentication is on, so they appear only in `covey top` and `covey ui`, and only when the "
             + "operator's certificate names a user who may read all keys."
     }
 

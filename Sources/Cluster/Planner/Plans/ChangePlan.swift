@@ -1,6 +1,7 @@
 // The plan that takes a cluster from its current state to an inventory: a flat list of steps, each with its losses and the fault
 // tolerance that remains. `ChangePlanner` computes it.
 
+import Advice
 import AgentProtocol
 import Formats
 import Inventory
@@ -150,8 +151,8 @@ extension ChangePlan {
         out += unhealthyMembers.map { "  ! \($0.host): \($0.what)\n" }.joined()
         if isUpToDate { return out + leftOutText + "Nothing to do: members and files match the inventory.\n" }
         guard !steps.isEmpty else {
-            return out + "covey apply cannot repair the problems above. "
-                + (unhealthyMembers.isEmpty ? "Follow the advice given with each.\n" : "Run: covey doctor\n")
+            return out + "\(Remedy.apply) cannot repair the problems above. "
+                + (unhealthyMembers.isEmpty ? "Follow the advice given with each.\n" : "Run: \(Remedy.show(.diagnosis))\n")
         }
         let rows = steps.enumerated().map { index, step in
             [
@@ -165,7 +166,7 @@ extension ChangePlan {
         let adopted = inventory.hosts.filter { inventory.adoptedUnit(of: $0.name) != nil }
         if let unit = adopted.first?.unit {
             out += "\(adopted.map(\.name).joined(separator: ", ")): adopted members keep the settings of their existing units (\(unit)) "
-            out += "until covey migrate --to covey\n"
+            out += "until \(Remedy.migrate(engine: "covey"))\n"
         }
         return out + "Plan \(hash)\n" + impact.text
     }

@@ -4,6 +4,7 @@
 // Live members are removed last, the leader after the others. Whatever an interrupted operation or etcdctl left behind is planned like
 // any other difference, so no state needs a special repair command.
 
+import Advice
 import AgentProtocol
 import Formats
 import Inventory
@@ -106,7 +107,7 @@ package struct ChangePlanner {
         guard let agent = view.agents[name] else {
             var refusal = Refusal(
                 "AGENTS", "the agent on \(name) is unreachable: \(view.unreachable[name] ?? "it was not contacted")",
-                "Start the agent, or enroll the host", .startAgent(host: name, view.instance), .enroll(host: name))
+                "Start the agent, or enroll the host", .startAgent(host: name, unit: view.instance.unit), .enroll(host: name))
             // After a recovery, the inventory still has the hosts that were lost.
             let lost = (view.record?.inventory.inventory.voters ?? []).map(\.name).filter { voter in
                 view.agents[voter] == nil && view.record?.activeMembership.map { $0.member(named: voter) == nil } == true
@@ -136,7 +137,7 @@ package struct ChangePlanner {
                 throw Refusal(
                     "DATA", "\(name) has data that belongs to no known cluster" + (agent.isRunning ? ", and a server is using it" : ""),
                     agent.isRunning || inventory.hasAdoptedUnits
-                        ? "Do not remove that data. To manage a running etcd cluster, use covey adopt. Otherwise choose "
+                        ? "Do not remove that data. To manage a running etcd cluster, use \(Remedy.adopt). Otherwise choose "
                             + "other hosts, or another storage.dataDir."
                         : "If the data is no longer needed, move it out of the data directory on \(name).")
             }
@@ -309,14 +310,14 @@ package struct ChangePlanner {
             throw Refusal(
                 "QUORUM", "\(healthy.count) of \(voters.count) voters are healthy: membership cannot be changed",
                 "Bring back one of \((absent.isEmpty ? missing : absent).joined(separator: ", ")). If that is impossible",
-                view.agents[first] == nil ? .startAgent(host: first, view.instance) : .verifyConnections, .recover)
+                view.agents[first] == nil ? .startAgent(host: first, unit: view.instance.unit) : .show(.connections), .recover)
         }
         guard !desired.overrides.checks.contains(SafetyCheck.quorum.rawValue),
             let name = remaining.first(where: { !healthy.contains($0.memberID) })?.name
         else { return }
         throw Refusal(
             "QUORUM", "\(name) should stay a member, but is \(view.members[name]?.health.text ?? "unknown")", "Repair or remove it first",
-            view.agents[name] == nil ? .startAgent(host: name, view.instance) : .rebuild(host: name), .remove(hosts: missing))
+            view.agents[name] == nil ? .startAgent(host: name, unit: view.instance.unit) : .rebuild(host: name), .remove(hosts: missing))
     }
 
     private mutating func planMembership(
@@ -329,7 +330,7 @@ package struct ChangePlanner {
         if let release = desired.release, !joining.isEmpty, isComplete, let old = remaining.first(where: { !runsRelease($0.name) }) {
             throw Refusal(
                 "ARTIFACT", "the plan changes the membership, but \(old.name) does not run \(release.name) yet",
-                "Upgrade first, with covey upgrade, and then change the membership.")
+                "Upgrade first, with \(Remedy.upgrade), and then change the membership.")
         }
         // No member has proven the release, and its canary may even have failed.
         if let release = desired.release, !joining.isEmpty, !remaining.isEmpty, !plan.hasMixedServers,
@@ -390,7 +391,7 @@ package struct ChangePlanner {
         guard during >= 0 || voters.count <= 2 || !healthy.contains(member.memberID) else {
             throw Refusal(
                 "MARGIN", "restarting \(host.name) at its new address would lose quorum",
-                "Bring the other members back first, or replace them. See: covey status")
+                "Bring the other members back first, or replace them. See: \(Remedy.show(.status))")
         }
         append(.move(host.name), losses: voters.count <= 2 ? [.outage] : [], tolerance: during)
         if !healthy.contains(member.memberID) { healthy.append(member.memberID) }
@@ -439,7 +440,7 @@ package struct ChangePlanner {
                 guard view.agents[name] != nil else {
                     throw Refusal(
                         "AGENTS", "the agent on \(name) is unreachable, so its member cannot be upgraded to \(release.name)", "Start it",
-                        .startAgent(host: name, view.instance))
+                        .startAgent(host: name, unit: view.instance.unit))
                 }
                 if plan.kind != .change { plan.kind = .roll }
                 append(.roll(name, release: release.name), losses: restarting.losses, tolerance: during)

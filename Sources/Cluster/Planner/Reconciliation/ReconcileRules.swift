@@ -4,6 +4,7 @@
 // Nothing starts unless every host in the file is reachable and has the same file and generation. A change with any loss is left to an
 // operator (see `UnattendedPolicy`).
 
+import Advice
 import AgentProtocol
 import Inventory
 
@@ -36,19 +37,22 @@ package struct ReconcileRules: Sendable {
         let disagreements = inventory.hosts.compactMap { disagreement($0.name) }
         guard disagreements.isEmpty else { return .waiting(disagreements.joined(separator: "; ")) }
         guard let record = view.record?.content else {
-            return .needsOperator("no operator has approved this cluster yet; run covey ca distribute, or: \(apply)")
+            return .needsOperator("no operator has approved this cluster yet; run \(Remedy.distributeCAs), or: \(apply)")
         }
-        guard view.forks.isEmpty else { return .needsOperator("the hosts run competing timelines; run: covey status") }
+        guard view.forks.isEmpty else { return .needsOperator("the hosts run competing timelines; run: \(Remedy.show(.status))") }
         guard record.pauseReason.isEmpty else { return .waiting("paused: \(record.pauseReason)") }
         if let open = record.openOperation, !open.isOwnedByAgent {
-            return .waiting("operation \(open.id) of \(open.owner) is still open; run covey op resume or covey op abort")
+            return .waiting(
+                "operation \(open.id) of \(open.owner) is still open; run \(Remedy.resume(operation: nil)) or "
+                    + "\(Remedy.abort(operation: nil))"
+            )
         }
         if let open = record.openOperation, !open.isReconciliation { return .waiting("operation \(open.id) is in progress") }
         if let host = record.drained.first { return .waiting("\(host) is drained; to bring it back: \(apply)") }
         if let host = record.joining.first { return .waiting("\(host) is taking the place of a dead member") }
         if let last = record.operation, record.abortedFileVersion == Self.fileVersion(inventory) {
             let what = last.isAborted ? "\(last.id) was aborted \(last.outcome)" : "this change was aborted"
-            return .needsOperator("\(what); raise the file's generation, or run covey apply")
+            return .needsOperator("\(what); raise the file's generation, or run \(Remedy.apply)")
         }
         guard let membership = record.activeMembership else {
             guard record.endedTimelines.isEmpty else {
@@ -89,7 +93,7 @@ package struct ReconcileRules: Sendable {
         for host in joining {
             let held = view.agents[host.name]?.intermediates.filter(\.problem.isEmpty).map(\.name) ?? []
             guard let role = CARole.issuedByCovey(inventory).first(where: { !held.contains($0.rawValue) }) else { continue }
-            return .needsOperator("\(host.name) has no intermediate \(role.rawValue) CA; run covey ca distribute, or: \(apply)")
+            return .needsOperator("\(host.name) has no intermediate \(role.rawValue) CA; run \(Remedy.distributeCAs), or: \(apply)")
         }
         return nil
     }
@@ -124,7 +128,7 @@ package struct ReconcileRules: Sendable {
         if record.openOperation != nil || !isInEffect || hasStaleFiles || !joining.isEmpty || needsRestart && names.count > 2 {
             return chooseCoordinator(names)
         }
-        if needsRestart { return .needsOperator("the change needs a restart that interrupts service: covey restart") }
+        if needsRestart { return .needsOperator("the change needs a restart that interrupts service: \(Remedy.restart(host: nil))") }
         // Manual changes are usually deliberate, especially a masked unit, so the agent does not revert them on its own.
         if let changed = reports.first(where: { !$0.agent.differences.isEmpty }) {
             let what = changed.agent.differences.map(\.sentence).joined(separator: "; ")

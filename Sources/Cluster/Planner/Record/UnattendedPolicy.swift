@@ -1,6 +1,7 @@
 // What hosts may decide without an operator: to bootstrap the first timeline, to add members, and to put a newer inventory into effect.
 // They may maintain the cluster as its inventory allows. They can never end a timeline, confirm a loss, or change who is trusted.
 
+import Advice
 import AgentProtocol
 import Primitives
 
@@ -21,7 +22,7 @@ package enum UnattendedPolicy {
         // The records in between are unknown, and may have been replacements.
         let isReplacement = record.operation?.kind == MaintenanceAction.replace(nil).kind
         let mayReplace = basis.inventory.inventory.maintenance.replacesMembers && (isReplacement || record.sequence != basis.sequence + 1)
-        try require(mayReplace || !isReplacement, "enable automatic replacement; to sign the policy, run: covey ca distribute")
+        try require(mayReplace || !isReplacement, "enable automatic replacement; to sign the policy, run: \(Remedy.distributeCAs)")
         if mayReplace, record.removedMembers.starts(with: basis.removedMembers) {
             (expected.removedMembers, expected.joining) = (record.removedMembers, record.joining)
             expected.lastReplacement = record.lastReplacement.bounded

@@ -1,5 +1,6 @@
 // Evaluates each safety check from the collected facts and the planned change.
 
+import Advice
 import AgentProtocol
 import CLI
 import Inventory
@@ -69,7 +70,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
         }
         return verdict(
             .backup, backups.level == .missedTwo ? [backups.evidence] : [], good: backups.evidence,
-            "Find out why backups fail: covey backup now")
+            "Find out why backups fail: \(Remedy.backUpNow)")
     }
 
     private func verdict(_ check: SafetyCheck, _ complaints: [String], good: String, _ next: String) -> SafetyCheckResult {
@@ -167,7 +168,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
         }
         return verdict(
             .quorum, complaints, good: "\(healthy.count) of \(ledger.members.count) healthy, one leader, term \(term)",
-            "Wait for an election to end, or bring members back: covey status")
+            "Wait for an election to end, or bring members back: \(Remedy.show(.status))")
     }
 
     private func members(_ facts: SafetyFacts) -> SafetyCheckResult {
@@ -185,7 +186,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
         }
         return verdict(
             .members, Array(complaints.prefix(1)), good: "\(expected.count) members; all member lists match the cluster record",
-            "Make the membership match the inventory: covey apply")
+            "Make the membership match the inventory: \(Remedy.apply)")
     }
 
     /// The members whose data may differ without failing the check. These are the leaving members, provided that a healthy majority stays
@@ -219,7 +220,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
         return verdict(
             .hash, complaints, good: "equal at revision \(facts.hashRevision)",
             "Find the member whose hash differs from the majority (etcdctl endpoint hashkv --cluster), and replace it: "
-                + "covey member replace. If it is the leader, first run: covey member move-leader"
+                + "\(Remedy.replace(host: "OLD", with: "NEW")). If it is the leader, first run: \(Remedy.moveLeader)"
         )
     }
 
@@ -276,7 +277,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
         }
         return verdict(
             .disk, complaints, good: "enough space on all hosts, fdatasync at most \(worst / 1_000_000) ms",
-            "Free some space, or find what keeps the disk busy: covey preflight")
+            "Free some space, or find what keeps the disk busy: \(Remedy.show(.preflight))")
     }
 
     private func size(_ bytes: UInt64) -> String { SizeLiteral.format(Int64(clamping: bytes / (1 << 20) * (1 << 20))) }
@@ -303,7 +304,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
         return verdict(
             .certificates, complaints + facts.connectivity.messages,
             good: facts.connectivity.tried > 0 ? "\(good), \(facts.connectivity.tried) connections between hosts verified" : good,
-            isClosed ? "\(SafetyFacts.Connectivity.remedy) covey preflight" : "covey certs renew")
+            isClosed ? "\(SafetyFacts.Connectivity.remedy) \(Remedy.show(.preflight))" : Remedy.renewCertificates(host: nil).description)
     }
 
     private func clock(_ facts: SafetyFacts) -> SafetyCheckResult {
@@ -333,7 +334,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
             + differs(facts.hosts.mapValues(\.engineVersion), "etcd binaries")
         return verdict(
             .version, complaints, good: servers.values.first { !$0.isEmpty } ?? "not known",
-            "Install the same version on all hosts, then run covey restart.")
+            "Install the same version on all hosts, then run \(Remedy.restart(host: nil)).")
     }
 }
 

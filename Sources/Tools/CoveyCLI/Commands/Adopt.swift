@@ -6,6 +6,7 @@
 //
 // Without --yes only the local inventory file is written. The command can be repeated at any time.
 
+import Advice
 import AgentAPI
 import CLI
 import Certificates
@@ -244,8 +245,8 @@ private struct AdoptCommand {
             try await session.coordinator.run(AdoptionProcedure())
             RecoveryKit.writeAfterBootstrap(command, session)
             let isPod = session.inventory.voters.contains(where: \.isMonitoredOnly)
-            let next = isPod ? "see docs/how-to/kubernetes.md" : "covey migrate --to covey"
-            session.console.log("cluster adopted; check it: covey status. To migrate it to Covey: \(next)")
+            let next = isPod ? "see docs/how-to/kubernetes.md" : Remedy.migrate(engine: "covey").description
+            session.console.log("cluster adopted; check it: \(Remedy.show(.status)). To migrate it to Covey: \(next)")
             return 0
         }
     }

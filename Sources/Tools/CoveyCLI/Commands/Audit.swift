@@ -3,6 +3,7 @@
 //
 // Exit codes: 0 all logs are intact, 1 a log is not intact or a host is unreachable.
 
+import Advice
 import AgentAPI
 import AgentProtocol
 import CLI
@@ -116,7 +117,7 @@ private struct AuditCommand {
             for line in bytes.split(separator: 0x0a) {
                 // A line that does not match its hash is reported by --verify.
                 guard let json = AuditChain.read(line)?.json else {
-                    TerminalOutput.problem("\(host): a record does not match its hash; see: covey audit --verify", of: "audit")
+                    TerminalOutput.problem("\(host): a record does not match its hash; see: \(Remedy.show(.auditIntegrity))", of: "audit")
                     continue
                 }
                 guard operation.isEmpty || json["op"]?.string == operation else { continue }

@@ -1,5 +1,6 @@
 // `covey backup now`: requests a full backup from the elected backup host, and waits until it is verified or has failed.
 
+import Advice
 import AgentAPI
 import BackupModel
 import CLI
@@ -34,7 +35,7 @@ extension Subcommand {
             if !tracker.wasInterrupted { return 0 }
             session.console.log("the backup worker restarted, or another host took over")
         }
-        throw OperationError(text: "the backup was interrupted five times. To find out why: covey doctor")
+        throw OperationError(text: "the backup was interrupted five times. To find out why: \(Remedy.show(.diagnosis))")
     }
 }
 
@@ -95,11 +96,11 @@ extension OperatorSession {
         for host in agents.hosts {
             do throws(OperationError) {
                 guard let report = BackupReport(try await agents.query(BackupStatusQuery(), of: host)) else {
-                    last = "no host is taking backups yet; if you have just added targets to the inventory, run: covey apply"
+                    last = "no host is taking backups yet; if you have just added targets to the inventory, run: \(Remedy.apply)"
                     continue
                 }
                 if report.isTaking { return (host, report) }
-                last = "no host is taking backups right now; try again in a few seconds, or run: covey doctor"
+                last = "no host is taking backups right now; try again in a few seconds, or run: \(Remedy.show(.diagnosis))"
             } catch { last = error.text }
         }
         throw OperationError(.refused, text: last)

@@ -1,5 +1,6 @@
 // `covey backup get`, `pin`, `unpin` and `prune`. They need only the targets, because the cluster may no longer exist.
 
+import Advice
 import Backup
 import BackupModel
 import BackupTargets
@@ -176,7 +177,9 @@ private struct BackupCommand {
     // MARK: pin, prune
 
     func setPinned(_ isPinned: Bool) throws -> Int32 {
-        guard let word = command.arguments.first else { throw BackupUsageError(description: "specify a backup; see: covey backup ls") }
+        guard let word = command.arguments.first else {
+            throw BackupUsageError(description: "specify a backup; see: \(Remedy.show(.backups))")
+        }
         let catalog = try source.catalog()
         let name = try catalog.find(word, in: try source.timeline(catalog))
         var changed: [JSONValue] = []

@@ -1,5 +1,6 @@
 // The part of `covey doctor` that checks certificates: those of members, of agents, and on the operator's machine.
 
+import Advice
 import AgentProtocol
 import Certificates
 import ClusterIO
@@ -36,14 +37,14 @@ struct CertificateChecks {
                 remedy: verdict == .pass
                     ? ""
                     : leaf.externalDirectory(inventory).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
-                        ?? "covey certs \(isRepair ? "repair" : "renew") \(host)")
+                        ?? (isRepair ? Remedy.repairCertificates(host: host) : .renewCertificates(host: host)).command(file: file.path))
         }
         if agent.certificates.contains(where: \.hasOutdatedConstraints) {
             checks.append(
                 AgentPB.Check(
                     name: "certs.constraints", verdict: .warn,
                     evidence: "gRPC clients in Python, C++, Ruby and PHP reject the intermediate CA; replacing it needs the CA keys",
-                    remedy: "covey certs renew -f \(file.path)"))
+                    remedy: Remedy.renewCertificates(host: nil).command(file: file.path)))
         }
         for role in CARole.issuedByCovey(inventory) where inventory.renewsOnHosts {
             let held = agent.intermediates.first { $0.name == role.rawValue }
@@ -55,7 +56,7 @@ struct CertificateChecks {
                 AgentPB.Check(
                     name: "certs.issuer.\(role.rawValue)", verdict: isGood ? .pass : .warn,
                     evidence: isGood ? "holds an intermediate CA" : lack ?? "the intermediate CA is missing",
-                    remedy: isGood ? "" : "covey ca distribute -f \(file.path)"))
+                    remedy: isGood ? "" : Remedy.distributeCAs.command(file: file.path)))
         }
         return checks
     }
@@ -76,7 +77,7 @@ struct CertificateChecks {
             return AgentPB.Check(
                 name: "certs.operator.\(own.name)", verdict: left > 0 ? .pass : .fail,
                 evidence: left > 0 ? "valid for \(CertificateExpiryWarning.span(left))" : "has expired",
-                remedy: left > 0 ? "" : "any command renews it: covey certs ls -f \(file.path)")
+                remedy: left > 0 ? "" : "any command renews it: \(Remedy.show(.certificates).command(file: file.path))")
         }
         guard let caSet = session.identity.caSet else { return own }
         let roles = CARole.issuedByCovey(inventory).map { CAKind($0) } + [.agent]
@@ -85,7 +86,7 @@ struct CertificateChecks {
                 let name = "certs.ca.\(role.rawValue)"
                 let remedy =
                     CARotationProcedure.obstacle(role, inventory) == nil
-                    ? "covey certs rotate-ca \(role.rawValue) -f \(file.path)"
+                    ? Remedy.rotateCA(role: role.rawValue).command(file: file.path)
                     : "all its certificates expire with it: replace the CA that spec.tls.\(role.rawValue)CA names"
                 guard let left = caSet.localCA(role).map({ $0.certificate.notAfter - now }) else {
                     return AgentPB.Check(name: name, verdict: .warn, evidence: "its key is lost, so no host can be added", remedy: remedy)

@@ -1,5 +1,6 @@
 // `covey certs issue` and `revoke`: client certificates for applications.
 
+import Advice
 import AgentAPI
 import CLI
 import Certificates
@@ -84,7 +85,7 @@ extension ClusterCommand {
             name == OperatorCertificateGrant.root
             ? "FULL, also with authentication on, because root is etcd's administrator"
             : view.members.values.contains(where: \.isAuthenticationEnabled)
-                ? "that of the etcd user \(name); to create it: covey ctl user add \(name) --no-password"
+                ? "that of the etcd user \(name); to create it: \(Remedy.client(.addUser(name)))"
                 : "full, because authentication is off"
         TerminalOutput.data(
             """

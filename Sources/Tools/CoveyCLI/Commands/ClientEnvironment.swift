@@ -1,5 +1,6 @@
 // How to connect to a cluster with etcdctl or `covey ctl`, as environment variables.
 
+import Advice
 import AgentAPI
 import Certificates
 import ClusterIO
@@ -27,7 +28,7 @@ package struct ClientEnvironment {
         guard credentials.isPlaintext || FileSystem.isAccessible(credentials.certificate) else {
             let advice =
                 ClusterCAs.areOnThisMachine(directory)
-                ? "If the key of the client CA was lost, replace that CA: covey certs rotate-ca client" : ClusterCAs.noAccessAdvice
+                ? "If the key of the client CA was lost, replace that CA: \(Remedy.rotateCA(role: "client"))" : ClusterCAs.noAccessAdvice
             throw OperationError(
                 .refused, text: "this machine has no certificate for cluster \(file.inventory.name) (\(directory.client)).\n\(advice)")
         }

@@ -1,5 +1,6 @@
 // `covey context ls`, `use`, `add` and `rm`.
 
+import Advice
 import CLI
 import Certificates
 import ClusterIO
@@ -61,7 +62,7 @@ extension Subcommand {
             do {
                 guard let contexts = Contexts() else { throw OperationError(.usage, text: "contexts need HOME to be set") }
                 guard definition.arguments.isEmpty || typed.arguments.count == 1 else {
-                    throw OperationError(.usage, text: "specify a context; see: covey context ls")
+                    throw OperationError(.usage, text: "specify a context; see: \(Remedy.show(.contexts))")
                 }
                 try act(contexts, typed.arguments.first ?? "")
                 return 0

@@ -1,5 +1,6 @@
 // `covey doctor`: lists everything that is wrong, and how to repair it. Hosts report findings; the remedies are chosen on this machine.
 
+import Advice
 import AgentProtocol
 import CLI
 import ClusterIO
@@ -63,13 +64,14 @@ struct Doctor {
             memberHTTP.stop()
         } catch { throw OperationError(error) }
         guard let report = try results.takeAll()?.first?.get() else { throw OperationError(text: "the members were not probed") }
-        TerminalOutput.error("This is what a host can see. On an operator's machine, covey doctor also checks disks, clocks and records.\n")
+        TerminalOutput.error(
+            "This is what a host can see. On an operator's machine, \(Remedy.show(.diagnosis)) also checks disks, clocks and records.\n")
         let members = report.rows.filter(\.isMember).map { row in
             let (name, evidence) = (row.host.name, row.view?.health.text ?? "not probed")
             let remedy = "journalctl -u covey-server@\(inventory.name) (on \(name))"
             return (name, AgentPB.Check("member.health", passes: row.view?.isHealthy == true, evidence, remedy: remedy))
         }
-        let remedy = "covey doctor, on an operator's machine"
+        let remedy = "\(Remedy.show(.diagnosis)), on an operator's machine"
         let drift = report.drift.map { ("*", AgentPB.Check("host.differs", passes: false, $0, remedy: remedy, otherwise: .warn)) }
         return [("*", healthCheck(report, remedy: remedy))] + members + drift
     }
@@ -150,13 +152,19 @@ struct Doctor {
         let releases = "the member runs \(agent.runningRelease), but will start with \(agent.activeRelease) next"
         found.append(.init("release.running", passes: isCurrent, releases, remedy: restart, otherwise: .warn))
         if let state = agent.file, !state.problem.isEmpty {
-            found.append(.init("inventory.file", passes: false, state.problem, remedy: "covey validate FILE, on \(host)"))
+            found.append(
+                .init("inventory.file", passes: false, state.problem, remedy: "\(Remedy.show(.inventoryProblems("FILE"))), on \(host)"))
         } else if let state = agent.file {
-            let (isFine, remedy) = (state.isCoordinating || state.isSettled, state.needsOperator ? text(.apply) : "covey status")
+            let (isFine, remedy) = (
+                state.isCoordinating || state.isSettled, state.needsOperator ? text(.apply) : Remedy.show(.status).description
+            )
             found.append(.init("inventory.file", passes: isFine, "\(state.path): \(state.message)", remedy: remedy, otherwise: .warn))
         }
         found.append(.init("record", passes: agent.recordProblem.isEmpty, agent.recordProblem, remedy: text(.checkDisk(host: host))))
-        found.append(.init("audit", passes: agent.auditDamage.isEmpty, agent.auditDamage, remedy: "covey audit --verify -f \(file.path)"))
+        found.append(
+            .init(
+                "audit", passes: agent.auditDamage.isEmpty, agent.auditDamage, remedy: Remedy.show(.auditIntegrity).command(file: file.path)
+            ))
         return found
     }
 }

@@ -1,5 +1,6 @@
 // `covey host evict`: removes a compromised host with `HostEviction`, and lists the secrets that Covey cannot rotate.
 
+import Advice
 import CLI
 import Certificates
 import ClusterIO
@@ -61,7 +62,6 @@ struct EvictionChecklist {
 
     fileprivate func text(_ name: String, rotated: [CARole], skipped: [CARole] = []) -> String {
         let inventory = session.reader.record?.inventory.inventory ?? session.inventory
-        let option = file == Remedy.defaultFile ? "" : " -f \(file)"
         var items = [
             "Data: \(name) could read and change every key. Rotate the secrets that the cluster stores, and check for changes.",
             "etcd users, roles and passwords: it could change them as root. Review them (etcdctl user list, etcdctl role list), and set "
@@ -70,8 +70,11 @@ struct EvictionChecklist {
         ]
         if inventory.backup != nil {
             items.append(
-                "Backup targets: replace their credentials on the other hosts, and take a new backup: covey backup now\(option). "
-                    + "The backups that \(name) has signed, even pinned ones, now need --accept-unsigned: covey backup ls\(option)")
+                "Backup targets: replace their credentials on the other hosts, and take a new backup: "
+                    + "\(Remedy.backUpNow.command(file: file)). "
+                    + "The backups that \(name) has signed, even pinned ones, now need --accept-unsigned: "
+                    + "\(Remedy.show(.backups).command(file: file))"
+            )
         }
         for role in CARole.allCases {
             let settings = role.settings(inventory)
@@ -85,9 +88,12 @@ struct EvictionChecklist {
                 if role == .client { items.append("Clients: the old CA is no longer trusted. Give each the new CA and a new certificate.") }
             } else if skipped.contains(role) {
                 items.append(
-                    "The rotation of the \(role.rawValue) CA is not done: covey certs rotate-ca \(role.rawValue) --compromised\(option)")
+                    "The rotation of the \(role.rawValue) CA is not done: "
+                        + "\(Remedy.rotateCA(role: role.rawValue, isCompromised: true).command(file: file))"
+                )
             } else if role == .client {
-                let action = settings.files == nil ? "covey certs rotate-ca client\(option)" : "replace the CA in spec.tls.clientCA"
+                let action =
+                    settings.files == nil ? "\(Remedy.rotateCA(role: "client").command(file: file))" : "replace the CA in spec.tls.clientCA"
                 items.append(
                     "Clients that check no revocation list still accept \(name) as a server, under any IP address, its own name, "
                         + "localhost and its extra SANs. If clients connect to any of those, such as a shared load balancer name or a "
@@ -101,8 +107,8 @@ struct EvictionChecklist {
         }
         items.append("Store a new recovery kit, because earlier ones still trust \(name): \(Remedy.exportRecoveryKit.command(file: file))")
         items.append(
-            "Add a replacement under a new name: list it in \(file), then covey enroll HOST\(option) and "
-                + "covey member add HOST\(option)"
+            "Add a replacement under a new name: list it in \(file), then \(Remedy.enroll(host: "HOST").command(file: file)) and "
+                + "\(Remedy.add(host: "HOST").command(file: file))"
         )
         return "\(name) was evicted. What Covey cannot do for you:\n" + items.map { "  [ ] \($0)\n" }.joined()
     }

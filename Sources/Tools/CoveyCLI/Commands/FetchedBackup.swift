@@ -1,6 +1,7 @@
 // Prepares `covey restore` from a backup target, on a machine that may know nothing about the cluster. The backup and its later changes
 // become a snapshot file. Missing CAs are taken from the backup, and new hosts are enrolled. The rest is an ordinary restore.
 
+import Advice
 import AgentAPI
 import AgentProtocol
 import Backup
@@ -104,7 +105,7 @@ struct BackupDownloader {
         guard let origin = stored?.filter({ !$0.isWhitespace }).reported, !origin.isEmpty else {
             throw OperationError(
                 .refused,
-                text: "\(backup) does not name its cluster's UID. To restore it anyway, write it to a file: covey backup get --to FILE")
+                text: "\(backup) does not name its cluster's UID. To restore it anyway, write it to a file: \(Remedy.fetchBackup())")
         }
         let named = command.values.text("from-cluster")
         guard named.isEmpty || named == origin else {
@@ -129,7 +130,8 @@ struct BackupDownloader {
     // MARK: A machine without the cluster's state
 
     static let reclaimAdvice =
-        "To manage a cluster that still runs: covey kit import FILE, or without a recovery kit: covey enroll --reclaim"
+        "To manage a cluster that still runs: \(Remedy.importRecoveryKit()), or without a recovery kit: "
+        + "\(Remedy.enroll(host: nil, .reclaiming))"
 
     /// Returns whether most voters' agents confirm the CA. Other agents mean that a cluster may still be running, which a machine without
     /// its state must not replace.
@@ -227,7 +229,7 @@ struct BackupDownloader {
             throw OperationError(
                 error.kind,
                 text: "\(error.text)\nnot all of \(names.joined(separator: ", ")) could be enrolled; remove unreachable hosts from "
-                    + "the inventory, or run: covey enroll")
+                    + "the inventory, or run: \(Remedy.enroll(host: nil))")
         }
         // The agents have only just been started.
         let end = Clock.monotonic() + Self.agentNanoseconds

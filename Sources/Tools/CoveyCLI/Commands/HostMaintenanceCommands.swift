@@ -1,5 +1,6 @@
 // `covey host drain` and `covey host reboot`.
 
+import Advice
 import CLI
 import ClusterIO
 import Operations

@@ -1,5 +1,6 @@
 // `covey kit export` and `covey kit import`: write the recovery kit, and restore an operator's machine from it.
 
+import Advice
 import CLI
 import Certificates
 import ClusterIO
@@ -89,7 +90,7 @@ extension ClusterCommand {
         }
         TerminalOutput.error(
             "Exported the recovery kit of \(inventory.name), encrypted to \(kit.recipients.map(\.description).joined(separator: ", ")).\n"
-                + "Keep it off this machine. To use it: covey kit import \(kit.path) --identity KEY\n")
+                + "Keep it off this machine. To use it: \(Remedy.importRecoveryKit(path: kit.path, identity: "KEY"))\n")
     }
 
     private static func recordKit(_ session: OperatorSession) async throws(OperationError) -> Int32 {
@@ -102,7 +103,7 @@ extension ClusterCommand {
                 throw OperationError(
                     .refused,
                     text: "the current \(lost.joined(separator: " and ")) CA's key is not on this machine, so no kit from here has it. "
-                        + "Export the kit where the key is, or replace the CA: covey certs rotate-ca \(lost[0])")
+                        + "Export the kit where the key is, or replace the CA: \(Remedy.rotateCA(role: lost[0]))")
             }
             try await session.coordinator.run(RecordUpdate(["kit", "stored"]) { $0.hasRecoveryKit = true }, view: view)
         }
@@ -115,7 +116,9 @@ private struct KitImport {
     let values: OptionValues
 
     func run(_ arguments: [String]) throws {
-        guard let source = arguments.first else { throw OperationError(.usage, text: "specify one file written by covey kit export") }
+        guard let source = arguments.first else {
+            throw OperationError(.usage, text: "specify one file written by \(Remedy.exportRecoveryKit)")
+        }
         let identities: [AgeIdentity]
         do { identities = try AgeIdentity.load(values.text("identity")) } catch { throw OperationError(.usage, text: "\(error)") }
         let path = values.text("file")

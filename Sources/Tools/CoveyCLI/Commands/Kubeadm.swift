@@ -1,5 +1,6 @@
 // `covey kubeadm`: prints the configuration that kubeadm needs to use the cluster as its external etcd.
 
+import Advice
 import CLI
 import Certificates
 import ClusterIO
@@ -123,7 +124,7 @@ extension Subcommand {
                 ? "has mode none: all Kubernetes data, including secrets, would be sent without encryption. If that is "
                     + "intended, set etcd.external.endpoints in kubeadm's configuration without any certificate files"
                 : inventory.clientCA.externalDirectory == nil
-                    ? "has lost its key; replace it first: covey certs rotate-ca client"
+                    ? "has lost its key; replace it first: \(Remedy.rotateCA(role: "client"))"
                     : "has mode external: obtain apiserver-etcd-client.crt and .key from your external CA"
             throw .library(what: "spec.tls.clientCA", reason: reason)
         }

@@ -1,5 +1,6 @@
 // `covey backup ls`: the backups in all targets, and the timelines with the periods that can be restored.
 
+import Advice
 import Backup
 import BackupModel
 import CLI
@@ -131,6 +132,6 @@ private struct BackupOverview {
             }
         } catch { warning = "\(error)" }
         return ["newest data: \(point.withAge), in \(source.name)"]
-            + (warning.map { ["! \(source.name): \($0); run: covey backup verify"] } ?? [])
+            + (warning.map { ["! \(source.name): \($0); run: \(Remedy.show(.backupIntegrity))"] } ?? [])
     }
 }

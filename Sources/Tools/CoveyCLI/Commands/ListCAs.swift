@@ -1,5 +1,6 @@
 // `covey ca ls` and `covey ca distribute`: list the cluster's CAs, and give the hosts their intermediate CAs.
 
+import Advice
 import AgentAPI
 import AgentProtocol
 import CLI
@@ -78,7 +79,9 @@ struct CAListing {
                     let note = !isExpected ? ", which should not have it" : session.isCurrent(held, role) ? "" : ", \(problem)"
                     add(host, role.rawValue, held.notAfter, "on \(host)\(note)")
                 } else if isExpected, view.ledger?.member(named: host) != nil {
-                    add(host, role.rawValue, nil, "missing, \(view.agents[host] == nil ? "agent unreachable" : "run: covey ca distribute")")
+                    add(
+                        host, role.rawValue, nil,
+                        "missing, \(view.agents[host] == nil ? "agent unreachable" : "run: \(Remedy.distributeCAs)")")
                 }
             }
         }

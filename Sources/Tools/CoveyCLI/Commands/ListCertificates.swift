@@ -1,6 +1,7 @@
 // `covey certs ls`: lists certificates with their remaining validity and who renews them, in the columns of `kubeadm certs
 // check-expiration`.
 
+import Advice
 import AgentAPI
 import AgentProtocol
 import CLI
@@ -61,7 +62,7 @@ private struct CertificateListing {
                 guard !leaf.problem.isEmpty, members.contains(host) else { continue }
                 let remedy =
                     leaf.externalDirectory(inventory).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
-                    ?? "repair: covey certs repair"
+                    ?? "repair: \(Remedy.repairCertificates(host: nil))"
                 problems.append("\(host): \(leaf.name) \(leaf.problem); \(remedy)")
             }
             if agent.certificates.contains(where: \.isExternal), agent.isRenewalFailing {

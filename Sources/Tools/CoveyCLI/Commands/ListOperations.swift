@@ -1,5 +1,6 @@
 // `covey op ls` and `covey op show`: show the operation in the verified cluster record, and its steps on each host.
 
+import Advice
 import AgentAPI
 import AgentProtocol
 import CLI
@@ -46,7 +47,8 @@ extension Subcommand {
         try session.coordinator.checking { try view.checkRecordIsKnown() }
         guard let operation = view.operation else { throw OperationError(.refused, text: "no operation was recorded") }
         if let id = command.words.first, id != operation.id {
-            throw OperationError(.refused, text: "\(id) is not the cluster's current or last operation; see: covey audit --op \(id)")
+            throw OperationError(
+                .refused, text: "\(id) is not the cluster's current or last operation; see: \(Remedy.show(.audit(operation: id)))")
         }
         let logs = await session.agents.hosts.concurrentMap { host in
             // A host that fails is shown as unreachable.

@@ -1,5 +1,6 @@
 // `covey member add`, `remove`, `replace` and `rebuild`. They are `covey apply` with an edit, which is also made to the inventory file.
 
+import Advice
 import AgentAPI
 import CLI
 import ClusterIO

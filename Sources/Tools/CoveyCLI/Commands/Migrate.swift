@@ -1,5 +1,6 @@
 // `covey migrate`: changes a cluster from etcd to Covey, or back. `EngineMigration` does the work.
 
+import Advice
 import AgentAPI
 import CLI
 import ClusterIO

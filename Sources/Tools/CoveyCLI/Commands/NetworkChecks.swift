@@ -1,5 +1,6 @@
 // The part of `covey doctor` that compares what the hosts reach with what this machine reaches.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Operations
@@ -47,7 +48,7 @@ struct NetworkChecks {
             let ports = failed.map { String($0.target.port) }.joined(separator: ", ")
             return failed.first.map { "\(from) cannot reach \(to) on port \(ports) (\($0.handshake.failure))" }
         }
-        let remedy = "check the firewalls and routes between \(one) and \(other), then: covey certs verify"
+        let remedy = "check the firewalls and routes between \(one) and \(other), then: \(Remedy.show(.connections))"
         if !failures.isEmpty {
             let evidence = "the link between \(one) and \(other) is broken: \(failures.joined(separator: "; "))"
             return AgentPB.Check(name: name, verdict: .fail, evidence: evidence, remedy: remedy)
@@ -65,7 +66,8 @@ struct NetworkChecks {
             let source = sources.isEmpty ? "" : " (seen from \(Set(sources).sorted().joined(separator: ", ")))"
             return AgentPB.Check(name: "network." + name, verdict: .fail, evidence: evidence + source, remedy: remedy)
         }
-        let here = "check this machine's route to port \(view.instance.agentPort) of \(host), and its certificate: covey certs ls"
+        let here =
+            "check this machine's route to port \(view.instance.agentPort) of \(host), and its certificate: \(Remedy.show(.certificates))"
         let there = "on \(host): systemctl status \(view.instance.unit), and check its firewall"
         guard !witnesses.isEmpty else {
             return check("unknown", "no agent responds, so \(host) may be down or only unreachable from here", [], here)

@@ -1,5 +1,6 @@
 // `covey operator request`, `add` and `accept`: let several people manage a cluster, each from their own machine.
 
+import Advice
 import CLI
 import Certificates
 import ClusterIO
@@ -16,7 +17,7 @@ extension Subcommand {
     static let requestOperator = withOneArgument(
         Command(
             "request", "NAME", "on the new operator's machine: generate keys and print a signing request", options: CommonOptions.standard),
-        "specify your name: covey operator request NAME"
+        "specify your name: \(Remedy.requestGrant(name: "NAME"))"
     ) { command, name in try command.request(name) }
 
     static let addOperator = withOneArgument(
@@ -63,9 +64,11 @@ extension ClusterCommand {
         let request = try OperatorCertificateGrant.request(name, inventory.name, directory)
         TerminalOutput.document(request.json)
         TerminalOutput.error(
-            "Send this to the person who has the CAs of \(inventory.name). They run: covey operator add FILE > \(name).grant\n")
+            "Send this to the person who has the CAs of \(inventory.name). They run: "
+                + "\(Remedy.grantOperator(request: "FILE")) > \(name).grant\n"
+        )
         TerminalOutput.error(
-            "Give them the fingerprint \(request.fingerprint) over a separate channel, then run here: covey operator accept "
+            "Give them the fingerprint \(request.fingerprint) over a separate channel, then run here: \(Remedy.acceptGrant(nil)) "
                 + "\(name).grant\n")
     }
 
@@ -85,7 +88,7 @@ extension ClusterCommand {
             """
             \(request.name) (\(request.fingerprint)) has full access to \(inventory.name) until \
             \(UTCTime.text(caSet.now + seconds)), except for enrolling hosts and adding operators.
-            Send this output back to them. To revoke access: covey operator revoke \(request.name)
+            Send this output back to them. To revoke access: \(Remedy.revokeOperator(request.name))
 
             """)
     }
@@ -119,7 +122,7 @@ extension ClusterCommand {
         try pinned.create()
         try grant.accept(pinned)
         TerminalOutput.error(
-            "You are now \(OperatorCertificateGrant.commonName(grant.name)) of \(inventory.name). To begin: covey status\n")
+            "You are now \(OperatorCertificateGrant.commonName(grant.name)) of \(inventory.name). To begin: \(Remedy.show(.status))\n")
     }
 }
 

@@ -1,5 +1,6 @@
 // `covey operator ls` and `revoke`: list the operators who were granted access, and revoke their access.
 
+import Advice
 import AgentAPI
 import AgentProtocol
 import CLI
@@ -25,12 +26,12 @@ extension Subcommand {
             "revoke", "NAME", "revoke an operator's access to agents and members", options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
         guard let name = command.words.first, command.words.count == 1 else {
-            throw OperationError(.usage, text: "specify an operator; see: covey operator ls")
+            throw OperationError(.usage, text: "specify an operator; see: \(Remedy.show(.operators))")
         }
         guard name != OperatorCertificateGrant.root else {
             throw OperationError(.usage, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
         }
-        let unknown = "there is no operator called \(name): covey operator ls"
+        let unknown = "there is no operator called \(name): \(Remedy.show(.operators))"
         return try await CertificateOwners(session: session).revoke(
             name, owner: OperatorCertificateGrant.owner(name), unknown: unknown, commandName: command.name)
     }
@@ -95,7 +96,7 @@ struct CertificateOwners {
         }
         try await session.coordinator.run(update, view: view)
         if let open = view.record?.openOperation {
-            session.console.log("! this ended the open operation \(open.id) of \(open.owner); check the cluster: covey status")
+            session.console.log("! this ended the open operation \(open.id) of \(open.owner); check the cluster: \(Remedy.show(.status))")
         }
         let after = await session.reader.observe(.hosts)
         let missing = session.agents.hosts.filter { host in

@@ -1,5 +1,6 @@
 // `covey pause` and `covey resume`: refuse or allow operations, through the cluster record.
 
+import Advice
 import AgentAPI
 import CLI
 import ClusterIO

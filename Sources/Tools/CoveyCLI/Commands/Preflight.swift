@@ -1,5 +1,6 @@
 // `covey preflight`: checks whether the hosts can run members. `covey doctor` includes these checks.
 
+import Advice
 import AgentAPI
 import AgentProtocol
 import CLI
@@ -33,7 +34,7 @@ struct ClusterPreflight {
         let kinds = [
             (
                 ConnectivityProber.agentRole, "agents.handshake",
-                "check name resolution on each host, then covey certs ls; if necessary, covey enroll"
+                "check name resolution on each host, then \(Remedy.show(.certificates)); if necessary, \(Remedy.enroll(host: nil))"
             ),
             (
                 ConnectivityProber.portRole, "ports.reach",

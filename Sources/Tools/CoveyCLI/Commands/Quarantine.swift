@@ -1,5 +1,6 @@
 // `covey quarantine`: lists the data that operations have moved aside, and rebuilds the cluster from one entry.
 
+import Advice
 import AgentProtocol
 import CLI
 import ClusterIO
@@ -73,7 +74,7 @@ extension Subcommand {
             "\(command.inventory.name) will be restored from \(entry) on \(host), which holds at most revision \(revision).\n"
                 + "  - LOST: everything that is not in that data. \(current ?? "No reachable host has current data.")\n"
                 + (command.inventory.voters.contains { $0.name == host }
-                    ? "" : "  - \(host) is a spare, and becomes an additional voter. Afterwards, covey apply removes it again.\n")
+                    ? "" : "  - \(host) is a spare, and becomes an additional voter. Afterwards, \(Remedy.apply) removes it again.\n")
                 + UnreachableHostsNotice.confirmationText(view))
         try await session.coordinator.run(recovery, view: view)
         return 0

@@ -1,5 +1,6 @@
 // `covey recover apply`: continues the cluster with the data that the plan names.
 
+import Advice
 import AgentAPI
 import Backup
 import BackupModel
@@ -103,7 +104,7 @@ extension RecoveryPlan {
     var source: String { backup.map { "its backups, up to revision \($0.revision)" } ?? "the data of \(best.name)" }
 
     fileprivate init(reading path: String) throws(OperationError) {
-        guard !path.isEmpty else { throw OperationError(.usage, text: "specify a plan file; covey recover plan writes one") }
+        guard !path.isEmpty else { throw OperationError(.usage, text: "specify a plan file; \(Remedy.recover) writes one") }
         let bytes: [UInt8]
         do throws(SystemError) { bytes = try FileSystem.read(path) } catch { throw OperationError(.usage, text: "\(error)") }
         // A file that is not JSON is not a plan.

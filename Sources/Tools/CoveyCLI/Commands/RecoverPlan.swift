@@ -1,6 +1,7 @@
 // `covey recover plan`: after quorum loss, shows how to recover without losing data and can wait for that. Otherwise it shows what would be
 // lost by continuing with the best remaining data. It changes nothing.
 
+import Advice
 import AgentAPI
 import CLI
 import ClusterIO
@@ -52,7 +53,7 @@ private struct RecoverPlanCommand {
             try session.coordinator.checking { try view.checkMembersAcceptAgents() }
             if planner.hasQuorum(view) {
                 if command.values.asJSON { TerminalOutput.json(["cluster": .string(cluster), "verdict": .string("quorum")]) }
-                TerminalOutput.data("\(cluster) has quorum: no recovery is needed. See: covey status\n")
+                TerminalOutput.data("\(cluster) has quorum: no recovery is needed. See: \(Remedy.show(.status))\n")
                 if !view.unreachable.isEmpty { TerminalOutput.data("If you distrust a host that says so, add --exclude HOST.\n") }
                 return 0
             }
@@ -121,7 +122,8 @@ private struct RecoverPlanCommand {
             throw OperationError(
                 .refused,
                 text: "the reachable hosts have missed a restore or a recovery at \(newest.started), so their data is outdated.\n"
-                    + "Bring back a host of timeline \(newest.timeline.short), or continue from its backups: covey restore latest "
+                    + "Bring back a host of timeline \(newest.timeline.short), or continue from its backups: "
+                    + "\(Remedy.restoreBackup("latest")) "
                     + "\(fileArgument)\(backupArguments)\nTo lose everything since then instead, add: --ignore-backups")
         }
         TerminalOutput.data(survey.text(current: current, chosen: backup ?? member))
@@ -139,7 +141,7 @@ private struct RecoverPlanCommand {
         if let chosen = backup ?? member, let better = others.best(aheadOf: chosen), let lead = better.lead(over: chosen) {
             var text = "CERTAIN DATA LOSS: \(lead), which the \(better.name) has."
             if case .quarantine(let host, let entry) = better.kind {
-                text += " To lose less, run this INSTEAD of the plan: covey quarantine restore \(host) \(entry) \(fileArgument)"
+                text += " To lose less, run this INSTEAD of the plan: \(Remedy.restoreQuarantine(host: host, entry: entry)) \(fileArgument)"
             }
             plan.losses.insert(text, at: 0)
         }
@@ -196,14 +198,14 @@ private struct RecoverPlanCommand {
             TerminalOutput.data(
                 """
                 NOTHING IS LOST if \(which) \(count == 1 ? "comes" : "come") back. Restore power and network, and wait:
-                    covey recover plan --wait 30m \(fileArgument)
+                    \(Remedy.planRecovery(excluding: [], waits: true)) \(fileArgument)
                 Only if that is impossible:
 
                 """)
         }
         TerminalOutput.data(
             "\(cluster) can be recovered from \(plan.source).\n" + plan.losses.map { "  - \($0)\n" }.joined()
-                + "Nothing was changed. To execute the plan: covey recover apply \(path) \(fileArgument)"
+                + "Nothing was changed. To execute the plan: \(Remedy.applyRecovery(plan: path)) \(fileArgument)"
                 + (plan.backup == nil ? "" : backupArguments) + "\n"
         )
         return 0

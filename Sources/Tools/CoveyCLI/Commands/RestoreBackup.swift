@@ -1,5 +1,6 @@
 // `covey restore`: continues a cluster from a backup, on its old hosts or on new ones. Their old data is quarantined.
 
+import Advice
 import AgentAPI
 import BackupModel
 import CLI
@@ -71,7 +72,7 @@ extension Subcommand {
             guard downloader.hasOperatorIdentity else {
                 let text = "this machine has no certificate for cluster \(command.inventory.name).\n"
                 return command.report(
-                    OperationError(.refused, text: text + "\(BackupDownloader.reclaimAdvice)\nFor new hosts: covey enroll"))
+                    OperationError(.refused, text: text + "\(BackupDownloader.reclaimAdvice)\nFor new hosts: \(Remedy.enroll(host: nil))"))
             }
             return command.run { command, session throws(OperationError) in
                 try await RestoreBackupCommand(command: command, session: session, fetched: nil, began: began).run()
@@ -120,7 +121,8 @@ private struct RestoreBackupCommand {
     func run() async throws(OperationError) -> Int32 {
         guard let path = fetched?.path ?? command.words.first else {
             throw OperationError(
-                .usage, text: "specify a snapshot file, or restore from a backup target: covey restore --identity KEY-FILE")
+                .usage,
+                text: "specify a snapshot file, or restore from a backup target: \(Remedy.restoreBackup("BACKUP", identity: "KEY-FILE"))")
         }
         for option in ["key", "prefix"] where command.values.isSet(option) {
             return try await restoreKeys(command.values.text(option), isPrefix: option == "prefix", from: path)
@@ -152,8 +154,8 @@ private struct RestoreBackupCommand {
         guard let host = session.inventory.voters.first(where: { view.agents[$0.name] != nil }) else {
             throw OperationError(
                 .refused,
-                text: "no voter's agent is reachable, so there is no host to restore to. Enroll new hosts first: covey enroll -f "
-                    + "\(session.coordinator.file)\n\(BackupDownloader.reclaimAdvice)")
+                text: "no voter's agent is reachable, so there is no host to restore to. Enroll new hosts first: "
+                    + "\(Remedy.enroll(host: nil).command(file: session.coordinator.file))\n\(BackupDownloader.reclaimAdvice)")
         }
         let seen = await RecoveryPlanner(session.coordinator).lastRevision(view)
         let highest = [seen, fetched?.highestRevision].compactMap(\.self).filter(RevisionBump.isPlausible).max() ?? 0

@@ -1,5 +1,6 @@
 // `covey certs rotate-ca` and `covey certs clients`: replace a CA, and show which clients still need the old one.
 
+import Advice
 import AgentAPI
 import CLI
 import Certificates
@@ -16,9 +17,9 @@ extension Subcommand {
             "rotate-ca", "peer|client|agent", "rotate the peer, client or agent CA",
             description: """
                 Works in three stages: all hosts trust both CAs, every certificate is reissued by the new CA, and the old CA is
-                removed from trust. Only members that run etcd are restarted. If it is interrupted: covey op resume.
+                removed from trust. Only members that run etcd are restarted. If it is interrupted, run `covey op resume`.
                 The last stage waits for external clients that still use certificates from the old CA. The command then lists them
-                and exits with code 4 (see also: covey certs clients). Run it again when they have new certificates.
+                and exits with code 4 (see `covey certs clients`). Run it again when they have new certificates.
                 """,
             options: CommonOptions.standard + CommonOptions.overrides + [
                 CommonOptions.yes,
@@ -65,12 +66,12 @@ extension ClusterCommand {
             TerminalOutput.data("\(names.current) has replaced \(rotation.from).\n")
             TerminalOutput.error(
                 "Earlier recovery kits lack the new CA. Store a new one: \(Remedy.exportRecoveryKit.command(file: file.path))\n")
-            if inventory.backup != nil { TerminalOutput.error("Add it to the backups: covey backup now\n") }
+            if inventory.backup != nil { TerminalOutput.error("Add it to the backups: \(Remedy.backUpNow)\n") }
             return 0
         }
         TerminalOutput.error(
             "All hosts have new certificates. Both CAs stay trusted until these clients have new ones too. Then run again "
-                + "(use --waive to skip clients): covey certs rotate-ca \(role.rawValue) -f \(file.path)\n")
+                + "(use --waive to skip clients): \(Remedy.rotateCA(role: role.rawValue).command(file: file.path))\n")
         if role == .agent { TerminalOutput.error("These operators cannot verify new cluster records until they have new grants.\n") }
         return 4
     }

@@ -1,6 +1,7 @@
 // `covey support-bundle`: writes what a bug report needs to one JSON file. Fields are selected one by one. Log lines, hooks, URLs and the
 // arguments and results of operations are left out, because they can quote a key or a secret.
 
+import Advice
 import AgentProtocol
 import CLI
 import ClusterIO

@@ -1,5 +1,6 @@
 // `covey up`: runs a cluster on this machine until Ctrl-C. Each host is a directory with a real agent, so every other command works on it.
 
+import Advice
 import AgentAPI
 import CLI
 import Certificates
@@ -146,7 +147,7 @@ private struct UpCommand {
                 let state = "\(report.votersHealthy) of \(report.voters) members are healthy"
                 let isReady = report.votersHealthy == report.voters
                 if isReady || Clock.monotonic() >= end {
-                    events.log(isReady ? "ready: \(state)" : "not ready: \(state); see: covey status")
+                    events.log(isReady ? "ready: \(state)" : "not ready: \(state); see: \(Remedy.show(.status))")
                     return Self.printInstructions(command, report.rows.filter(\.isMember).map(\.host), context: context, page: page)
                 }
                 if let line = reporter.line(state, at: Clock.monotonic()) { events.log(line) }
@@ -169,19 +170,21 @@ private struct UpCommand {
                 "page": page.map { .string($0) } ?? .null, "variables": environment.json,
             ])
         }
-        let selection = context.map { "covey context use \($0)" } ?? "eval \"$(covey env \(command.file.path))\""
+        let selection =
+            context.map { Remedy.useContext($0).description }
+            ?? "eval \"$(\(Remedy.show(.clientEnvironment(inventory: command.file.path))))\""
         TerminalOutput.data(
             """
 
-              dashboard  \(page ?? "covey ui")
+              dashboard  \(page ?? Remedy.show(.statusPage).description)
               endpoints  \(environment.endpoints)
               inventory  \(command.file.path)
               hosts      \(command.directory.localHost(""))
 
               In another shell:
                 \(selection)
-                covey ctl put greeting hello
-                covey status
+                \(Remedy.client(.firstWrite))
+                \(Remedy.show(.status))
 
               Ctrl-C stops it; the same command starts it again with its data.
 

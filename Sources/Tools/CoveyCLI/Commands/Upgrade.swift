@@ -1,5 +1,6 @@
 // `covey upgrade`, `covey rollback` and `covey finalize`. `UpgradeProcedure`, `RollbackProcedure` and `UpgradeFinalization` do the work.
 
+import Advice
 import AgentAPI
 import CLI
 import ClusterIO
@@ -46,14 +47,14 @@ extension Subcommand {
         let former = reverted.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
         guard !former.isEmpty else {
             throw OperationError(
-                .refused, text: "there is nothing to roll back to: no member has a previous release, or covey finalize has removed it")
+                .refused, text: "there is nothing to roll back to: no member has a previous release, or \(Remedy.finalize) has removed it")
         }
         let results = Set(members.compactMap { reverted[$0] ?? view.agents[$0]?.activeRelease }).subtracting([""])
         guard results.count == 1 else {
             throw OperationError(
                 .refused,
                 text: "a rollback would leave the members on different releases: \(results.sorted().joined(separator: ", ")). Nothing was "
-                    + "changed.\nName the binary that you want in spec.server.artifact, and run: covey upgrade")
+                    + "changed.\nName the binary that you want in spec.server.artifact, and run: \(Remedy.upgrade)")
         }
         try await session.coordinator.run(RollbackProcedure(recorded: former))
         if session.inventory.artifact.file != nil {
@@ -78,7 +79,7 @@ extension Subcommand {
             throw OperationError(
                 .refused,
                 text: "all members must be healthy and run the same release, but they run "
-                    + "\(binaries.sorted().joined(separator: ", ")). See: covey status")
+                    + "\(binaries.sorted().joined(separator: ", ")). See: \(Remedy.show(.status))")
         }
         var formats: [String: StorageFormat] = [:]
         for member in members { formats[member.name] = await session.agents.storageFormat(of: member.name) }

@@ -2,6 +2,7 @@
 // a new CA, and the members are not touched. The UID, the members' CA certificates and the cluster record are each accepted only from a
 // majority of the voters' hosts. The command can be repeated after an interruption, and for hosts that were unreachable.
 
+import Advice
 import AgentProtocol
 import CLI
 import Certificates
@@ -17,7 +18,6 @@ struct ClusterReclaim: Sendable {
     private let command: ClusterCommand
     private var inventory: Inventory { command.inventory }
     private var events: ProgressLog { ProgressLog(inventory) }
-    private var fileOption: String { command.file.path == Remedy.defaultFile ? "" : " -f \(command.file.path)" }
     /// This file marks CAs that a reclaim has created.
     private var marker: String { command.directory.pki + "/reclaimed" }
 
@@ -40,7 +40,7 @@ struct ClusterReclaim: Sendable {
                 .refused,
                 text:
                     "this machine has the CAs of \(inventory.name), so there is nothing to reclaim.\nTo enroll a host "
-                    + "again: covey enroll HOST\(fileOption). If the agents no longer accept these CAs, "
+                    + "again: \(Remedy.enroll(host: "HOST").command(file: command.file.path)). If the agents no longer accept these CAs, "
                     + "move \(command.directory.root) aside."
             )
         }
@@ -75,7 +75,7 @@ struct ClusterReclaim: Sendable {
         let listed = inventory.voters.map(\.name).sorted().joined(separator: ", ")
         let reports = responses.compactMapValues { $0["voters"]?.string }.sorted { $0.key < $1.key }
         guard !reports.isEmpty, !reports.isMajority({ $0.value == listed }) else { return }
-        let release = (["covey agent release"] + inventory.instance.arguments).joined(separator: " ")
+        let release = Remedy.onAgent(.release, instance: inventory.instance.arguments)
         throw OperationError(
             .refused,
             text: "the voters in \(command.file.path) are \(listed), but the hosts report:\n"
@@ -151,7 +151,7 @@ struct ClusterReclaim: Sendable {
                 .stopped,
                 text: "the agents of \(inventory.quorum) voters must run with their new certificates, but only \(reachable.count) do:\n"
                     + view.unreachable.sorted { $0.key < $1.key }.map { "  \($0.key): \($0.value)\n" }.joined()
-                    + "Start them, and run again: covey enroll --reclaim\(fileOption)")
+                    + "Start them, and run again: \(Remedy.enroll(host: nil, .reclaiming).command(file: command.file.path))")
         }
         guard view.record != nil || !view.invalidRecords.isEmpty else { return }
         let verifier = RecordVerifier(uid: session.agents.uid, scheme: coordinator.environment.signatures, known: nil)
@@ -170,16 +170,21 @@ struct ClusterReclaim: Sendable {
     private func printAdvice(_ session: OperatorSession, missing: [String]) {
         var steps: [String] = []
         if !missing.isEmpty {
-            steps.append("covey enroll --reclaim \(missing.joined(separator: " "))\(fileOption)   (these hosts still trust the lost CA)")
+            steps.append(
+                "\(Remedy.enroll(host: missing.joined(separator: " "), .reclaiming).command(file: command.file.path))   (these hosts "
+                    + "still trust the lost CA)"
+            )
             let dead = missing.filter { session.reader.record?.membership?.member(named: $0) != nil }
             if !dead.isEmpty { steps.append("\(Remedy.remove(hosts: dead).command(file: command.file.path))   (if they are lost)") }
         }
         for role in [CARole.peer, .client] where CARole.issuedByCovey(inventory).contains(role) {
-            if session.identity.caSet?.localCA(CAKind(role)) == nil { steps.append("covey certs rotate-ca \(role.rawValue)\(fileOption)") }
+            if session.identity.caSet?.localCA(CAKind(role)) == nil {
+                steps.append("\(Remedy.rotateCA(role: role.rawValue).command(file: command.file.path))")
+            }
         }
         steps.append(Remedy.exportRecoveryKit.command(file: command.file.path))
         TerminalOutput.error(
-            "This machine now manages \(inventory.name). Other operators need new grants (covey operator request). Next:\n"
+            "This machine now manages \(inventory.name). Other operators need new grants (\(Remedy.requestGrant(name: nil))). Next:\n"
                 + steps.map { "  \($0)\n" }.joined())
     }
 }

@@ -4,6 +4,7 @@
 // It runs `covey agent join` there twice: the first call generates a key and returns a signing request, and the second installs the
 // certificate. Names and addresses in the certificate come from the inventory.
 
+import Advice
 import AgentAPI
 import CLI
 import Certificates
@@ -201,8 +202,9 @@ struct EnrollCommand: Sendable {
                 text: """
                     cluster \(file.inventory.name) already exists: the agent on \(host.name) is enrolled with \(shown.issuer), and this \
                     machine does not have that CA (\(directory.pki)).
-                    To manage the cluster from here: covey operator request. To enroll hosts, use the machine that has the CA.
-                    If that machine is lost: covey kit import FILE, or without a recovery kit: covey enroll --reclaim
+                    To manage the cluster from here: \(Remedy.requestGrant(name: nil)). To enroll hosts, use the machine that has the CA.
+                    If that machine is lost: \(Remedy.importRecoveryKit()), or without a recovery kit: \
+                    \(Remedy.enroll(host: nil, .reclaiming))
                     """)
         }
     }

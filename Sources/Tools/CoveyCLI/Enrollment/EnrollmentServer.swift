@@ -3,6 +3,7 @@
 // The server presents a certificate from the agent CA. A host first fetches that CA without trusting anything, and compares it with the
 // pin in its command. It sends the token only to a server with a certificate from that CA.
 
+import Advice
 import AgentProtocol
 import Certificates
 import ClusterIO
@@ -47,8 +48,10 @@ final class EnrollmentServer {
             let token = try server.tokens.create(for: host.name, lifetimeSeconds: seconds, now: server.now)
             let place = advertise.isEmpty ? try server.advertisedAddress(for: host) : advertise
             let command =
-                "covey agent join --server \(place) --host \(host.name) --token \(token) --ca-pin "
-                + ([CAFingerprint.of(caSet.agents.certificate)] + host.instance.arguments).joined(separator: " ")
+                Remedy.onAgent(
+                    .join(server: place, host: host.name, token: token, pin: CAFingerprint.of(caSet.agents.certificate)),
+                    instance: host.instance.arguments
+                ).description
             commands.append(.object([.init("host", .string(host.name)), .init("command", .string(command))]))
             TerminalOutput.data("# on \(host.name), as root, within \(CertificateExpiryWarning.span(seconds)):\n\(command)\n")
         }

@@ -1,5 +1,6 @@
 // What `covey apply` does before it plans: hosts that the inventory lists, and that have no agent yet, are installed and enrolled.
 
+import Advice
 import AgentAPI
 import Certificates
 import ClusterIO
@@ -32,7 +33,7 @@ extension ClusterCommand {
         let optional = missing.map(\.name).filter { !required.contains($0) }
         guard !flag("dry-run") else {
             if !missing.isEmpty { TerminalOutput.data("Would install and enroll: \((required + optional).joined(separator: ", "))\n") }
-            if !required.isEmpty { TerminalOutput.data("The plan needs their agents. To set up only those: covey enroll\n") }
+            if !required.isEmpty { TerminalOutput.data("The plan needs their agents. To set up only those: \(Remedy.enroll(host: nil))\n") }
             return !required.isEmpty
         }
         // Without the CAs, hosts that have agents belong to a cluster that this machine cannot manage, which the enrollment reports.

@@ -1,6 +1,7 @@
 // Observes a cluster from wherever a command runs, for `covey status`, `covey top` and the status page. The membership comes from the
 // verified cluster record on an operator's machine, and from its copy on a host.
 
+import Advice
 import AgentAPI
 import AgentProtocol
 import Certificates
@@ -73,7 +74,7 @@ struct ClusterObserver: Sendable {
         try directory.checkOwner(file)
         switch vantagePoint {
         case .outside where inventory.supervisor == .processes && inventory.uid == nil:
-            throw OperationError(.refused, text: "there is no cluster \(inventory.name) yet; create it: covey up \(file.path)")
+            throw OperationError(.refused, text: "there is no cluster \(inventory.name) yet; create it: \(Remedy.up(inventory: file.path))")
         case .operator: ClusterCAs.renewOperator(directory, inventory)
         case .waiting(let note): throw OperationError(.refused, text: "there is no cluster \(inventory.name) yet. \(note)")
         case .outside where !credentials.isPlaintext && !FileSystem.isAccessible(credentials.certificate):
@@ -118,7 +119,7 @@ struct ClusterObserver: Sendable {
                 var advice = isRejected ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"
                 if FileSystem.isAccessible(directory.lock), bestEffort({ try StateDirectoryLock.holder(of: directory.lock) }) == "" {
                     (report.reasons, report.remedies) = ([], [])
-                    advice = "`covey up` is not running. Start it: covey up \(file.path)"
+                    advice = "`covey up` is not running. Start it: \(Remedy.up(inventory: file.path))"
                 }
                 report.reasons.insert("no agent is reachable, so the cluster's state is unknown: \(advice)", at: 0)
             }
@@ -133,12 +134,11 @@ struct ClusterObserver: Sendable {
 
     /// Only the machine with the CAs knows about these.
     private func unfinishedRotations() -> [String] {
-        let option = file.path == Remedy.defaultFile ? "" : " -f \(file.path)"
         return [CAKind.agent, .client, .peer].filter { FileSystem.mayExist("\(directory.pki)/\($0.rawValue)-ca.crt") }.compactMap { role in
             do throws(PKIError) {
                 guard case let store = try CAStore(directory.pki, role), store.next != nil || store.previous != nil else { return nil }
                 return "the rotation of the \(role.rawValue) CA is unfinished, so the old CA is still trusted: "
-                    + "covey certs rotate-ca \(role.rawValue)\(option)"
+                    + "\(Remedy.rotateCA(role: role.rawValue).command(file: file.path))"
             } catch { return "the \(role.rawValue) CA cannot be read: \(error)" }
         }
     }
@@ -171,10 +171,13 @@ struct ClusterObserver: Sendable {
         if view.record?.endedTimelines.isEmpty == false {
             throw OperationError(
                 .refused,
-                text: "cluster \(inventory.name) has no members. To bring its data back: covey quarantine ls. To create an empty cluster: "
+                text:
+                    "cluster \(inventory.name) has no members. To bring its data back: \(Remedy.show(.quarantine)). "
+                    + "To create an empty cluster: "
                     + Remedy.apply.command(file: file.path))
         }
-        let next = inventory.hasAdoptedUnits ? "finish its adoption: covey adopt" : "create it: " + Remedy.apply.command(file: file.path)
+        let next =
+            inventory.hasAdoptedUnits ? "finish its adoption: \(Remedy.adopt)" : "create it: " + Remedy.apply.command(file: file.path)
         throw OperationError(.refused, text: "no agent has a record of cluster \(inventory.name); \(next)\(notes.joined())")
     }
 
@@ -182,7 +185,7 @@ struct ClusterObserver: Sendable {
     private func observeFromHost(_ directory: String, _ memberHTTP: MemberHTTPClient) async throws(OperationError) -> ClusterReport {
         let path = directory + "/ledger.json"
         guard let ledger = try Ledger.load(path) else { throw OperationError(text: "\(path) is not a valid copy of the membership") }
-        var evidence = ClusterReport.Observations(ledger: ledger, source: path, applyCommand: "covey apply")
+        var evidence = ClusterReport.Observations(ledger: ledger, source: path, applyCommand: Remedy.apply.description)
         if let note = InventoryFileStatus.readLocal(in: directory) { evidence.notes.append(note) }
         async let pages = AgentMetricsScraper.scrape(members(ledger), inventory.name, memberHTTP)
         async let own = AgentMetricsScraper.scrapeLocalAgent(inventory, memberHTTP)

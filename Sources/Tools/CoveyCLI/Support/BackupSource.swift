@@ -1,5 +1,6 @@
 // Where a command finds backups: in the targets of an inventory, or at a location given on the command line.
 
+import Advice
 import AgentAPI
 import Backup
 import BackupModel
@@ -122,7 +123,7 @@ struct BackupSource: Sendable {
     /// A target can delete every trace of a timeline, but not this machine's knowledge of it. Nil if it has a backup.
     func missingTimeline(_ catalog: BackupCatalog) -> String? {
         guard let currentTimeline, catalog.sources.allSatisfy({ $0.listing.bases(of: currentTimeline).isEmpty }) else { return nil }
-        return "the cluster's current timeline, \(currentTimeline.short), has no verified backup. If the cluster runs: covey backup now"
+        return "the cluster's current timeline, \(currentTimeline.short), has no verified backup. If the cluster runs: \(Remedy.backUpNow)"
     }
 
     func identities() throws -> [AgeIdentity] {
@@ -172,8 +173,8 @@ struct BackupSource: Sendable {
         } catch {
             guard error.isDamage else { throw error }
             throw UsageError(
-                description: "\(error)\nThe data may be intact. Write it to a file with covey backup get --revision REVISION --to FILE, "
-                    + "and then run: covey restore FILE")
+                description: "\(error)\nThe data may be intact. Write it to a file with \(Remedy.fetchBackup(revision: "REVISION")), "
+                    + "and then run: \(Remedy.restoreBackup("FILE"))")
         }
     }
 

@@ -1,5 +1,6 @@
 // The remedies for the checks that agents run. They are chosen by the check's name, because no host may tell the operator what to run.
 
+import Advice
 import ClusterIO
 import Inventory
 import Planner
@@ -18,15 +19,16 @@ struct CheckRemedies {
         case "disk.space": "free some space or use another disk"
         case "disk.filesystem": "use a local file system for the data: ext4 or xfs"
         case "disk.fdatasync": "use a faster or dedicated disk"
-        case "data.empty" where inventory.hasAdoptedUnits: "do not touch the data; finish the adoption: covey adopt"
+        case "data.empty" where inventory.hasAdoptedUnits: "do not touch the data; finish the adoption: \(Remedy.adopt)"
         case "data.empty":
-            "if it belongs to this cluster, covey apply adds the record; if no server uses it and it is not needed: mv \(data) \(data).old"
+            "if it belongs to this cluster, \(Remedy.apply) adds the record; if no server uses it and it is not needed: "
+                + "mv \(data) \(data).old"
         case "releases.exec": "mount /var/lib/covey/versions\(inventory.instance.suffix) without noexec: server binaries are run from there"
         case "systemd.bus": "the agent must reach systemd over the system bus"
         case "engine.binary": "apt install etcd-server, or set spec.server.binary to another binary"
         case "member.libraries": Remedy.restart(host: host).command(file: file.path)
         case _ where check.hasPrefix("port."): "check the address, or find the process that uses the port: ss -ltnp"
-        case _ where check.hasPrefix("backup."): "covey backup now; on \(host): journalctl -u \(file.inventory.instance.unit)"
+        case _ where check.hasPrefix("backup."): "\(Remedy.backUpNow); on \(host): journalctl -u \(file.inventory.instance.unit)"
         default: ""
         }
     }

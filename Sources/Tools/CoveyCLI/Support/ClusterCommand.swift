@@ -1,6 +1,7 @@
 // The frame of every command that works on an inventory's hosts. It reads the inventory, finds the cluster's state directory, and runs the
 // command with an operator session.
 
+import Advice
 import CLI
 import Certificates
 import ClusterIO

@@ -5,6 +5,7 @@
 //     ca/evicted                               the names of evicted hosts, whose backups must not be trusted
 //     cluster.yaml                             the inventory; a backup has its own copy instead
 
+import Advice
 import BackupModel
 import Certificates
 import ClusterIO
@@ -25,7 +26,8 @@ struct RecoveryKit {
         let evicted = try directory.evictedHosts().map { $0 + "\n" }.joined()
         var files = [OperatorBundleFile(OperatorBundleFile.caDirectory + StateDirectory.evictedHostsFile, Array(evicted.utf8))]
         for name in try FileSystem.names(in: directory.pki) where isIncluded(name) {
-            files.append(OperatorBundleFile(OperatorBundleFile.caDirectory + name, try PKIFileSystem.local.read("\(directory.pki)/\(name)")))
+            files.append(
+                OperatorBundleFile(OperatorBundleFile.caDirectory + name, try PKIFileSystem.local.read("\(directory.pki)/\(name)")))
         }
         return files
     }

@@ -1,5 +1,6 @@
 // Matches inventory files with state directories by UID, because two clusters may have the same name.
 
+import Advice
 import Certificates
 import ClusterIO
 import Inventory
@@ -34,11 +35,11 @@ extension StateDirectory {
     func missingUID(in file: InventoryFile) -> OperationError {
         let name = file.inventory.name
         guard let pinned = uid else {
-            let enroll = "covey enroll" + (file.path == Remedy.defaultFile ? "" : " -f \(file.path)")
+            let enroll = Remedy.enroll(host: nil).command(file: file.path)
             return OperationError(
                 .refused,
                 text: "\(file.path) has no metadata.uid, and this machine has not enrolled the hosts of \(name).\nFor a new cluster, "
-                    + "run: \(enroll)\nFor an existing cluster, use its inventory, or: covey kit import FILE")
+                    + "run: \(enroll)\nFor an existing cluster, use its inventory, or: \(Remedy.importRecoveryKit())")
         }
         return OperationError(
             .refused,
