@@ -170,7 +170,7 @@ let package = Package(
             "AgentAPI", "Sources/Cluster/AgentAPI",
             [
                 "Advice", "AgentProtocol", "Certificates", "CoveyClient", "Crypto", "Inventory", "Linux", "Operations", "Planner",
-                "Primitives", "Protobuf",
+                "Primitives", "Protobuf", "Transport",
             ]),
         module(
             "Operations", "Sources/Cluster/Operations",

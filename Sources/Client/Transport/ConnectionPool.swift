@@ -171,7 +171,7 @@ package final class ConnectionPool {
             let timeout = call.submitted &+ configuration.connectionWait.nanoseconds
             if timeout <= now {
                 let reason = lastError(for: call)
-                call.end(GRPCStatus(.unavailable, reason.isEmpty ? "no endpoint is connected" : reason), detail: "")
+                call.end(GRPCStatus(.unavailable, reason.isEmpty ? ConnectionErrorText.stillConnecting : reason), detail: "")
             } else {
                 earliest = min(earliest, timeout)
             }

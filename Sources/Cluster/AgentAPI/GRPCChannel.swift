@@ -8,6 +8,7 @@ import Inventory
 import Linux
 import Primitives
 import Protobuf
+import Transport
 
 package final class GRPCChannel: Sendable {
     package enum Failure: Error, CustomStringConvertible {
@@ -24,10 +25,10 @@ package final class GRPCChannel: Sendable {
 
         /// The client library words connection failures exactly as Go's gRPC does, and has no other way to distinguish them.
         fileprivate init(connectionError text: String) {
-            if text.contains("connect: connection refused") {
+            if text.contains(ConnectionErrorText.refused) {
                 self = .refused(text)
             } else {
-                self = text.contains("handshake failed") ? .handshakeFailed(text) : .notConnected(text)
+                self = text.contains(ConnectionErrorText.handshakeFailed) ? .handshakeFailed(text) : .notConnected(text)
             }
         }
 
@@ -47,8 +48,6 @@ package final class GRPCChannel: Sendable {
     }
 
     private static let messageBytesMax = 16 << 20
-    /// The client's message while its first connection attempt is in progress.
-    private static let stillConnecting = "no endpoint is connected"
 
     private let address: String
     private let port: Int
@@ -100,7 +99,7 @@ package final class GRPCChannel: Sendable {
                 throw .timeout
             }
             guard error.code == .unavailable, error.endpoint.isEmpty else { throw .status(error) }
-            if error.message != Self.stillConnecting {
+            if error.message != ConnectionErrorText.stillConnecting {
                 discard(used)
                 if used.created >= start {
                     throw Failure(connectionError: error.message)

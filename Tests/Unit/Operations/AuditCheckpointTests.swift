@@ -20,7 +20,7 @@ import Testing
         #expect(try !AuditCheckpoints(machine).wasEnrolledAgain("kv1"), "its log was never read")
         var log = try AuditLog(directory + "/log", of: .init(host: "kv1", cluster: "main"), now: 9)
         for step in ["a", "b"] { try log.append([.init("step", .string(step))], at: 7) }
-        let chain = try AuditLogReader(directory).check( + "/log", nil)
+        let chain = try AuditLogReader(directory + "/log").check(nil)
         try AuditCheckpoints(machine).update([("kv1", chain), ("kv2", chain)])
         try AuditCheckpoints(machine).markReenrolled("kv1")
         let memory = try AuditCheckpoints(machine)

@@ -42,6 +42,8 @@ extension TerminalOutput {
         error(command.isEmpty ? "\(text)\n" : "covey \(command): \(text)\n")
     }
 
+    package static var hasReportedProblem: Bool { lastProblem.withLock { !$0.isEmpty } }
+
     /// Prints the final JSON document, unless the command has printed its own.
     static func end(_ command: String, _ code: Int32) {
         guard isJSONMode.isSet, !hasDocument.isSet else { return }

@@ -4,6 +4,7 @@
 import AgentAPI
 import AgentProtocol
 import BackupModel
+import Compatibility
 import CoveyClient
 import GRPC
 import Inventory
@@ -72,7 +73,7 @@ package final class MemberClient: Sendable {
             if report.leaderId == 0 { return report.with(.unhealthy, "RAFT NO LEADER") }
             if report.errors.contains(where: { $0.contains("alarm:CORRUPT") }) { return report.with(.unhealthy, "ALARM CORRUPT") }
             // A stalled member may still serve reads, but no quorum can rely on it.
-            if report.errors.contains(where: { $0.contains("the member is stalled") }) { return report.with(.unhealthy, "STALLED") }
+            if report.errors.contains(where: { $0.contains(StatusMarker.stalled) }) { return report.with(.unhealthy, "STALLED") }
             // A learner serves nothing but its status.
             if !report.isLearner {
                 let start = Clock.monotonic()

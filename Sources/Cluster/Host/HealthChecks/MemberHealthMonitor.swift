@@ -3,6 +3,7 @@
 
 import Advice
 import AgentProtocol
+import Compatibility
 import Inventory
 import Planner
 
@@ -37,7 +38,7 @@ package final class MemberHealthMonitor {
         let isWell = unit.active == "active" && !crashLoopDetector.isCrashLooping
         if !isWell, !unit.isMasked { unit.lastError = machine.backend.lastErrorMessage(machine.cluster) }
         // etcd gives no other sign, and Covey's server imitates it.
-        unit.hasDifferentData = unit.lastError.contains("found data inconsistency")
+        unit.hasDifferentData = unit.lastError.contains(StatusMarker.differentData)
         return unit
     }
 

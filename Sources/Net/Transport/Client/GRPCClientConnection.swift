@@ -114,7 +114,7 @@ package final class GRPCClientConnection: EventHandler {
     }
 
     private static func handshakeError(_ reason: String) -> GRPCStatus {
-        connectionError("transport: authentication handshake failed: \(reason)")
+        connectionError("\(ConnectionErrorText.handshakeFailed): \(reason)")
     }
 
     private static func connectionError(_ text: String) -> GRPCStatus {
@@ -364,4 +364,12 @@ enum HTTP2ErrorName {
     ]
 
     static func of(_ code: UInt32) -> String { code < names.count ? names[Int(code)] : "0x\(String(code, radix: 16))" }
+}
+
+/// The phrases that distinguish failures to connect. Users' tools know them from Go's gRPC, which has no codes for them.
+package enum ConnectionErrorText {
+    package static let refused = "connect: connection refused"
+    package static let handshakeFailed = "transport: authentication handshake failed"
+    /// The first attempt is still in progress.
+    package static let stillConnecting = "no endpoint is connected"
 }

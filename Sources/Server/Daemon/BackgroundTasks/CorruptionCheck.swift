@@ -9,6 +9,7 @@
 // (`HashMajorityVote`); no single member is the reference.
 
 import API
+import Compatibility
 import GRPC
 import JSON
 import MVCC
@@ -34,7 +35,7 @@ package final class CorruptionCheck {
     static let skipped = "Skipped peer's hash"
     static let undecided = "members have different data and no majority agrees yet; waiting for the other members"
     static let unchecked = "initial corruption check cannot compare with a majority yet; it continues in the background"
-    private static let inconsistent = "found data inconsistency with peers"
+    private static let inconsistent = StatusMarker.differentData
     /// How long clients wait for the initial check.
     private static let initialSeconds: UInt64 = 5
 

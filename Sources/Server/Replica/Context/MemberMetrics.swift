@@ -1,5 +1,7 @@
 // Counters that the member updates as it works. They are plain numbers on the main thread, read when /metrics is requested.
 
+import Compatibility
+
 package struct MemberMetrics {
     package var applied: UInt64 = 0
     package var proposalsFailed: UInt64 = 0
@@ -48,7 +50,7 @@ package enum WriteBacklogKind: String, CaseIterable {
 package enum StallCause: String, CaseIterable {
     case wal, store, network
 
-    package var healthMessage: String { "covey: the member is stalled: \(explanation)" }
+    package var healthMessage: String { "covey: \(StatusMarker.stalled): \(explanation)" }
 
     package var explanation: String {
         switch self {

@@ -233,11 +233,10 @@ private struct AdoptCommand {
                 ]))
             CommandFailure.note(.preparations)
         }
-        let enrolled = try EnrollCommand(
+        _ = try EnrollCommand(
             file: command.file, directory: command.directory, hosts: [], remoteShell: values.text("remote-shell"), release: ""
         )
         .run()
-        guard enrolled == 0 else { return enrolled }
         return command.run { _, session throws(OperationError) in
             try await session.poll(seconds: 30, "not all agents are reachable") {
                 await session.reader.observe(.hosts, policy: .probe).unreachable.isEmpty

@@ -119,7 +119,8 @@ extension Subcommand {
                 let words = takesInventory ? [] : typed.arguments
                 let command = try ClusterCommand(name: typed.name, words: words, values: typed.values, file: file)
                 let code = act(command)
-                if code == 0, !command.flag("dry-run"), commandsWithContext.contains(typed.name) { command.registerContext() }
+                let isCompleted = !TerminalOutput.hasReportedProblem && !command.flag("dry-run")
+                if isCompleted, commandsWithContext.contains(typed.name) { command.registerContext() }
                 return code
             } catch {
                 return CommandFailure.report(error, of: typed.name)
