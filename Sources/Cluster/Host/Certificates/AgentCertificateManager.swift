@@ -54,7 +54,9 @@ package final class AgentCertificateManager {
         let (files, paths) = (machine.parsedFiles, machine.paths)
         let chain = (try? files.certificates(paths.certificate)) ?? []
         let (key, trusted) = (try? files.key(paths.key), (try? files.certificates(paths.ca)) ?? [])
-        let problem = AgentIdentity.problem(chain, key, trusted: trusted, machine.host, now: machine.now)
+        let problem = files.problem(AgentIdentity.name, chain + trusted, key, names: [], now: machine.now) {
+            AgentIdentity.problem(chain, key, trusted: trusted, machine.host, now: machine.now)
+        }
         var state = AgentPB.CertificateState(AgentIdentity.name, chain.first, problem: problem)
         state.due = state.notAfter
         return state

@@ -31,7 +31,10 @@ package struct IntermediateCAs {
             return "was revoked"
         }
         guard let inventory, let me = inventory.hosts.first(where: { $0.name == machine.name }) else { return nil }
-        return try CertificateKind.nameNotCovered(by: ca, role, me, inventory).map { "does not cover \($0)" }
+        let names = CertificateKind.intermediateNames(role, me, inventory)
+        return try machine.parsedFiles.problem(path(role), [certificate], ca.key, names: names, now: machine.now) { () throws(PKIError) in
+            try CertificateKind.nameNotCovered(by: ca, role, me, inventory).map { "does not cover \($0)" }
+        }
     }
 
     /// `inventory` has the names that the CAs must cover.

@@ -110,7 +110,11 @@ package final class MemberCertificates {
             let chain = (try? machine.parsedFiles.certificates("\(directory)/\(kind.rawValue).crt")) ?? []
             let trusted = (try? machine.parsedFiles.certificates("\(directory)/\(kind.ca.bundle)")) ?? []
             let key = try? machine.parsedFiles.key("\(directory)/\(kind.rawValue).key")
-            var problem = kind.problem(chain, key, trusted: trusted, me, inventory, now: machine.now)
+            var problem = machine.parsedFiles.problem(
+                kind.rawValue, chain + trusted, key, names: kind.names(me, inventory), now: machine.now
+            ) {
+                kind.problem(chain, key, trusted: trusted, me, inventory, now: machine.now)
+            }
             if problem == nil && key == nil { problem = "has no private key on this host" }
             if problem == nil, let index = chain.firstIndex(where: { revoked.contains(Hexadecimal.encode($0.serial)) }) {
                 problem = index == 0 ? "was revoked" : "was issued by an intermediate CA that was revoked"

@@ -113,7 +113,9 @@ package final class ManagedHost {
         let errors = machine.fileErrors
         errors.beginObservation()
         var wanted: Inventory?
-        do throws(InventoryDocument.Failure) { wanted = text.isEmpty ? nil : try InventoryDocument(parsing: text).inventory } catch {
+        do throws(InventoryDocument.Failure) {
+            wanted = text.isEmpty ? nil : try machine.parsedFiles.inventory(Array(text.utf8), from: "the request")
+        } catch {
             throw AgentError(.invalidRequest, "\(error)")
         }
         let rendered = machine.renderedInventory
