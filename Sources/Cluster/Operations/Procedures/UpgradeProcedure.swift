@@ -72,6 +72,28 @@ package struct RollbackProcedure: Procedure {
     /// The release that each member ran before, as `HOST=RELEASE`.
     package let arguments: [String]
 
+    package init(planningWith coordinator: Coordinator) async throws(OperationError) {
+        let view = await coordinator.reader.observe(.hosts)
+        let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
+        let previous = try await coordinator.agents.previousReleases(members)
+        // An unfinished upgrade has left some members as they were. Their previous release is that of an earlier upgrade.
+        let upgraded = previous.filter { _, release in members.contains { view.agents[$0]?.activeRelease == release } }
+        let reverted = upgraded.isEmpty ? previous : upgraded
+        let former = reverted.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
+        guard !former.isEmpty else {
+            throw OperationError(
+                .refused, text: "there is nothing to roll back to: no member has a previous release, or \(Remedy.finalize) has removed it")
+        }
+        let results = Set(members.compactMap { reverted[$0] ?? view.agents[$0]?.activeRelease }).subtracting([""])
+        guard results.count == 1 else {
+            throw OperationError(
+                .refused,
+                text: "a rollback would leave the members on different releases: \(results.sorted().joined(separator: ", ")). Nothing was "
+                    + "changed.\nName the binary that you want in spec.server.artifact, and run: \(Remedy.upgrade)")
+        }
+        arguments = former
+    }
+
     package init(recorded arguments: [String]) { self.arguments = arguments }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {

@@ -38,25 +38,7 @@ extension Subcommand {
                 "Possible until `covey finalize`. The inventory is not changed: if it specifies the new binary, change it back yourself.",
             options: CommonOptions.standard + [CommonOptions.soak, CommonOptions.yes])
     ) { command, session throws(OperationError) in
-        let view = await session.reader.observe(.hosts)
-        let members = try session.membership(view).members.map(\.name)
-        let previous = try await session.agents.previousReleases(members)
-        // An unfinished upgrade has left some members as they were. Their previous release is that of an earlier upgrade.
-        let upgraded = previous.filter { _, release in members.contains { view.agents[$0]?.activeRelease == release } }
-        let reverted = upgraded.isEmpty ? previous : upgraded
-        let former = reverted.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
-        guard !former.isEmpty else {
-            throw OperationError(
-                .refused, text: "there is nothing to roll back to: no member has a previous release, or \(Remedy.finalize) has removed it")
-        }
-        let results = Set(members.compactMap { reverted[$0] ?? view.agents[$0]?.activeRelease }).subtracting([""])
-        guard results.count == 1 else {
-            throw OperationError(
-                .refused,
-                text: "a rollback would leave the members on different releases: \(results.sorted().joined(separator: ", ")). Nothing was "
-                    + "changed.\nName the binary that you want in spec.server.artifact, and run: \(Remedy.upgrade)")
-        }
-        try await session.coordinator.run(RollbackProcedure(recorded: former))
+        try await session.coordinator.run(RollbackProcedure(planningWith: session.coordinator))
         if session.inventory.artifact.file != nil {
             session.console.log(
                 "\(command.file.path) still specifies the release that was rolled back: the next apply would install it again")
