@@ -73,6 +73,9 @@ package final class RecordAcceptor {
 
     /// The first check of every request.
     package func checkAddressee(uid: String, host name: String) throws(AgentError) {
+        #if PLANTED_DEFECTS
+            if PlantedDefect.sharedIdentity.isPlanted { return }
+        #endif
         guard uid == host.uid else {
             throw AgentError(.denied, "this host belongs to cluster \(host.cluster) (\(host.uid)), and the request is for \(uid.reported)")
         }
@@ -100,6 +103,11 @@ package final class RecordAcceptor {
             guard let record = stored?.content, let operation = record.operation, record.ballot >= header.ballot ?? .init() else {
                 throw AgentError(.unavailable, "\(host.name) has not received the record of operation \(header.operation)")
             }
+            #if PLANTED_DEFECTS
+                if PlantedDefect.noFencing.isPlanted {
+                    return AuthorizedStep(header: header, caller: caller, record: record, operation: operation)
+                }
+            #endif
             guard header.ballot == ballot, record.ballot == ballot, header.operation == operation.id else {
                 throw AgentError(
                     .fenced, "operation \(header.operation) has lost the lock: \(ballot.coordinator) holds epoch \(ballot.epoch)")
@@ -283,6 +291,9 @@ package final class RecordAcceptor {
 
     private func checkProposal(_ record: ClusterRecord, after parent: ClusterRecord) throws {
         if let action = record.operation?.maintenance {
+            #if PLANTED_DEFECTS
+                if PlantedDefect.replaceOnOneVote.isPlanted { return }
+            #endif
             if let dead = try action.check(record, after: parent), let objection = objectionToReplacing(dead, parent) {
                 throw RecordError(objection)
             }

@@ -52,6 +52,9 @@ struct MemberCertificateRenewal: Controller {
             // A host that does not respond has no vote.
             let facts: AgentPB.DescribeResponse? = try? await transport.call(
                 host, RPC.Agent.describe, AgentPB.DescribeRequest(), seconds: 5, policy: .probe)
+            #if PLANTED_DEFECTS
+                if PlantedDefect.renewalTrustsClock.isPlanted { return 0 }
+            #endif
             return facts.map { agent.runtime.now - $0.wallClock / 1_000_000_000 }
         }
     }

@@ -229,6 +229,9 @@ package final class MemberCertificates {
     package func dueKinds() -> [CertificateKind] {
         guard let inventory = memberInventory(), let record = machine.knownRecord else { return [] }
         let (leaves, rules) = (leaves(inventory), RenewalRules(inventory, machine.name))
+        #if PLANTED_DEFECTS
+            if PlantedDefect.noRenewal.isPlanted { return [] }
+        #endif
         let own = leaves.filter(\.renewsItself)
         let due = own.filter { $0.problem != nil || machine.now >= $0.begins }
         let arrived = leaves.filter(\.hasExternalUpdate)

@@ -22,6 +22,9 @@ package struct RevocationLists {
             (.agent, machine.paths.revokedIdentities), (.client, "\(machine.paths.configuration)/\(CertificateFiles.revokedClients)"),
             (.peer, "\(machine.paths.configuration)/\(CertificateFiles.revokedPeers)"),
         ]
+        #if PLANTED_DEFECTS
+            let revoked = revoked.filter { !PlantedDefect.revokeLeavesOnly.isPlanted || $0.ca == CAKind.agent.rawValue }
+        #endif
         for (ca, path) in lists { try write(revoked.filter { $0.ca == ca.rawValue }.map(\.serial), to: path) }
     }
 

@@ -32,6 +32,11 @@ package final class LinuxHostSystem: HostSystem {
         let isRestored = file == .record && !machine.disk.mayExist(path) && machine.disk.isAccessible(machine.paths.recordCopy)
         do throws(SystemError) {
             try machine.disk.makeDirectories(FileSystem.parent(of: path), mode: isCopy ? 0o755 : 0o700)
+            #if PLANTED_DEFECTS
+                if PlantedDefect.unsyncedPromise.isPlanted, file == .promise {
+                    return try machine.disk.apply(.replace(path, with: bytes, mode: 0o600))
+                }
+            #endif
             try machine.disk.write(bytes, to: path, mode: isCopy ? 0o644 : 0o600)
         } catch { throw AgentError(.failed, "\(error)") }
         if isRestored { machine.emit(.recordsRecovered(in: machine.paths.records)) }

@@ -3,6 +3,7 @@
 import AgentAPI
 import AgentCore
 import ClusterIO
+import Planner
 
 package final class MemberConnection {
     private let machine: Machine
@@ -15,6 +16,11 @@ package final class MemberConnection {
             let me = (inventory.hosts + (machine.knownRecord?.hosts ?? [])).first(where: { $0.name == machine.name })
         else { throw AgentError(.refused, "\(machine.name) is in no inventory yet, so the port of its member is unknown") }
         let (address, login) = (inventory.localAddress(me), try machine.perform { try machine.paths.login(on: machine.disk) })
+        #if PLANTED_DEFECTS
+            if PlantedDefect.probeWithoutIdentity.isPlanted {
+                return machine.environment.network.member(me, at: address, .none, login: nil)
+            }
+        #endif
         let credentials = TLSCredentials(toMembersOf: inventory, in: machine.paths.client)
         let settings = [me.clientURL, address, credentials.key, login?.user ?? "", login?.password ?? ""]
         if let cached, cached.settings == settings { return cached.client }

@@ -30,6 +30,11 @@ package struct MemberData {
                 return AgentPB.MemberData(state: .unknown, reason: conflict)
             }
             let directory = machine.paths.data(inventory)
+            #if PLANTED_DEFECTS
+                if PlantedDefect.unreadableIsAbsent.isPlanted, !machine.disk.isAccessible(directory) {
+                    return AgentPB.MemberData(state: .absent)
+                }
+            #endif
             guard try machine.disk.namesIfExists(in: directory).contains("member") else { return AgentPB.MemberData(state: .absent) }
             let owner = try WALMemberIdentity(log: machine.paths.separateLog(inventory) ?? directory + "/member/wal", on: machine.disk)
             return AgentPB.MemberData(

@@ -57,6 +57,11 @@ package struct Quarantine {
     /// Moves the member's data into a new entry, and returns the entry's path.
     func add(reason: String, operation: String) throws(AgentError) -> String {
         try machine.perform { try indexCurrentLocation() }
+        #if PLANTED_DEFECTS
+            if PlantedDefect.deleteInsteadOfQuarantine.isPlanted {
+                try machine.perform { try machine.disk.removeTree(current.data + "/member") }
+            }
+        #endif
         let (owner, directories) = (MemberData(machine).read(), directories(current.data))
         let time = machine.disk.unusedTimestamp(machine.now) { time in directories.map { "\($0)/\(time)-\(reason)" } }
         let name = "\(time)-\(reason)"

@@ -107,6 +107,12 @@ package final class ClusterReader: Sendable {
         }
         for host in names {
             let report = view.agents[host] == nil ? nil : reports[host]
+            #if PLANTED_DEFECTS
+                if PlantedDefect.unreachableIsDown.isPlanted, report == nil {
+                    view.add(AgentPB.MemberReport(state: .down), of: host)
+                    continue
+                }
+            #endif
             view.add(report ?? AgentPB.MemberReport(state: .unknown, reason: view.unreachable[host] ?? "it was evicted"), of: host)
         }
         noteStoreSize(view)

@@ -200,7 +200,11 @@ package struct Coordinator: Sendable {
             console.show("  - The open operation \(open.id) is ended as it stands. Afterwards, see: \(Remedy.show(.status))\n")
         }
         if !proposal.isImpactShown || impact.losses != proposal.impact.losses { console.show(impact.text) }
-        try await console.confirm(impact)
+        #if PLANTED_DEFECTS
+            try await console.confirm(PlantedDefect.noConfirmation.isPlanted ? Impact(tolerance: impact.tolerance) : impact)
+        #else
+            try await console.confirm(impact)
+        #endif
         environment.runtime.deferSignals(true)
 
         let (uid, document, now, owner) = (agents.uid, document, environment.runtime.now, environment.owner)

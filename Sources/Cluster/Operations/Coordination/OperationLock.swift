@@ -119,6 +119,9 @@ actor OperationLock {
     ) throws(OperationError) {
         let acceptors = record.acceptors
         let missing = acceptors.filter { !takesPart($0) }
+        #if PLANTED_DEFECTS
+            if PlantedDefect.lockNeedsAllHosts.isPlanted, !missing.isEmpty { throw OperationError(.refused, text: "a host is missing") }
+        #endif
         let needed = max(acceptors.count / 2 + 1, request.requiresAllHosts ? acceptors.count { !record.evicted.contains($0) } : 0)
         guard acceptors.count - missing.count < needed else { return }
         let stopped = missing.filter { !record.evicted.contains($0) }

@@ -141,6 +141,9 @@ package final class MaintenanceController: Sendable {
             let isStopped = ["inactive", "failed"].contains(view.agents[host]?.unit?.active)
             // A host that is joining may become a voter at any moment.
             let isNeeded = rules.map { $0.delaysReboot && !isStopped } ?? (view.record?.joining.contains(host) == true)
+            #if PLANTED_DEFECTS
+                if PlantedDefect.uncoordinatedReboots.isPlanted { state.mayShutDown = true }
+            #endif
             if !isNeeded || !hasQuorum && now - seen > .seconds(60) { state.mayShutDown = true }
         }
         guard let rules, let record = view.record, !state.mayShutDown else { return [] }

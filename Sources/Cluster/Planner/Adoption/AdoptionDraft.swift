@@ -317,6 +317,9 @@ package struct AdoptionDraft: Sendable, Equatable {
     private mutating func storage() -> String {
         let quota = number("quota-backend-bytes").flatMap { $0 > 0 ? $0 : nil } ?? 2 << 30
         var entries = ["quota: \(SizeLiteral.format(quota))"]
+        #if PLANTED_DEFECTS
+            if PlantedDefect.unquotedAdoption.isPlanted, let wal = common("wal-dir", true) { return "  storage: {walDir: \(wal)}\n" }
+        #endif
         if let wal = path("wal-dir") { entries.insert("walDir: \(wal.yaml)", at: 0) }
         if let data = path("data-dir") {
             entries.insert("dataDir: \(data.yaml)", at: 0)

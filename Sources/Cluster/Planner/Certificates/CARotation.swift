@@ -80,6 +80,9 @@ package struct CARotation: Sendable, Equatable {
         let wanted = Set(localCAs.trusted)
         func behind(_ wanted: Set<String>) -> [String] { hosts.filter { !$0.value.agrees(with: wanted) }.keys.sorted() }
         if localCAs.next != nil {
+            #if PLANTED_DEFECTS
+                if PlantedDefect.reissueWithoutTrust.isPlanted { return .activate }
+            #endif
             // A CA left from an earlier rotation stays trusted for now, so that this rotation locks no client out.
             let late = behind(wanted)
             return late.isEmpty ? .activate : .trust(late, caSet: localCAs.trusted)
@@ -87,6 +90,9 @@ package struct CARotation: Sendable, Equatable {
         guard localCAs.previous != nil else { return mayBegin ? .make : .done }
         let late = hosts.filter { host in host.value.issuers.contains { !isIssuedBy(localCAs.current, $0) } }.keys.sorted()
         if !late.isEmpty {
+            #if PLANTED_DEFECTS
+                if PlantedDefect.reissueWithoutTrust.isPlanted { return .reissue(late) }
+            #endif
             // A host must trust the new CA before it can be given a certificate from that CA.
             let outsiders = hosts.filter { $0.value.trusts?.contains(localCAs.current) == false }.keys.sorted()
             return outsiders.isEmpty ? .reissue(late) : .trust(outsiders, caSet: localCAs.trusted)

@@ -14,6 +14,9 @@ extension ClusterReport {
         (evidence.file, evidence.applyCommand, evidence.observed) = (file, Remedy.apply.command(file: file), now)
         evidence.generationInEffect = view.record?.inventory.inventory.generation ?? 0
         evidence.votersInEffect = view.record?.inventory.inventory.voters.count ?? 0
+        #if PLANTED_DEFECTS
+            if PlantedDefect.ignoreMissingVoters.isPlanted { evidence.votersInEffect = 0 }
+        #endif
         evidence.evicted = view.record?.evicted ?? []
         evidence.unreachableAgents = Set(view.unreachable.keys)
         // Certificates are judged by the hosts' median clock, so that one wrong clock, even this machine's, raises no false alarm.
@@ -50,6 +53,9 @@ extension ClusterReport {
         if inventory.digest != record.inventory.inventory.digest, inventory.generation < record.inventory.inventory.generation {
             remedies.append(.pull)
         }
+        #if PLANTED_DEFECTS
+            if PlantedDefect.ignoreStoppedOperation.isPlanted, record.openOperation != nil { return }
+        #endif
         notes += record.drained.map { "\($0) is drained, and is not replaced; to bring it back: \(Remedy.apply.command(file: file))" }
         if let operation = record.openOperation, let action = operation.maintenance {
             worsen(.degraded, "\(operation.owner) is \(action.text) (operation \(operation.id))")

@@ -397,6 +397,9 @@ package struct ClusterReport: Sendable, Equatable {
         } else {
             worsen(.noQuorum, "\(votersHealthy) of \(voters) voters are healthy, \(quorum) are needed")
         }
+        #if PLANTED_DEFECTS
+            if PlantedDefect.noRecoveryAdvice.isPlanted { return }
+        #endif
         reasons.append("\(advice): \(remedies.text(file: file))")
         self.remedies += remedies
     }

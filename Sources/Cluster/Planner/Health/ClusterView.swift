@@ -243,6 +243,9 @@ package struct ClusterView: Sendable {
         }
         highestBallot = all.map(\.ballot).max() ?? AgentPB.Ballot()
         for (_, report) in reports where report.promise?.ballot.map({ $0 > highestBallot }) == true {
+            #if PLANTED_DEFECTS
+                if PlantedDefect.unsignedEpochs.isPlanted, let claimed = report.promise?.ballot { highestBallot = claimed }
+            #endif
             guard let (ballot, coordinator) = verifier.verify(report.promise) else { continue }
             // An agent can sign any epoch, so its ballot counts only within one that an operator has started.
             if coordinator.isOperator || ballot.isSameEpoch(as: highestBallot) { highestBallot = ballot }

@@ -70,6 +70,9 @@ package struct ChangePlanner {
             throw Refusal("INSTANCE", "spec.instance cannot be changed", "Set it to \(current.instance.number) again")
         }
         guard record.activeMembership != nil, inventory.digest != current.digest else { return }
+        #if PLANTED_DEFECTS
+            if PlantedDefect.staleInventory.isPlanted { return }
+        #endif
         let what: String
         if inventory.generation < current.generation {
             let own = inventory.generation == 0 ? "has no generation" : "is generation \(inventory.generation)"

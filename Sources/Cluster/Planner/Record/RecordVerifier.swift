@@ -52,6 +52,9 @@ package struct RecordVerifier: Sendable {
     package func verify(_ signed: AgentPB.SignedRecord) throws(RecordError) -> VerifiedRecord {
         if let known, known.signed.payload == signed.payload { return known }
         let signers = try signers(of: signed.payload, signed.signatures)
+        #if PLANTED_DEFECTS
+            if PlantedDefect.unsignedRecords.isPlanted { return VerifiedRecord(try decode(signed.payload), signed) }
+        #endif
         // Nothing is decoded before a signature has been checked.
         if signed.basis.isEmpty {
             guard signed.signatures.count == 1, signers.first?.isOperator == true else {
