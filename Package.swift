@@ -31,6 +31,11 @@ func support(_ name: String, _ path: String, _ dependencies: [Target.Dependency]
     .target(name: name, dependencies: dependencies, path: path, swiftSettings: forTests)
 }
 
+/// An executable that is itself a test.
+func simulator(_ name: String, _ path: String, _ dependencies: [Target.Dependency]) -> Target {
+    .executableTarget(name: name, dependencies: dependencies, path: path, swiftSettings: forTests)
+}
+
 func tests(_ name: String, _ path: String, _ dependencies: [Target.Dependency], data: Bool = false) -> Target {
     .testTarget(name: name, dependencies: dependencies, path: path, exclude: data ? ["Data"] : [], swiftSettings: forTests)
 }
@@ -256,12 +261,7 @@ let package = Package(
                 "API", "Compatibility", "Formats", "GRPC", "HTTPAPI", "Linux", "MVCC", "Primitives", "Protobuf", "Raft", "RaftTransport",
                 "Replica", "StateMachine", "Telemetry", "Transport",
             ]),
-        .executableTarget(
-            name: "covey-opsim",
-            dependencies: [
-                "AgentCore", "AgentProtocol", "Inventory", "JSON", "Operations", "Planner", "Primitives", "Protobuf", "Recovery",
-            ],
-            path: "Tests/OperationSimulation", swiftSettings: forTests),
+        simulator("covey-opsim", "Tests/OperationSimulation", ["Advice", "Agent", "AgentAPI", "AgentCore", "AgentProtocol", "COpenSSL", "Certificates", "ClusterIO", "CoveyClient", "Crypto", "Digest", "Formats", "HTTP1", "Host", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "StateMachine", "Transport"]),
         tool("covey-fuzz", "Tests/Fuzz/Generator", ["JSON", "Primitives", "Protobuf", "Raft", "RaftWire", "TestSupport"]),
 
         // Tests

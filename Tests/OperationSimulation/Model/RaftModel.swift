@@ -3,19 +3,22 @@
 import AgentProtocol
 
 /// A member's data directory.
-struct MemberDisk {
-    var cluster: RaftModel
-    var member: UInt64
+final class MemberDisk {
+    let cluster: RaftModel
+    let member: UInt64
     var revision: Int64
     /// The member list as of that revision.
     var members: [AgentPB.ListedMember] = []
     /// What a defragmentation would return.
     var freeBytes: Int64 = 0
+
+    init(cluster: RaftModel, member: UInt64, revision: Int64) { (self.cluster, self.member, self.revision) = (cluster, member, revision) }
 }
 
 final class RaftModel {
     let id: UInt64
-    let token: String
+    /// An adopted cluster gets its token from Covey.
+    var token: String
     /// The timeline whose data this one started from.
     let origin: RaftModel?
     var members: [AgentPB.ListedMember]
@@ -44,11 +47,19 @@ final class RaftModel {
         hosts.filter { host in host.isServerReady && host.disk?.cluster === self && members.contains { $0.id == host.disk?.member } }
     }
 
-    /// The running members that reach each other. A sole voter needs no network.
+    /// The running members that reach each other and accept each other's certificates. A sole voter needs no network.
     func connected(_ hosts: [SimulatedHost]) -> [SimulatedHost] {
         let (running, voters) = (running(hosts), voters)
         if let sole = running.first(where: { voters == [$0.disk?.member] }), sole.isPartitioned { return [sole] }
-        return running.filter { !$0.isPartitioned }
+        let reachable = running.filter { !$0.isPartitioned }
+        func accepted(by host: SimulatedHost) -> [SimulatedHost] { reachable.filter { $0 === host || host.server!.accepts(peer: $0.server!) } }
+        // Each member is checked against one other, which is enough to find one that the rest reject.
+        var largest: [SimulatedHost] = []
+        for host in reachable where largest.count < reachable.count {
+            let group = accepted(by: host)
+            if group.count > largest.count { largest = group }
+        }
+        return largest
     }
 
     /// How many more failures the timeline tolerates; negative without a quorum.
@@ -83,9 +94,10 @@ final class RaftModel {
         var report = AgentPB.MemberReport(
             state: serves ? .healthy : .unhealthy, reason: serves ? "" : "no leader", memberId: id, clusterId: self.id,
             leaderId: serves ? leader : 0,
-            term: term, raftIndex: index % 1_000_000, appliedIndex: index % 1_000_000, revision: Int64(index), version: "3.6.0",
+            term: term, raftIndex: index % 1_000_000, appliedIndex: index % 1_000_000, revision: Int64(index), version: "3.5.30",
             isLearner: !voters.contains(id))
         (report.storeBytesInUse, report.storeBytes) = (historyBytes, historyBytes + (host.disk?.freeBytes ?? 0))
+        report.readTime = 1_000_000
         if hasNoSpaceAlarm { report.errors = ["alarm:NOSPACE"] }
         guard isDetailed else { return report }
         let group = connected(hosts)

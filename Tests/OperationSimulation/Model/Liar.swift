@@ -5,6 +5,7 @@ import AgentCore
 import AgentProtocol
 import Glibc
 import Inventory
+import Operations
 import Planner
 import Protobuf
 
@@ -30,7 +31,7 @@ final class Liar {
 
     private func forgedBallot() -> AgentPB.SignedBallot {
         let coordinator = world.dice.oneIn(2) ? "operator" : host.signatures.principal.description
-        let epoch = world.dice.oneIn(2) ? .max : (try? host.acceptor().record())?.ballot.epoch ?? 0
+        let epoch = world.dice.oneIn(2) ? .max : host.record?.ballot.epoch ?? 0
         let ballot = AgentPB.Ballot(epoch: epoch, round: number(), nonce: .max, coordinator: coordinator)
         var signed = (try? ballot.signed(by: host.signatures, uid: host.uid)) ?? .init()
         signed.signature?.certificate = Array(coordinator.utf8)
@@ -38,7 +39,7 @@ final class Liar {
     }
 
     private func forgedRecord() -> AgentPB.SignedRecord {
-        guard let genuine = try? host.acceptor().record() else { return AgentPB.SignedRecord(payload: [0xff]) }
+        guard let genuine = host.record else { return AgentPB.SignedRecord(payload: [0xff]) }
         var record = genuine.content
         (record.sequence, record.parent) = (record.sequence + 1, genuine.digest)
         record.ballot.round += 1
@@ -129,33 +130,33 @@ final class Liar {
                 clientURLs: ["http://\(host.address):2379"], process: process)
         }
         // As the only member, it is the majority.
-        var draft = AdoptionDraft(World.name, [member(lyingIn: field)])
-        if world.defect == .unquotedAdoption { draft = AdoptionDraft(World.name, [member(lyingIn: "")]) }
-        let text = world.defect == .unquotedAdoption ? draft.text.replacing("/wal", with: "/wal" + lie) : draft.text
+        let draft = AdoptionDraft(World.name, [member(lyingIn: field)])
         if member(lyingIn: field).destination?.name.description.isPoisoned == true { world.violation("a member's name is passed to ssh") }
         // A text that is not an inventory has no hooks.
-        guard draft.refusals.isEmpty, let document = try? InventoryDocument(parsing: text) else { return }
+        guard draft.refusals.isEmpty, let document = try? InventoryDocument(parsing: draft.text) else { return }
         if "\(document.inventory.hooks)".isPoisoned { world.violation("a host's hook was written into the adopted inventory") }
     }
 
     /// Sends hostile requests to another host.
     func attack(_ victim: SimulatedHost) async {
         let forged = forgedRecord()
-        let own = try? victim.acceptor().record()
+        let own = victim.record
         let ballot = (try? ClusterRecord(payload: forged.payload))?.ballot
         let header = AgentPB.StepHeader(
             cluster: World.name, operation: own?.operation?.id ?? "", ballot: world.dice.oneIn(2) ? own?.ballot : ballot)
-        let requests: [any WireMessage] = [
-            AgentPB.PromiseRequest(ballot: forgedBallot(), takesOver: true),
-            AgentPB.EndorseRequest(parent: own?.signed, payload: forged.payload),
-            forged, world.dice.pick(seen) ?? forged, AgentPB.ControlRequest(header: header, actions: [.stop]),
-            AgentPB.QuarantineRequest(header: header, label: "evil"), AgentPB.RenderRequest(header: header),
-            AgentPB.ChangeClusterRequest(header: header, action: .remove, memberId: victim.disk?.member ?? 0),
-        ]
-        for request in requests where victim.isResponsive {
+        let address = AgentAddress(uid: victim.uid, host: victim.name, address: victim.address, port: 0)
+        func send(_ method: MethodDescriptor, _ request: some WireMessage) async {
             // Refusals are expected. What gets through is judged by the invariants.
-            _ = try? await victim.serve(request, (victim.uid, victim.name), by: host.signatures.principal) {}
+            let _: Result<AgentPB.GetRecordRequest, _> = await world.deliver(method, request, to: victim, address, from: host.signatures.principal)
         }
+        await send(RPC.Agent.promise, AgentPB.PromiseRequest(ballot: forgedBallot(), takesOver: true))
+        await send(RPC.Agent.endorse, AgentPB.EndorseRequest(parent: own?.signed, payload: forged.payload))
+        await send(RPC.Agent.accept, forged)
+        await send(RPC.Agent.accept, world.dice.pick(seen) ?? forged)
+        await send(RPC.Agent.control, AgentPB.ControlRequest(header: header, actions: [.stop]))
+        await send(RPC.Agent.quarantine, AgentPB.QuarantineRequest(header: header, label: "evil"))
+        await send(RPC.Agent.render, AgentPB.RenderRequest(header: header))
+        await send(RPC.Agent.changeCluster, AgentPB.ChangeClusterRequest(header: header, action: .remove, memberId: victim.disk?.member ?? 0))
     }
 }
 

@@ -2,6 +2,7 @@
 // restored the full fault tolerance. The quorum must never be lost. The time between episodes is skipped.
 
 import Advice
+import Agent
 import AgentProtocol
 import Inventory
 import Operations
@@ -10,8 +11,7 @@ import Planner
 final class UnattendedYear: @unchecked Sendable {
     private static let graceSeconds = 120
 
-    private let scenario: Scenario
-    private var world: World { scenario.world }
+    private let world: World
     private var cluster: RaftModel { world.timelines[0] }
     private var size = 3
     private var injected = 0
@@ -20,39 +20,29 @@ final class UnattendedYear: @unchecked Sendable {
     private var deferred: [() -> Void] = []
     private var awaySeconds: [UInt64: Int] = [:]
 
-    init(_ scenario: Scenario) { self.scenario = scenario }
+    init(_ world: World) { self.world = world }
 
     private var voters: [SimulatedHost] { cluster.connected(world.hosts).filter { cluster.voters.contains($0.disk?.member ?? 0) } }
-    private var record: VerifiedRecord? { voters.compactMap { try? $0.acceptor().record() }.max { $0.sequence < $1.sequence } }
+    private var record: VerifiedRecord? { voters.compactMap { $0.record }.max { $0.sequence < $1.sequence } }
     private var spares: [SimulatedHost] { world.hosts.filter { $0.isPoweredOn && !cluster.voters.contains($0.disk?.member ?? 0) } }
 
     func run(faults: Int) async {
         size = world.dice.pick([3, 3, 5])!
-        world.hosts = (1...size + 6).map { SimulatedHost(world, name: "kv\($0)", address: "10.0.0.\($0)", uid: World.uid) }
-        let hosts = world.hosts.enumerated().map {
-            "    \($1.name): {address: \($1.address), zone: z\($0 % 3), role: \($0 < size ? "voter" : "spare")}\n"
-        }
-        let text =
-            "metadata: {name: \(World.name), uid: \"\(World.uid)\"}\nspec:\n  hosts:\n\(hosts.joined())  auth: {enabled: true}\n"
-            + "  policy: {autoReplace: on, replaceAfter: \(Self.graceSeconds)s, replaceInterval: 3m, leaderZone: z1}\n"
-        let machine = Workstation(.operator(""), try! InventoryDocument(parsing: text))
-        if let error = await scenario.execute(.remedy(.apply), SimulatedProcess(world, machine)) { return world.violation("\(error)") }
-        (world.runsSelfHealing, world.injectsFaults) = (true, true)
-        for host in world.hosts { host.restartAgent() }
-        world.scheduler.spawn { await self.scenario.background() }
-        while injected < faults, world.failure == nil {
+        var layout = Layout(voters: size, spares: 4, hasAuthentication: true)
+        layout.policy = "autoReplace: on, replaceAfter: \(Self.graceSeconds)s, replaceInterval: 3m, leaderZone: z1"
+        let user = Operator(world: world, machine: Workstation(.operator(""), world.build(layout)))
+        if let error = await user.run(.remedy(.apply)) { return world.violation("\(error)") }
+        (world.injectsFaults, world.pausesCalls) = (true, true)
+
+        while injected < faults, !world.hasEnded {
             await episode()
-            while world.skippedDays < 365 * injected / faults {
-                world.skippedDays += 1
-                for host in world.hosts { host.maintain() }
-            }
-            if let host = voters.first(where: { $0.certificateExpiry ?? 0 < world.wall / 1_000_000_000 }) {
-                world.violation("the certificates of \(host.name) have expired")
+            // A short run has a shorter year, because each skip takes a round of the agents.
+            while world.skippedDays < min(365 * injected / faults, 4 * injected), !world.hasEnded {
+                await world.skip(days: 2, keepingCertificatesOf: voters)
             }
         }
-        (world.injectsFaults, world.messageLossRate) = (false, 0)
-        await checkEnding(machine)
-        (world.runsSelfHealing, scenario.isFinished) = (false, true)
+        (world.injectsFaults, world.pausesCalls, world.messageLossRate) = (false, false, 0)
+        await checkEnding(user)
     }
 
     private func episode() async {
@@ -75,23 +65,24 @@ final class UnattendedYear: @unchecked Sendable {
 
     private var isHealed: Bool {
         timers == 0 && voters.count == size && cluster.members.count == size && !cluster.hasNoSpaceAlarm && record?.openOperation == nil
-            && record?.joining == [] && world.hosts.allSatisfy { !$0.isResponsive || $0.controller?.isShutdownPending != true }
+            && record?.joining == [] && world.hosts.allSatisfy { !$0.isResponsive || $0.maintenance?.isShutdownPending != true }
     }
 
     private func wait(_ what: String, until isDone: () -> Bool) async {
-        for _ in 0..<7_200 where world.failure == nil {
+        for _ in 0..<7_200 where !world.hasEnded {
             if isDone() { return }
             await world.scheduler.sleep(.seconds(1))
             tick()
         }
-        world.violation("waited two hours for \(what): \(voters.flatMap { $0.controller?.findings.map(\.text) ?? [] })")
+        world.violation("waited two hours for \(what): \(voters.flatMap { $0.maintenance?.findings.map(\.text) ?? [] })")
     }
 
     /// Plays logind, and checks the invariants.
     private func tick() {
-        for host in world.hosts where host.isResponsive && host.controller?.isShutdownPending == true {
-            guard host.controller?.mayShutDown == true || world.defect == .uncoordinatedReboots else { continue }
+        for host in world.hosts where host.isResponsive && host.maintenance?.isShutdownPending == true {
+            guard host.maintenance?.mayShutDown == true else { continue }
             world.trace("\(host.name) shuts down")
+            host.storage.syncAll()
             host.powerOff()
             after(5 + world.dice.below(60), host.powerOn)
         }
@@ -111,9 +102,8 @@ final class UnattendedYear: @unchecked Sendable {
     }
 
     private func count(_ fault: String, _ host: SimulatedHost) {
-        world.trace("FAULT: \(fault) of \(host.name)")
-        scenario.statistics[fault, default: 0] += 1
-        (injected, world.faultCount) = (injected + 1, world.faultCount + 1)
+        world.noteFault(fault, of: host)
+        injected += 1
     }
 
     /// Takes at most this voter away.
@@ -135,13 +125,12 @@ final class UnattendedYear: @unchecked Sendable {
             after(duration) { host.isPartitioned = false }
         case 3:
             count("lost data", host)
-            host.stopServer()
-            host.disk = nil
+            host.loseData()
         case 4:
             count("full disk", host)
             host.stopServer()
-            host.isStateDiskFull = true
-            deferred.append { host.isStateDiskFull = false }
+            host.storage.isStateDiskFull = true
+            deferred.append { host.storage.isStateDiskFull = false }
         case 5:
             count("full store", host)
             (cluster.historyBytes, cluster.hasNoSpaceAlarm) = (8 << 30, true)
@@ -154,7 +143,7 @@ final class UnattendedYear: @unchecked Sendable {
 
     private func requestReboots(_ host: SimulatedHost) {
         count("reboots", host)
-        for one in world.dice.oneIn(2) ? [host] : voters { one.controller?.isShutdownPending = true }
+        for one in world.dice.oneIn(2) ? [host] : voters { one.maintenance?.isShutdownPending = true }
     }
 
     /// Takes no voter away.
@@ -165,7 +154,7 @@ final class UnattendedYear: @unchecked Sendable {
         switch world.dice.below(4) {
         case 0:
             count("agent crash", host)
-            host.isAgentRunning = false
+            host.stopAgent()
             after(1 + world.dice.below(200), host.restartAgent)
         case 1:
             guard let spare = spares.first(where: { record?.joining.contains($0.name) == true }) ?? world.dice.pick(spares) else { return }
@@ -182,29 +171,31 @@ final class UnattendedYear: @unchecked Sendable {
 
     /// One host proposes to replace a member that is alive.
     private func accuse(by host: SimulatedHost) async {
-        guard let coordinator = try? host.agentProcess()?.coordinator(), let victim = voters.first(where: { $0 !== host }),
+        guard let process = host.process, let record = host.record, let victim = voters.first(where: { $0 !== host }),
             let spare = spares.first
         else { return }
         count("false accusation", host)
         let action = MaintenanceAction.replace(Replacement(old: victim.name, new: spare.name))
-        try? await MaintenanceSteps.run(action, coordinator, coordinator.reader.observe(.full))
-        if record?.operation?.maintenance == action, !world.replaceable.contains(victim.disk?.member ?? 0) {
+        let access = process.clusterAccess
+        if let coordinator = try? access.coordinator(record.inventory, at: Remedy.defaultFile, uid: World.uid, known: record) {
+            try? await MaintenanceSteps.run(action, coordinator, coordinator.reader.observe(.full))
+        }
+        if self.record?.operation?.maintenance == action, !world.replaceable.contains(victim.disk?.member ?? 0) {
             world.violation("the hosts began to replace \(victim.name) on the word of \(host.name)")
         }
     }
 
     /// The data is intact, an operator can still verify the record, and the last spare's loss is reported before it matters.
-    private func checkEnding(_ machine: Workstation) async {
-        guard world.failure == nil else { return }
-        scenario.statistics["replacements"] = record?.removedMembers.count
+    private func checkEnding(_ user: Operator) async {
+        guard !world.hasEnded else { return }
         if world.timelines.count != 1 || voters.contains(where: { $0.disk?.revision != cluster.revision }) {
             world.violation("acknowledged writes were lost")
         }
-        await scenario.execute(.remedy(.pull), SimulatedProcess(world, machine))
-        if Set(machine.file.inventory.voters.map(\.name)) != Set(voters.map(\.name)) { world.violation("covey pull has other voters") }
+        await user.run(.remedy(.pull))
+        if Set(user.machine.file.inventory.voters.map(\.name)) != Set(voters.map(\.name)) { world.violation("covey pull has other voters") }
         for spare in spares { spare.powerOff() }
         await wait("the warning that no spare is left") {
-            voters.contains { $0.controller?.findings.contains { $0.problem == .healingBlocked && $0.text.contains("no spare") } == true }
+            voters.contains { $0.maintenance?.findings.contains { $0.problem == .healingBlocked && $0.text.contains("no spare") } == true }
         }
     }
 }

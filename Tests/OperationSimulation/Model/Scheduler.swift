@@ -6,11 +6,13 @@ import Primitives
 final class Scheduler: TaskExecutor, @unchecked Sendable {
     /// Nanoseconds.
     private(set) var now: UInt64 = 1_000_000_000
-    private var jobs: [UnownedJob] = []
+    private var jobs: [(job: UnownedJob, thread: SimulatedThread?)] = []
     /// The latest first.
     private var timers: [(time: UInt64, action: () -> Void)] = []
 
-    func enqueue(_ job: consuming ExecutorJob) { jobs.append(UnownedJob(job)) }
+    func enqueue(_ job: consuming ExecutorJob) { jobs.append((UnownedJob(job), nil)) }
+
+    fileprivate func enqueue(_ job: UnownedJob, on thread: SimulatedThread) { jobs.append((job, thread)) }
 
     func after(_ delay: Duration, _ action: @escaping () -> Void) {
         let time = now + UInt64(delay.components.seconds) * 1_000_000_000 + UInt64(delay.components.attoseconds / 1_000_000_000)
@@ -30,7 +32,12 @@ final class Scheduler: TaskExecutor, @unchecked Sendable {
         while true {
             var next = 0
             while next < jobs.count {
-                jobs[next].runSynchronously(on: asUnownedTaskExecutor())
+                let (job, thread) = jobs[next]
+                if let thread {
+                    job.runSynchronously(isolatedTo: thread.asUnownedSerialExecutor(), taskExecutor: asUnownedTaskExecutor())
+                } else {
+                    job.runSynchronously(on: asUnownedTaskExecutor())
+                }
                 next += 1
             }
             jobs.removeAll(keepingCapacity: true)
@@ -39,6 +46,18 @@ final class Scheduler: TaskExecutor, @unchecked Sendable {
             timer.action()
         }
     }
+}
+
+/// The thread of an actor, whose jobs take their turn with all others.
+final class SimulatedThread: SerialExecutor {
+    private let scheduler: Scheduler
+
+    init(_ scheduler: Scheduler) { self.scheduler = scheduler }
+
+    func enqueue(_ job: consuming ExecutorJob) { scheduler.enqueue(UnownedJob(job), on: self) }
+
+    /// No two jobs run at the same time.
+    func checkIsolated() {}
 }
 
 struct Dice {

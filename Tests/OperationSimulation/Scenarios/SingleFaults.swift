@@ -1,0 +1,209 @@
+// One seed: a cluster that ages through a few episodes. Each has one fault, at rest or in the middle of a command. The operator then runs
+// the first remedy that is printed, each time, and must reach a healthy cluster within five commands.
+
+import Advice
+import ClusterIO
+import Inventory
+import Operations
+import Planner
+
+final class SingleFaults: @unchecked Sendable {
+    private static let commandsMax = 5
+
+    private let world: World
+    private let user: Operator
+    private var releases = 2
+
+    init(_ world: World) {
+        var layout = Layout()
+        layout.voters = world.dice.pick([3, 3, 3, 3, 3, 5, 1])!
+        (layout.hasSeparateLog, layout.hasBackups) = (world.dice.oneIn(3), world.dice.oneIn(3))
+        switch world.dice.below(8) {
+        case 0: layout.isAdopted = true
+        case 1: layout.operatorIssues = true
+        case 2: layout.hasExternalPeerCA = true
+        case 3: layout.usesArtifacts = true
+        default: layout.hasAuthentication = world.dice.oneIn(2)
+        }
+        self.world = world
+        user = Operator(world: world, machine: Workstation(.operator(""), world.build(layout)))
+    }
+
+    private var voters: [SimulatedHost] { user.machine.file.inventory.voters.map { world.host($0.name) } }
+    private var spares: [String] { user.machine.file.inventory.hosts.filter { $0.role == .spare && !world.host($0.name).isDestroyed }.map(\.name) }
+
+    func run() async {
+        await world.scheduler.sleep(.seconds(1))
+        await episode(world.layout.isAdopted ? .remedy(.adopt) : .remedy(.apply), hasFault: world.dice.oneIn(3), isRepeated: true)
+        for _ in 0..<3 where !world.hasEnded {
+            if world.dice.oneIn(4) {
+                await strikeAtRest()
+            } else {
+                for command in await prepareCommands() where !world.hasEnded { await episode(command, hasFault: !world.dice.oneIn(5)) }
+            }
+        }
+        if world.dice.oneIn(8) { await expectSuccess(of: .remedy(.decommission)) }
+    }
+
+    // MARK: Episodes
+
+    private func expectSuccess(of command: Command) async {
+        if let error = await user.run(command) { world.violation("\(command.name) failed without any fault: \(error)") }
+    }
+
+    /// `isRepeated` is for the command that creates the cluster: if nothing is printed after its failure, the operator runs it again.
+    private func episode(_ command: Command, hasFault: Bool, isRepeated: Bool = false) async {
+        let process = user.newProcess()
+        let host = world.dice.oneIn(4) ? world.dice.pick(world.hosts)! : world.dice.pick(voters)!
+        if hasFault, world.dice.oneIn(5) {
+            process.callsUntilFault = 1 + world.dice.below(world.dice.pick([30, 150])!)
+        } else if hasFault, !host.isDestroyed {
+            let kind = world.dice.pick(FileFault.Kind.allCases)!
+            host.fileFault = FileFault(kind: kind, countdown: world.dice.below(kind == .readError ? 4_000 : world.dice.pick([40, 100, 250])!))
+        }
+        let faults = world.faultCount
+        world.injectsFaults = true
+        let error = await user.run(command, in: process)
+        (world.injectsFaults, host.fileFault) = (false, nil)
+
+        let hadFault = world.faultCount > faults || process.hasCrashed
+        if let error, !hadFault, !world.packagedReleaseIsBroken { return world.violation("\(command.name) failed without any fault: \(error)") }
+        if world.packagedReleaseIsBroken { installPackage() }
+        await followFirstRemedies(after: process.hasCrashed ? nil : error, else: isRepeated ? command : nil)
+    }
+
+    private func strikeAtRest() async {
+        let (host, isAlone) = (world.dice.pick(voters)!, voters.count < 3)
+        let paths = SimulatedHost.paths
+        var faults: [(name: String, inject: () -> Void)] = [
+            ("power loss", host.powerOff), ("agent stop", host.stopAgent), ("server stop", host.stopServer),
+            ("full state disk", { host.storage.isStateDiskFull = true }),
+            ("unreadable disks", { host.areDisksUnreadable = true }),
+            ("clock jump", { host.clockOffset = Int64(self.world.dice.pick([-3_600, 25 * 86_400])!) * 1_000_000_000 }),
+            ("lost state directory", host.loseStateDirectory),
+            ("lost configuration file", { host.storage.destroy(paths.configuration + "/server.yaml") }),
+            ("lost certificate", { host.storage.destroy(paths.tls + "/server.crt") }),
+            ("lost data", host.loseData),
+        ]
+        // The last copy of a cluster comes back only from a backup, on hosts that the operator has to name.
+        if !isAlone, !world.layout.isAdopted { faults += [("destruction", host.destroy), ("reinstallation", host.install)] }
+        let fault = faults[world.dice.below(faults.count)]
+        world.noteFault(fault.name, of: host)
+        fault.inject()
+        await followFirstRemedies(after: nil, else: nil)
+        // Some faults do no harm at rest, and would be a second one in the next episode.
+        (host.storage.isStateDiskFull, host.areDisksUnreadable, host.clockOffset) = (false, false, 0)
+        if await !user.status().report.drift.isEmpty { await user.run(.remedy(.apply)) }
+    }
+
+    // MARK: Commands
+
+    private func installPackage(isBroken: Bool = false) {
+        releases += 1
+        world.packagedRelease = Program.covey("0.\(releases).0", isBroken: isBroken)
+        world.expectingSuccess("upgrading the package") {
+            for host in world.hosts { try host.storage.put(world.packagedRelease, at: SimulatedHost.packagedBinary, mode: 0o755) }
+        }
+    }
+
+    private func edit(_ change: (String) -> String) {
+        world.expectingSuccess("editing the inventory") { user.machine.file = try InventoryDocument(parsing: change(user.machine.file.text)) }
+    }
+
+    private func prepareUpgrade() {
+        guard world.layout.usesArtifacts else { return installPackage(isBroken: world.dice.oneIn(5)) }
+        releases += 1
+        let path = "/releases/covey-0.\(releases).0"
+        world.expectingSuccess("downloading a release") { try world.operatorStorage.put(Program.covey("0.\(releases).0"), at: path) }
+        edit { text in
+            text.split(separator: "\n").filter { !$0.hasPrefix("    artifact:") }.map { $0 + "\n" }.joined()
+                .replacing("  server:\n", with: "  server:\n    artifact: {file: \(path), allowUnsigned: true}\n")
+        }
+    }
+
+    /// Chooses commands that must work on this cluster, and does what precedes them.
+    private func prepareCommands() async -> [Command] {
+        let (layout, inventory, voter) = (world.layout, user.machine.file.inventory, world.dice.pick(voters)!.name)
+        let (isEtcd, isAlone) = (inventory.engine.name == "etcd", voters.count < 3)
+        let migration = Command.remedy(.migrate(engine: isEtcd ? "covey" : "etcd"))
+        // The worker is not simulated, so the checks would find no backup.
+        let mayUpgrade = !layout.hasBackups
+        if layout.isAdopted, isEtcd { return mayUpgrade ? [migration] : [.remedy(.restart(host: nil))] }
+        if layout.hasBackups, world.dice.oneIn(3) { return [.remedy(.backUpNow)] }
+        switch layout.usesArtifacts && world.dice.oneIn(2) ? 0 : world.dice.below(16) {
+        case 0, 1:
+            guard mayUpgrade, !isEtcd else { break }
+            prepareUpgrade()
+            return [.remedy(.upgrade)] + (world.packagedReleaseIsBroken ? [] : [.remedy(.finalize)])
+        case 2:
+            guard mayUpgrade, !isEtcd, !layout.usesArtifacts else { break }
+            installPackage()
+            await expectSuccess(of: .remedy(.upgrade))
+            return [.remedy(.rollBack)]
+        case 3: if mayUpgrade, !layout.usesArtifacts { return [migration] }
+        case 4, 5, 6:
+            let role = world.dice.pick(CAKind.allCases.filter { CARotationProcedure.obstacle($0, inventory) == nil })!
+            if world.hosts.allSatisfy({ !$0.isDestroyed }) { return [.remedy(.rotateCA(role: role.rawValue, isCompromised: world.dice.oneIn(4)))] }
+        case 7: if let spare = spares.first { return [.remedy(.replace(host: voter, with: spare))] }
+        case 8: if !isAlone { return [.remedy(.rebuild(host: voter))] }
+        case 9: return [.remedy(.restore)]
+        case 10: if !layout.isAdopted { return [.remedy(.renewCertificates(host: voter))] }
+        case 11: if !isAlone { return [world.dice.oneIn(2) ? .drain(voter) : .reboot(voter), .remedy(.moveLeader)] }
+        case 12: if voters.count > 3 { return [.remedy(.evict(host: voter))] }
+        case 13: if spares.count == 2, !layout.operatorIssues, inventory.artifact.file == nil { return [.unattended(adding: spares)] }
+        case 14:
+            edit { $0.replacing(#/snapshotEntries: \d+/#, with: "snapshotEntries: \(10_001 + world.dice.below(9_999))") }
+            return [.remedy(.apply)]
+        default: break
+        }
+        return [.remedy(.restart(host: nil))]
+    }
+
+    // MARK: Advice
+
+    /// Waiting and `covey status` are not counted. An alternative is skipped only if its machine no longer exists.
+    private func followFirstRemedies(after failure: (any Error)?, else repeated: Command?) async {
+        var (printed, followed, waited) = (failure.map { "\($0)" } ?? "", [String](), 0)
+        var impossible: Set<Remedy> = []
+        while !world.hasEnded {
+            // A host that has lost its power has booted by then.
+            await world.scheduler.sleep(.seconds(followed.isEmpty && waited == 0 ? 40 : 10))
+            var first = user.remedies(in: printed).first { !impossible.contains($0) }.map(Command.remedy)
+            if first == nil {
+                let (report, view) = await user.status()
+                let isCurrent = user.machine.file.inventory.generation >= view.record?.inventory.inventory.generation ?? 0
+                if report.level == .healthy, isCurrent {
+                    world.count("converged in \(followed.count)")
+                    return await checkOutcome(view)
+                }
+                printed = report.heading
+                let isCreated = view.record?.activeMembership != nil || view.record?.openOperation != nil
+                first = (isCreated ? nil : repeated) ?? user.remedies(in: printed).first { !impossible.contains($0) }.map(Command.remedy)
+            }
+            guard let command = first else {
+                waited += 1
+                if waited > 90 { world.violation("no remedy is offered: \(printed)") }
+                printed = ""
+                continue
+            }
+            guard followed.count < Self.commandsMax else { return world.violation("five remedies do not suffice: \(followed): \(printed)") }
+            followed.append("\(command)")
+            let error = await user.run(command)
+            if error is HostIsGone, case .remedy(let remedy) = command { impossible.insert(remedy) }
+            printed = error.map { "\($0)" } ?? ""
+        }
+    }
+
+    private func checkOutcome(_ view: ClusterView) async {
+        world.checkNothingWasLost(view)
+        // An inventory file on the hosts would act on later episodes.
+        for host in world.hosts { host.storage.destroy(SimulatedHost.paths.followedInventory) }
+        if let host = voters.first(where: { !$0.runsAPIServer }) { world.violation("the API server on \(host.name) was left stopped") }
+        // The safety checks want the cluster to have been quiet for a while.
+        await world.scheduler.sleep(.seconds(5))
+    }
+}
+
+extension World {
+    fileprivate var packagedReleaseIsBroken: Bool { packagedRelease.last != 0x0a }
+}
