@@ -89,6 +89,11 @@ package struct InventoryDocument: Sendable, Equatable {
             changed.map { .set(["spec", "hosts", $0.name, "role"], .word($0.role == .voter ? "spare" : "voter"), shorthand: "address") })
     }
 
+    /// Lets Covey's own unit run the members on these hosts.
+    package func withoutAdoptedUnits(on names: [String]) throws(Failure) -> Self {
+        try applying(names.filter { inventory.adoptedUnit(of: $0) != nil }.map { .remove(["spec", "hosts", $0, "unit"]) })
+    }
+
     /// Removes the host and its entry in `spec.tls.leaf.extraSANs`.
     package func withoutHost(_ name: String) throws(Failure) -> Self {
         try requireHosts([name])

@@ -34,6 +34,7 @@ package struct AdoptedUnit {
                         + "\(present) for \(machine.name) in the "
                         + "inventory")
             }
+            if try machine.exists(dataDirectories[0]) { try takeDataOwnership() }
             // Nothing starts it at the next boot; that it may not start is seen to already.
             try machine.perform { () throws(SupervisorError) in try machine.backend.setStartsAtBoot(machine.cluster, false) }
             try machine.perform { () throws(SystemError) in try machine.disk.remove(units.record(machine.cluster)) }
@@ -71,7 +72,7 @@ package struct AdoptedUnit {
                 try machine.disk.write(Array("\(status.user) \(status.group)".utf8), to: ownerRecord, mode: 0o600)
             }
         }
-        for place in dataDirectories {
+        for place in dataDirectories where try machine.exists(place) {
             try machine.makeParentTraversable(of: place)
             try chownRecursively(place, owner.user, owner.group)
         }

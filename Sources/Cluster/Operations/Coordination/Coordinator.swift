@@ -298,6 +298,7 @@ package struct Coordinator: Sendable {
             for host in inventory.hosts where !wanted.hosts.contains(where: { $0.name == host.name }) {
                 changed = try changed.withoutHost(host.name)
             }
+            changed = try changed.withoutAdoptedUnits(on: wanted.hosts.filter { $0.unit == nil }.map(\.name))
             changed = try changed.withVoters(Set(wanted.voters.map(\.name))).withEngine(wanted.engine.name).withGeneration(
                 wanted.generation)
             guard changed.inventory.digest == wanted.digest else { throw RecordError("it has other differences") }

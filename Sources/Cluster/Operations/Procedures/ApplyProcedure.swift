@@ -107,7 +107,9 @@ package final class ApplyProcedure: Procedure {
         guard !voters.isEmpty else {
             throw OperationError(.refused, text: "COUNT: the change would leave no voters.\nTo end the cluster: \(Remedy.decommission)")
         }
-        return try coordinator.edited(view) { try $0.withVoters(voters) }
+        return try coordinator.edited(view) {
+            try $0.withVoters(voters).withoutAdoptedUnits(on: options.rebuilding + options.adding.filter { !members.contains($0) })
+        }
     }
 
     /// Once commands maintain the generation, a manual edit raises it too, so that older copies of the file are refused.

@@ -301,6 +301,12 @@ package struct DisasterRecovery: EmergencyProcedure {
     private func addOthers(_ operation: OpenOperation) async throws(OperationError) {
         let (members, view) = (MembershipChanger(operation), await operation.observe(.hosts))
         for name in operation.inventory.voters.map(\.name) where !operation.voters.contains(name) && view.agents[name] != nil {
+            // Without data, that unit would bootstrap the cluster that its settings describe.
+            if let unit = operation.inventory.adoptedUnit(of: name) {
+                let add = Remedy.add(host: name).command(file: operation.coordinator.file)
+                operation.console.log(name, "cannot rejoin under \(unit). To let it join under Covey's own unit: \(add)")
+                continue
+            }
             do throws(OperationError) {
                 try await CertificateProvisioner(operation).provision([name])
                 try await ReleaseDistributor(operation).stageAndActivate([name])

@@ -343,6 +343,13 @@ package struct ChangePlanner {
                 "ARTIFACT", "\(joining[0].name) would get \(release.name), which no other member runs",
                 "Revert spec.server, change the membership, and upgrade afterwards. To fetch the inventory that is in effect", .pull)
         }
+        for host in joining {
+            guard let unit = inventory.adoptedUnit(of: host.name) else { continue }
+            throw Refusal(
+                "UNIT", "\(host.name) cannot join under \(unit), because Covey does not write the settings of that unit",
+                "To let it join under Covey's own unit",
+                view.ledger?.member(named: host.name) == nil ? .add(host: host.name) : .rebuild(host: host.name))
+        }
         plan.kind = .change
         for host in joining { try admit(host, isLeaving: leaving.contains { $0.name == host.name }) }
         for host in joining { append(.prepare(host.name)) }
