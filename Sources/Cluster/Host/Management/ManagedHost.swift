@@ -127,8 +127,16 @@ package final class ManagedHost {
         seen.data = MemberData(machine).read(fallback: wanted)
         seen.engine = errors.reporting(else: "") { try DataDirectoryFormat.engine(data, on: machine.disk) }
         if let space = machine.disk.space(at: data) { (seen.diskFree, seen.diskSize) = (space.freeBytes, space.sizeBytes) }
-        let unit = health.withLastError(try machine.unit())
-        (seen.unit, seen.problems) = (unit, health.findings(machine.inventory, unit) + maintenanceFindings)
+        // A file says which unit runs the member. If it is unreadable, the unit is unknown, and the file error is the finding.
+        let isUnitKnown = errors.reporting(else: false) {
+            _ = try adoptedUnit.name
+            return true
+        }
+        if isUnitKnown {
+            let unit = health.withLastError(try machine.unit())
+            (seen.unit, seen.problems) = (unit, health.findings(machine.inventory, unit))
+        }
+        seen.problems += maintenanceFindings
         seen.bootId = errors.reporting(else: "") { try bootID() }
         seen.inventoryDigest = rendered?.digest.hex ?? ""
         seen.configurationDigest = errors.reporting(else: "") {
