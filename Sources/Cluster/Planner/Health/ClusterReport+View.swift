@@ -191,6 +191,12 @@ extension ClusterReport {
             } else if agent.isRenewalFailing, inventory.hosts.contains(where: { $0.name == name && $0.role == .spare }) {
                 worsen(.degraded, "the spare \(name) cannot replace a member: its certificate request \(agent.renewal)")
             }
+            // With another inventory, the problem may be about names that are not in effect yet.
+            if isMember, !isBusy, inventory.renewsOnHosts, agent.inventoryDigest == inventory.digest.hex, agent.file?.isSettled != false,
+                let ca = agent.intermediates.first(where: { !$0.problem.isEmpty })
+            {
+                worsen(.degraded, "\(name) cannot renew: its intermediate \(ca.name) CA \(ca.problem)", .renewCertificates(host: name))
+            }
             if let serial = agent.agentCertificate?.serial, !isBusy, view.record?.revoked.contains(where: { $0.serial == serial }) == true {
                 worsen(.degraded, "the agent on \(name) has a revoked certificate, so other agents reject it", .enroll(host: name))
             }
