@@ -33,8 +33,8 @@ struct BackupWorkerSupervisor {
 
     /// The worker cannot read the agent's key, and gets one of its own. It restarts when the file changes.
     private func updateCredentials(_ record: ClusterRecord) throws {
-        let (paths, agent) = (machine.paths, try machine.pki.certificates(machine.paths.certificate)[0])
-        let cas = try machine.pki.certificates(paths.ca)
+        let (paths, agent) = (machine.paths, try machine.parsedFiles.certificates(machine.paths.certificate)[0])
+        let cas = try machine.parsedFiles.certificates(paths.ca)
         let trust = BackupTrust(cas: try cas + record.backupCAs(before: cas), distrustedHosts: record.evicted)
         // A file that cannot be used is replaced.
         let stored = bestEffort {

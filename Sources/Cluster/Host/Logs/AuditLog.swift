@@ -127,7 +127,8 @@ struct AuditLog {
         func plain(_ value: JSONValue) -> JSONValue {
             switch value {
             case .string(let text):
-                if text.contains("PRIVATE KEY-----") || text.uppercased().contains("AGE-SECRET-KEY-") {
+                let upper = text.uppercased().utf8
+                if upper.contains("PRIVATE KEY-----".utf8) || upper.contains("AGE-SECRET-KEY-".utf8) {
                     return .string("(redacted: may contain a secret)")
                 }
                 if text.utf8.count <= textBytesMax { return value }

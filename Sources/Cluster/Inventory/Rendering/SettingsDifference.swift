@@ -26,6 +26,7 @@ package enum SettingsDifference {
 
     /// The diff: `-` marks a current setting and `+` a desired one, so a changed setting has both lines. Empty if nothing differs.
     package static func lines(there: String, wanted: String) -> [String] {
+        if there == wanted { return [] }
         var extra = settings(there)
         var missing: [String] = []
         for setting in settings(wanted) {
@@ -45,7 +46,8 @@ package enum SettingsDifference {
     }
 
     private static func trimmed(_ line: Substring) -> String {
-        let from = line.drop { $0 == " " || $0 == "\t" }
-        return String(from.reversed().drop { $0 == " " || $0 == "\t" || $0 == "\r" }.reversed())
+        var text = line.drop { $0 == " " || $0 == "\t" }
+        while text.last == " " || text.last == "\t" || text.last == "\r" { text.removeLast() }
+        return String(text)
     }
 }
