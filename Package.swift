@@ -152,7 +152,7 @@ let package = Package(
             "Planner", "Sources/Cluster/Planner",
             [
                 "Advice", "AgentProtocol", "BackupModel", "CLI", "Compatibility", "Digest", "Formats", "Inventory", "JSON", "Primitives",
-                "Protobuf", "Recovery",
+                "Protobuf",
             ]),
         module("Recovery", "Sources/Cluster/Recovery", ["JSON", "Primitives"]),
         module("BackupModel", "Sources/Cluster/Backup/Model", ["JSON", "Primitives", "Protobuf"]),
@@ -261,7 +261,13 @@ let package = Package(
                 "API", "Compatibility", "Formats", "GRPC", "HTTPAPI", "Linux", "MVCC", "Primitives", "Protobuf", "Raft", "RaftTransport",
                 "Replica", "StateMachine", "Telemetry", "Transport",
             ]),
-        simulator("covey-opsim", "Tests/OperationSimulation", ["Advice", "Agent", "AgentAPI", "AgentCore", "AgentProtocol", "COpenSSL", "Certificates", "ClusterIO", "CoveyClient", "Crypto", "Digest", "Formats", "HTTP1", "Host", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "StateMachine", "Transport"]),
+        simulator(
+            "covey-opsim", "Tests/OperationSimulation",
+            [
+                "Advice", "Agent", "AgentAPI", "AgentCore", "AgentProtocol", "COpenSSL", "Certificates", "ClusterIO", "CoveyClient",
+                "Crypto", "Digest", "Formats", "HTTP1", "Host", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives",
+                "Protobuf", "Recovery", "StateMachine", "Transport",
+            ]),
         tool("covey-fuzz", "Tests/Fuzz/Generator", ["JSON", "Primitives", "Protobuf", "Raft", "RaftWire", "TestSupport"]),
 
         // Tests

@@ -275,7 +275,7 @@ def test_host_that_has_changed_the_member_list_can_be_evicted(env, directory, ki
     else:
         operator.covey("host", "evict", "n3", "--yes")
     operator.wait_until_two_voters_are_healthy()
-    assert not cluster.n1.agent_accepts(n3.credentials("agent"), "GetRecord", message("GetRecordRequest")())
+    assert not cluster.n1.agent_accepts(n3.credentials("agent"), "GetRecord", message("Empty")())
     operator.expect_keys()
 
 

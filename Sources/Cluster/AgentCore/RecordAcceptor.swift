@@ -261,7 +261,7 @@ package final class RecordAcceptor {
             return AuditEntry(step: "record", phase: .done, result: number, operation: operation)
         }
         let words =
-            [operation.kind] + (operation.maintenance?.arguments ?? []) + SafetyCheckOverrides(recorded: operation.arguments).arguments
+            [operation.kind] + (operation.maintenance?.arguments ?? []) + operation.overrides.words
         let losses = operation.losses.isEmpty ? "" : ", confirmed: \(operation.losses.joined(separator: ", "))"
         return AuditEntry(step: "lock", phase: .done, result: "\(words.joined(separator: " "))\(losses), \(number)", operation: operation)
     }

@@ -12,16 +12,26 @@ package struct ConsoleHistory: Sendable, Equatable {
 
     private static let membersMax = 16
 
-    /// Reads an agent's response to `PlotHistoryQuery`.
+    /// Reads an agent's response to `GetHistory`.
     package init(_ json: JSONValue = .null) {
         for member in (json["plots"]?.members ?? []).prefix(Self.membersMax) {
-            plots[member.name.reported] = Array(PlotHistoryQuery.points(member.value).suffix(PlotHistoryFile.pointsShown))
+            plots[member.name.reported] = Array(Self.points(member.value).suffix(PlotHistoryFile.pointsShown))
         }
         timeline = EventTimeline(json["timeline"])
     }
 
     package var json: JSONValue {
-        .object([.init("plots", .object(plots.map { .init($0.key, PlotHistoryQuery.facts($0.value)) })), .init("timeline", timeline.json)])
+        .object([
+            .init("plots", .object(plots.map { .init($0.key, .string(Base64.encode($0.value.flatMap(\.record)))) })),
+            .init("timeline", timeline.json),
+        ])
+    }
+
+    private static func points(_ encoded: JSONValue) -> [ClusterRates] {
+        guard let text = encoded.string, let bytes = Base64.decode(text.utf8) else { return [] }
+        return stride(from: 0, to: bytes.count, by: ClusterRates.recordBytes).compactMap {
+            ClusterRates(record: bytes[$0..<min($0 + ClusterRates.recordBytes, bytes.count)])
+        }
     }
 
     /// The number of points and events. An observer that was down has fewer.

@@ -74,8 +74,9 @@ package struct EventTimeline: Sendable, Equatable {
                 events.count < Self.eventsMax || time > events[0].time
             else { continue }
             if step == "lock" {
-                let arguments = SafetyCheckOverrides(recorded: record["arguments"]?.array?.compactMap(\.string) ?? []).arguments
-                let title = ([kind] + arguments).joined(separator: " ")
+                let checks = record["overrides"]?.array?.compactMap(\.string) ?? []
+                let title = ([kind] + SafetyCheckOverrides(checks: checks, reason: record["reason"]?.string ?? "").words).joined(
+                    separator: " ")
                 add(time, subject, .info, "Operation \"\(title)\" started by \(record["who"]?.string ?? "an unknown user")")
             } else {
                 let state = record["result"]?.string?.prefix { $0 != "," } ?? "ended"

@@ -101,7 +101,7 @@ package struct StatusPageModel: Sendable, Equatable {
             .init("owner", .string(operation.owner)), .init("began", .number(operation.began)),
             .init("changed", .number(operation.changed)), .init("outcome", .string(operation.outcome)),
             .init("overrides", claim?["overrides"] ?? .array([])),
-            .init("progress", operation.parsedStatus?.json ?? .null),
+            .init("progress", operation.progress?.json ?? .null),
             .init("steps", .array(steps.suffix(Self.stepsShown).map(Self.record))),
         ])
     }
@@ -118,5 +118,18 @@ package struct StatusPageModel: Sendable, Equatable {
         var scale = 1.0
         while abs(value) * scale < 100, scale < 1e9 { scale *= 10 }
         return "\((value * scale).rounded() / scale)"
+    }
+}
+
+extension OperationStatus {
+    fileprivate var json: JSONValue {
+        let states: [AgentPB.SafetyResult.State: String] = [
+            .passed: "passed", .informational: "informational", .overridden: "overridden", .refused: "refused", .waits: "waits",
+        ]
+        let results = checks.map { check -> JSONValue in
+            let state = states[check.state] ?? "unknown"
+            return .object([.init("name", .string(check.name)), .init("state", .string(state)), .init("details", .string(check.details))])
+        }
+        return .object([.init("step", .string(step)), .init("waiting", .string(waiting)), .init("checks", .array(results))])
     }
 }

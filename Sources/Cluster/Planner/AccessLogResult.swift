@@ -1,29 +1,7 @@
-// Finds out who last changed a key: the request to each host, and the result from its member's access log.
+// Finds out who last changed a key, from the members' access logs.
 
 import JSON
 import Primitives
-
-package struct LastChangeQuery: AgentCommand {
-    package static let name = "who-changed"
-
-    /// The revision of the change; 0 for the key's latest change.
-    package var revision: Int64
-    package var key: [UInt8]
-
-    package init(revision: Int64, key: [UInt8]) {
-        self.revision = revision
-        self.key = key
-    }
-
-    package init?(_ json: JSONValue) {
-        guard let revision = json["revision"]?.int64, let key = json["key"]?.string.flatMap({ Base64.decode($0.utf8) }) else { return nil }
-        self.init(revision: revision, key: key)
-    }
-
-    package var json: JSONValue {
-        .object([.init("revision", .number(revision)), .init("key", .string(Base64.encode(key)))])
-    }
-}
 
 /// The result of searching one member's access log.
 package struct AccessLogResult: Sendable, Equatable {

@@ -147,7 +147,7 @@ final class Liar {
         let address = AgentAddress(uid: victim.uid, host: victim.name, address: victim.address, port: 0)
         func send(_ method: MethodDescriptor, _ request: some WireMessage) async {
             // Refusals are expected. What gets through is judged by the invariants.
-            let _: Result<AgentPB.GetRecordRequest, _> = await world.deliver(method, request, to: victim, address, from: host.signatures.principal)
+            let _: Result<AgentPB.Empty, _> = await world.deliver(method, request, to: victim, address, from: host.signatures.principal)
         }
         await send(RPC.Agent.promise, AgentPB.PromiseRequest(ballot: forgedBallot(), takesOver: true))
         await send(RPC.Agent.endorse, AgentPB.EndorseRequest(parent: own?.signed, payload: forged.payload))
@@ -156,7 +156,8 @@ final class Liar {
         await send(RPC.Agent.control, AgentPB.ControlRequest(header: header, actions: [.stop]))
         await send(RPC.Agent.quarantine, AgentPB.QuarantineRequest(header: header, label: "evil"))
         await send(RPC.Agent.render, AgentPB.RenderRequest(header: header))
-        await send(RPC.Agent.changeCluster, AgentPB.ChangeClusterRequest(header: header, action: .remove, memberId: victim.disk?.member ?? 0))
+        await send(
+            RPC.Agent.changeCluster, AgentPB.ChangeClusterRequest(header: header, action: .remove, memberId: victim.disk?.member ?? 0))
     }
 }
 

@@ -39,7 +39,7 @@ struct CommandRunner {
         switch command {
         case .remedy(let remedy): try await follow(remedy)
         case .add(let hosts): try await apply { $0.adding = hosts }
-        case .drain(let host): try await coordinator.run(HostDrain(recorded: [host]))
+        case .drain(let host): try await coordinator.run(HostDrain([host], OperationOptions()))
         case .reboot(let host):
             let view = await coordinator.reader.observe(.full)
             try await coordinator.run(HostReboot(host, view, SafetyCheckOverrides()), view: view)
@@ -78,12 +78,12 @@ struct CommandRunner {
         case .finalize: try await coordinator.run(UpgradeFinalization())
         case .migrate(let engine): try await coordinator.run(EngineMigration(to: engine, checks))
         case .renewCertificates(let host), .repairCertificates(let host):
-            try await coordinator.run(CertificateRenewal(recorded: host.map { [$0] } ?? coordinator.inventory.voters.map(\.name)))
+            try await coordinator.run(CertificateRenewal(host.map { [$0] } ?? coordinator.inventory.voters.map(\.name)))
         case .distributeCAs: try await coordinator.run(CADistribution())
         case .rotateCA(let name, let isCompromised): try await rotate(name.flatMap(CAKind.init) ?? .peer, isCompromised: isCompromised)
         case .backUpNow:
             let host = coordinator.inventory.voters[0].name
-            try await coordinator.run(BackupRequest(host: host, archive: .init(encrypted: [1]), pins: false, number: 1))
+            try await coordinator.run(BackupRequest(host: host, archive: [1], pins: false, number: 1))
         case .planRecovery(let excluded, _): try await recover(excluding: excluded)
         case .restoreBackup: try await restoreBackup()
         case .restoreQuarantine(let host, _):
@@ -162,7 +162,8 @@ struct CommandRunner {
         let (planner, view) = (RecoveryPlanner(coordinator), await observeForRecovery())
         let voters = coordinator.inventory.voters.map(\.name)
         guard let host = voters.first(where: { view.agents[$0] != nil }) else {
-            throw OperationError(.refused, text: "no voter's agent is reachable: \(voters.map { Remedy.enroll(host: $0) }.text(file: coordinator.file))")
+            throw OperationError(
+                .refused, text: "no voter's agent is reachable: \(voters.map { Remedy.enroll(host: $0) }.text(file: coordinator.file))")
         }
         var spec = try coordinator.newTimeline(
             on: host, view, bump: RecoveryPlanner.bump(restored: 1, seen: await planner.lastRevision(view) ?? 0, view))

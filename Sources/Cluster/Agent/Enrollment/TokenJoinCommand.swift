@@ -65,7 +65,7 @@ struct TokenJoinCommand: Sendable {
     /// No secret is sent before the pin has been compared.
     private func fetchCA() async throws -> Certificate {
         let response: AgentPB.GetCAResponse = try await call(
-            .init(insecureSkipVerify: true), RPC.Enrollment.getCA, AgentPB.GetCARequest())
+            .init(insecureSkipVerify: true), RPC.Enrollment.getCA, AgentPB.Empty())
         let ca = try Certificate.chain(pem: response.pem, source: "the CA certificate from \(server)")[0]
         guard CAFingerprint.matches(pin, ca) else {
             throw JoinCommand.Refusal(

@@ -15,14 +15,14 @@ import Inventory
 import Planner
 import Protobuf
 
-protocol StepRequest: WireMessage {
+package protocol StepRequest: WireMessage {
     var header: AgentPB.StepHeader? { get }
     /// Why the request is invalid; nil if it is valid.
     var validationError: String? { get }
 }
 
 extension StepRequest {
-    var validationError: String? { nil }
+    package var validationError: String? { nil }
 }
 
 /// A request that has passed the fence. Steps accept nothing else, so the check cannot be forgotten.

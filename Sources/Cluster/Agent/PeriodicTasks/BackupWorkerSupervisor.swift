@@ -7,6 +7,7 @@ import ClusterIO
 import Crypto
 import Host
 import Linux
+import Operations
 import Planner
 
 struct BackupWorkerSupervisor {
@@ -51,7 +52,7 @@ struct BackupWorkerSupervisor {
     private func updateHoldFile(_ operation: AgentPB.Operation?) throws {
         let path = machine.paths.backups + "/" + BackupRunner.holdName
         let lastStep = try machine.disk.statusIfExists(machine.paths.recordCopy)?.modified ?? 0
-        let isBusy = operation != nil && operation?.kind != BackupNowCommand.name && abs(machine.now - lastStep) < Self.holdSecondsMax
+        let isBusy = operation != nil && operation?.kind != BackupRequest.kind && abs(machine.now - lastStep) < Self.holdSecondsMax
         if try isBusy == machine.disk.exists(path) { return }
         guard isBusy else { return try machine.disk.remove(path) }
         // Before the worker's first run there is no directory, and nothing to hold back.

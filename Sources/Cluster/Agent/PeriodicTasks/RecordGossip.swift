@@ -18,7 +18,7 @@ struct RecordGossip: Controller {
 
     func fetch() async {
         _ = await agent.otherHosts().concurrentMap { host in
-            let request = AgentPB.GetRecordRequest()
+            let request = AgentPB.Empty()
             // A host that does not respond is asked again in the next round.
             let signed: AgentPB.SignedRecord? = try? await transport.call(
                 host, RPC.Agent.getRecord, request, seconds: 5, policy: .patientProbe)

@@ -1,18 +1,20 @@
 // Reports the state of the Kubernetes API server on this host.
 
 import AgentCore
+import AgentProtocol
 import ClusterIO
 import Host
-import JSON
 import Planner
+import Protobuf
 
-enum APIServerQuery: JSONCommandQuery {
-    typealias Payload = APIServerStateRequest
+enum APIServerQuery: AgentQuery {
+    static let method = RPC.Agent.probeAPIServer
+    static let access = RequestAccess.operators
 
-    static func facts(
-        _ payload: APIServerStateRequest, _ caller: Caller, _ agent: HostActor
-    ) async throws(AgentError) -> JSONValue {
+    static func respond(_ request: AgentPB.Empty, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+        -> AgentPB.ProbeAPIServerResponse
+    {
         let places = try await agent.run { host throws(AgentError) in APIServerPaths(host.machine) }
-        return await agent.runtime.offload { places.probe() }?.json ?? .null
+        return AgentPB.ProbeAPIServerResponse(state: await agent.runtime.offload { places.probe() })
     }
 }

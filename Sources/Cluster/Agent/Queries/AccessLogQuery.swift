@@ -1,26 +1,29 @@
 // Finds the last change of a key in the access log of this host's member. The server's configuration says where that log is.
 
 import AgentCore
+import AgentProtocol
 import ClusterIO
 import Host
 import JSON
 import Linux
 import Planner
+import Protobuf
 import Systemd
 import Telemetry
 import YAML
 
-enum AccessLogQuery: JSONCommandQuery {
-    typealias Payload = LastChangeQuery
+enum AccessLogQuery: AgentQuery {
+    static let method = RPC.Agent.findChange
+    static let access = RequestAccess.operators
 
-    static func facts(
-        _ payload: LastChangeQuery, _ caller: Caller, _ agent: HostActor
-    ) async throws(AgentError) -> JSONValue {
+    static func respond(_ request: AgentPB.FindChangeRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+        -> AgentPB.Document
+    {
         let paths = await agent.run { $0.machine.paths }
-        return await agent.runtime.offload { find(payload, of: paths.cluster, paths.configuration + "/server.yaml").json }
+        return await agent.runtime.offload { .init(find(request, of: paths.cluster, paths.configuration + "/server.yaml").json) }
     }
 
-    private static func find(_ payload: LastChangeQuery, of cluster: String, _ settings: String) -> AccessLogResult {
+    private static func find(_ request: AgentPB.FindChangeRequest, of cluster: String, _ settings: String) -> AccessLogResult {
         let place: String
         do {
             guard case .text(let text)? = try YAMLNode.parse(FileSystem.read(settings))?["access-log"]?.scalar else {
@@ -28,7 +31,7 @@ enum AccessLogQuery: JSONCommandQuery {
             }
             place = text
         } catch { return AccessLogResult(problem: "cannot read the server configuration: \(error)") }
-        let search = AccessLogSearch(revision: payload.revision, key: payload.key)
+        let search = AccessLogSearch(revision: request.revision, key: request.key)
         if place == AccessLogWriter.journal {
             return AccessLogResult(place: "the journal", line: search.journal(of: "covey-server@\(cluster).service"))
         }

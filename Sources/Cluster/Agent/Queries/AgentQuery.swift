@@ -2,7 +2,6 @@
 
 import AgentCore
 import Host
-import JSON
 import Planner
 import Protobuf
 
@@ -24,30 +23,4 @@ protocol AgentQuery: SendableMetatype {
     static var method: MethodDescriptor { get }
     static var access: RequestAccess { get }
     static func respond(_ request: Request, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> Response
-}
-
-enum AgentQueryRegistry {
-    static let all: [any AgentQuery.Type] = [
-        DescribeQuery.self, ObserveQuery.self, PromiseHandler.self, AcceptHandler.self, EndorseHandler.self, RecordQuery.self,
-        MemberProbeQuery.self, MemberHashQuery.self, MemberPageQuery.self, QuarantineQuery.self, AuditLogQuery.self,
-        HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self, TrustedCAsQueryHandler.self, PreviousReleaseQuery.self,
-        MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self, BackupFileQuery.self,
-    ]
-}
-
-/// A query that has no message of its own in agent.proto.
-protocol JSONCommandQuery: AgentQuery where Request == CommandRequest<Payload>, Response == CommandResponse {
-    associatedtype Payload: AgentCommand
-
-    static func facts(_ payload: Payload, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> JSONValue
-}
-
-extension JSONCommandQuery {
-    static var method: MethodDescriptor { Request.method }
-    static var access: RequestAccess { .operators }
-
-    static func respond(_ request: Request, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> Response {
-        guard let payload = request.command else { throw AgentError(.invalidRequest, request.validationError ?? "") }
-        return CommandResponse(isChanged: false, evidence: "", facts: try await facts(payload, caller, agent))
-    }
 }

@@ -2,36 +2,45 @@
 // need not trust this host.
 
 import AgentCore
+import AgentProtocol
 import BackupModel
 import BackupTargets
 import ClusterIO
 import Host
-import JSON
 import Planner
 import Primitives
+import Protobuf
 
-enum BackupFileQuery: JSONCommandQuery {
-    typealias Payload = BackupFileRequest
+enum BackupFileQuery: AgentQuery {
+    typealias Response = AgentPB.GetBackupFilesResponse
 
-    static func facts(_ payload: BackupFileRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> JSONValue {
+    static let method = RPC.Agent.getBackupFiles
+    static let access = RequestAccess.operators
+
+    static func respond(_ request: AgentPB.GetBackupFilesRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+        -> AgentPB.GetBackupFilesResponse
+    {
         let targets = try await agent.run { host throws(AgentError) in host.machine.renderedInventory?.backup?.targets ?? [] }
-        guard case .directory(let path)? = targets.first(where: { $0.name == payload.target })?.location else { return .null }
-        return try await agent.runtime.offload { Result { () throws(AgentError) in try respond(payload, DirectoryTarget(path)) } }.get()
+        guard case .directory(let path)? = targets.first(where: { $0.name == request.target })?.location else {
+            return Response(exists: false)
+        }
+        return try await agent.runtime.offload { Result { () throws(AgentError) in try read(request, DirectoryTarget(path)) } }.get()
     }
 
-    private static func respond(_ request: BackupFileRequest, _ target: DirectoryTarget) throws(AgentError) -> JSONValue {
-        guard request.offset == nil || BackupObjectName(request.name) != nil && OperatorBundleFile.isRelative(request.name) else {
+    private static func read(_ request: AgentPB.GetBackupFilesRequest, _ target: DirectoryTarget) throws(AgentError) -> Response {
+        let isBackupFile = BackupObjectName(request.name) != nil && OperatorBundleFile.isRelative(request.name)
+        guard request.lists || isBackupFile && (0..<1 << 60).contains(request.offset) else {
             throw AgentError(.invalidRequest, "\(request.name.reported) is not a backup file")
         }
         do throws(TargetError) {
-            if let offset = request.offset {
-                return .string(Base64.encode(try target.read(request.name, at: offset, count: BackupFileRequest.chunkBytes)))
+            guard request.lists else {
+                return Response(exists: true, data: try target.read(request.name, at: request.offset, count: Response.chunkBytes))
             }
             let page = try target.list(request.name).lazy.filter { $0.name > request.after && BackupObjectName($0.name) != nil }
-            return .object(page.prefix(BackupFileRequest.pageFiles).map { .init($0.name, .number($0.bytes)) })
+            return Response(exists: true, files: page.prefix(Response.pageFiles).map { .init(name: $0.name, bytes: $0.bytes) })
         } catch {
             guard error.kind == .missing || error.kind == .setup else { throw AgentError(.failed, error.what) }
-            return .null
+            return Response(exists: false)
         }
     }
 }

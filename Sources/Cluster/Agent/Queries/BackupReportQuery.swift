@@ -1,19 +1,17 @@
 // Returns the report of this host's backup worker.
 
 import AgentCore
+import AgentProtocol
 import Host
 import JSON
 import Planner
+import Protobuf
 
-enum BackupReportQuery: JSONCommandQuery {
-    typealias Payload = BackupStatusQuery
+enum BackupReportQuery: AgentQuery {
+    static let method = RPC.Agent.getBackupReport
     static let access = RequestAccess.hostsOfCluster
 
-    static func facts(
-        _ payload: BackupStatusQuery, _ caller: Caller, _ agent: HostActor
-    ) async throws(AgentError) -> JSONValue {
-        try await agent.run { host throws(AgentError) in
-            try host.machine.currentBackupReport()?.json ?? .null
-        }
+    static func respond(_ request: AgentPB.Empty, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> AgentPB.Document {
+        try await agent.run { host throws(AgentError) in AgentPB.Document(try host.machine.currentBackupReport()?.json) }
     }
 }

@@ -38,7 +38,7 @@ enum QuarantineQuery: AgentQuery {
     static let method = RPC.Agent.listQuarantine
     static let access = RequestAccess.operators
 
-    static func respond(_ request: AgentPB.ListQuarantineRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+    static func respond(_ request: AgentPB.Empty, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
         -> AgentPB.ListQuarantineResponse
     {
         try await agent.run { host throws(AgentError) in AgentPB.ListQuarantineResponse(entries: try Quarantine(host.machine).entries()) }

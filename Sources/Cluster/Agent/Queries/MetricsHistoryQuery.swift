@@ -1,19 +1,20 @@
 // Returns the plots and the timeline, for an operator who has only just opened the status page.
 
 import AgentCore
+import AgentProtocol
 import ClusterIO
 import Console
 import Host
 import JSON
 import Planner
+import Protobuf
 
-enum MetricsHistoryQuery: JSONCommandQuery {
-    typealias Payload = PlotHistoryQuery
+enum MetricsHistoryQuery: AgentQuery {
+    static let method = RPC.Agent.getHistory
+    static let access = RequestAccess.operators
 
-    static func facts(
-        _ payload: PlotHistoryQuery, _ caller: Caller, _ agent: HostActor
-    ) async throws(AgentError) -> JSONValue {
+    static func respond(_ request: AgentPB.Empty, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> AgentPB.Document {
         let (path, now) = await agent.run { ($0.machine.paths.plots, $0.machine.now) }
-        return await agent.runtime.offload { ConsoleHistoryDirectory(path).read(now: now).json }
+        return await agent.runtime.offload { AgentPB.Document(ConsoleHistoryDirectory(path).read(now: now).json) }
     }
 }

@@ -2,18 +2,21 @@
 // running.
 
 import AgentCore
+import AgentProtocol
 import ClusterIO
 import Host
 import JSON
 import Planner
+import Protobuf
 
-enum OfflineStateQuery: JSONCommandQuery {
-    typealias Payload = OfflineStateRequest
+enum OfflineStateQuery: AgentQuery {
+    static let method = RPC.Agent.inspectData
+    static let access = RequestAccess.operators
 
-    static func facts(
-        _ payload: OfflineStateRequest, _ caller: Caller, _ agent: HostActor
-    ) async throws(AgentError) -> JSONValue {
-        let places = try await agent.run { host throws(AgentError) in try MemberDataPaths(host.machine, quarantined: payload.quarantined) }
-        return try await agent.runtime.offload { places.inspect() }.get().json
+    static func respond(_ request: AgentPB.InspectDataRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+        -> AgentPB.Document
+    {
+        let places = try await agent.run { host throws(AgentError) in try MemberDataPaths(host.machine, quarantined: request.quarantined) }
+        return AgentPB.Document(try await agent.runtime.offload { places.inspect() }.get().json)
     }
 }

@@ -1,16 +1,18 @@
 // Receives a coordinator's progress report.
 
 import AgentCore
+import AgentProtocol
 import Host
-import JSON
 import Planner
+import Protobuf
 
-enum OperationProgressHandler: JSONCommandQuery {
-    typealias Payload = OperationStatus
+enum OperationProgressHandler: AgentQuery {
+    static let method = RPC.Agent.reportProgress
     static let access = RequestAccess.hostsOfCluster
 
-    static func facts(_ payload: OperationStatus, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> JSONValue {
-        try await agent.run { host throws(AgentError) in try host.updateProgress(payload, from: caller.principal) }
-        return .null
+    static func respond(_ request: AgentPB.OperationStatus, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> AgentPB.Empty
+    {
+        try await agent.run { host throws(AgentError) in try host.updateProgress(request, from: caller.principal) }
+        return AgentPB.Empty()
     }
 }

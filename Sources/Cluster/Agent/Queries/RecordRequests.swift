@@ -42,7 +42,7 @@ enum RecordQuery: AgentQuery {
     static let method = RPC.Agent.getRecord
     static let access = RequestAccess.anyAgent
 
-    static func respond(_ request: AgentPB.GetRecordRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+    static func respond(_ request: AgentPB.Empty, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
         -> AgentPB.SignedRecord
     {
         try await agent.run { host throws(AgentError) in try host.acceptor.record()?.signed ?? AgentPB.SignedRecord() }

@@ -18,7 +18,9 @@ package struct ClusterAccess: Sendable {
         self.makeEnvironment = makeEnvironment
     }
 
-    func coordinator(_ document: InventoryDocument, at path: String, uid: String, known record: VerifiedRecord?, soak: Duration = .zero)
+    package func coordinator(
+        _ document: InventoryDocument, at path: String, uid: String, known record: VerifiedRecord?, soak: Duration = .zero
+    )
         throws(OperationError) -> Coordinator
     {
         var environment = makeEnvironment(document.inventory, AgentFiles(inventoryPath: path, record: record))

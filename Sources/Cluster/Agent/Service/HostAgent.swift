@@ -56,6 +56,9 @@ package struct HostAgent: Sendable {
 
     // MARK: Requests
 
+    /// The methods that change a host or the cluster.
+    package static var stepMethods: [String] { Route.steps.map(\.method.path) }
+
     package var methods: [String] { routes.keys.sorted() }
 
     /// Returns the encoded response. The transport has authenticated the caller.
@@ -103,9 +106,8 @@ private struct Route: Sendable {
     let access: RequestAccess
     let respond: @Sendable ([UInt8], Caller, HostActor) async throws(AgentError) -> [UInt8]
 
-    static var all: [Route] {
-        AgentStepRegistry.all.map { step($0) } + AgentStepRegistry.long.map { longStep($0) } + AgentQueryRegistry.all.map { query($0) }
-    }
+    static let steps = AgentStepRegistry.all.map { step($0) } + AgentStepRegistry.long.map { longStep($0) }
+    static let all = steps + AgentQueryRegistry.all.map { query($0) }
 
     /// The acceptor refuses a step that agents may not request, so that the attempt is audited.
     private static func step<Step: SynchronousStep>(_ step: Step.Type) -> Route {

@@ -2,13 +2,17 @@
 // and back.
 
 import AgentCore
+import AgentProtocol
 import HTTP1
 import Host
 import Inventory
 import Linux
 import Planner
+import Protobuf
 import Recovery
 import Transport
+
+extension AgentPB.APIServerRequest: StepRequest {}
 
 /// The paths that kubeadm uses.
 struct APIServerPaths: Sendable {
@@ -39,17 +43,17 @@ struct APIServerPaths: Sendable {
     }
 
     /// Probes the API server, and blocks. Nil if there is none.
-    func probe() -> APIServerState? {
+    func probe() -> AgentPB.APIServerState? {
         guard isManifestActive || isSetAside else { return nil }
         let bytes: [UInt8]
         do throws(SystemError) { bytes = try environment.disk.read(isManifestActive ? manifest : aside) } catch {
             // The server may be running, so it must not count as stopped.
-            return APIServerState(isSetAside: !isManifestActive, isListening: true, isReady: false, words: "\(error)")
+            return AgentPB.APIServerState(isSetAside: !isManifestActive, isListening: true, isReady: false, details: "\(error)")
         }
         let pod = StaticPod(String(decoding: bytes, as: UTF8.self))
         let address = [pod.flags["bind-address"], pod.flags["advertise-address"]].compactMap(\.self).first { !AddressText.isWildcard($0) }
         let origin = HTTPOrigin(isTLS: true, host: address ?? "127.0.0.1", port: pod.flags["secure-port"] ?? "6443")
-        var state = APIServerState(isSetAside: !isManifestActive, isListening: true, isReady: false, words: "")
+        var state = AgentPB.APIServerState(isSetAside: !isManifestActive, isListening: true, isReady: false)
         switch environment.network.httpStatus(origin, "/readyz", trustedCA: ca) {
         case .success(let status):
             // 401 means that it admits no anonymous callers. It responds with 403 until it has read its own rules.
@@ -62,13 +66,14 @@ struct APIServerPaths: Sendable {
     }
 }
 
-struct StopAPIServerStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = StopAPIServerCommand
+struct StopAPIServerStep: SynchronousStep {
+    static let method = RPC.Agent.stopAPIServer
+    static func name(_ request: AgentPB.APIServerRequest) -> String { "stop-api-server" }
 
     let host: ManagedHost
     private let places: APIServerPaths
 
-    init(_ request: AuthorizedRequest<CommandRequest<StopAPIServerCommand>>, _ host: ManagedHost) {
+    init(_ request: AuthorizedRequest<AgentPB.APIServerRequest>, _ host: ManagedHost) {
         (self.host, places) = (host, APIServerPaths(host.machine))
     }
 
@@ -84,13 +89,14 @@ struct StopAPIServerStep: JSONCommandStep, SynchronousStep {
     }
 }
 
-struct StartAPIServerStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = StartAPIServerCommand
+struct StartAPIServerStep: SynchronousStep {
+    static let method = RPC.Agent.startAPIServer
+    static func name(_ request: AgentPB.APIServerRequest) -> String { "start-api-server" }
 
     let host: ManagedHost
     private let places: APIServerPaths
 
-    init(_ request: AuthorizedRequest<CommandRequest<StartAPIServerCommand>>, _ host: ManagedHost) {
+    init(_ request: AuthorizedRequest<AgentPB.APIServerRequest>, _ host: ManagedHost) {
         (self.host, places) = (host, APIServerPaths(host.machine))
     }
 

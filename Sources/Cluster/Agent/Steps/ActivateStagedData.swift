@@ -1,19 +1,22 @@
 // Moves the staged data of the new timeline into place, after the old data has been quarantined. This cannot be undone automatically.
 
 import AgentCore
+import AgentProtocol
 import Host
 import Linux
 import Planner
+import Protobuf
 import Recovery
 
-struct ActivateStagedDataStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = ActivateStagedDataCommand
+struct ActivateStagedDataStep: SynchronousStep {
+    static let method = RPC.Agent.activateStagedData
+    static func name(_ request: AgentPB.RebuildRequest) -> String { "activate-staged-data" }
 
-    private let request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>
+    private let request: AuthorizedRequest<AgentPB.RebuildRequest>
     let host: ManagedHost
-    private var newCluster: ClusterRebuildSpec { request.payload().newCluster }
+    private var newCluster: ClusterRebuildSpec { request.newCluster }
 
-    init(_ request: AuthorizedRequest<CommandRequest<ActivateStagedDataCommand>>, _ host: ManagedHost) {
+    init(_ request: AuthorizedRequest<AgentPB.RebuildRequest>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 

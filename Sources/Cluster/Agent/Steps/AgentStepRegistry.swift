@@ -1,8 +1,7 @@
-// The list of all steps, roughly in the order in which a cluster needs them.
+// The lists of all steps and queries.
 
 enum AgentStepRegistry {
     static let all: [any SynchronousStep.Type] = [
-
         // Certificates.
         GenerateKeysStep.self, InstallCertificatesStep.self, GenerateCAKeyStep.self,
         InstallIntermediateCAStep.self,
@@ -18,5 +17,14 @@ enum AgentStepRegistry {
     ]
     static let long: [any LongRunningStep.Type] = [
         ChangeClusterStep.self, StageRecoveryDataStep.self, ConvertDataStep.self, ObtainCertificatesStep.self,
+    ]
+}
+
+enum AgentQueryRegistry {
+    static let all: [any AgentQuery.Type] = [
+        DescribeQuery.self, ObserveQuery.self, PromiseHandler.self, AcceptHandler.self, EndorseHandler.self, RecordQuery.self,
+        MemberProbeQuery.self, MemberHashQuery.self, MemberPageQuery.self, QuarantineQuery.self, AuditLogQuery.self,
+        HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self, TrustedCAsQuery.self, RollbackTargetQuery.self,
+        MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self, BackupFileQuery.self,
     ]
 }

@@ -4,22 +4,29 @@
 
 import Advice
 import AgentCore
+import AgentProtocol
 import ClusterIO
 import Host
 import Planner
+import Protobuf
 
-struct ConvertDataStep: JSONCommandStep, LongRunningStep {
-    typealias Payload = ChangeEngineCommand
+extension AgentPB.ChangeEngineRequest: StepRequest {
+    package var validationError: String? { ["covey", "etcd"].contains(engine) ? nil : "\(engine.reported) is not an engine" }
+}
+
+struct ConvertDataStep: LongRunningStep {
+    static let method = RPC.Agent.changeEngine
+    static func name(_ request: AgentPB.ChangeEngineRequest) -> String { "change-engine" }
     struct Plan: Sendable {
         var places: MemberDataPaths
         var engine: String
     }
 
-    private let request: AuthorizedRequest<CommandRequest<ChangeEngineCommand>>
+    private let request: AuthorizedRequest<AgentPB.ChangeEngineRequest>
     let host: ManagedHost
-    private var engine: String { request.payload().engine }
+    private var engine: String { request.engine }
 
-    init(_ request: AuthorizedRequest<CommandRequest<ChangeEngineCommand>>, _ host: ManagedHost) {
+    init(_ request: AuthorizedRequest<AgentPB.ChangeEngineRequest>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 

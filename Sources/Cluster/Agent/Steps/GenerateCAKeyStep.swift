@@ -8,7 +8,7 @@ import Planner
 import Protobuf
 
 extension AgentPB.GenerateCAKeyRequest: StepRequest {
-    var validationError: String? { CARole(rawValue: role) == nil ? "unknown CA role \"\(role)\"" : nil }
+    package var validationError: String? { CARole(rawValue: role) == nil ? "unknown CA role \"\(role)\"" : nil }
 }
 
 struct GenerateCAKeyStep: SynchronousStep {

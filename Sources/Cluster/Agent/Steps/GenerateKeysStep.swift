@@ -12,7 +12,7 @@ import Protobuf
 extension AgentPB.RequestCertificatesRequest: StepRequest {
     var isOfAgent: Bool { names == [AgentIdentity.name] }
 
-    var validationError: String? {
+    package var validationError: String? {
         if isOfAgent { return nil }
         return names.first { CertificateKind(rawValue: $0) == nil }.map { "unknown certificate kind \"\($0)\"" }
     }

@@ -11,7 +11,7 @@ import Primitives
 import Protobuf
 
 extension AgentPB.InstallCARequest: StepRequest {
-    var validationError: String? { CARole(rawValue: role) == nil ? "unknown CA role \"\(role)\"" : nil }
+    package var validationError: String? { CARole(rawValue: role) == nil ? "unknown CA role \"\(role)\"" : nil }
 }
 
 struct InstallIntermediateCAStep: SynchronousStep {

@@ -1,21 +1,28 @@
 // Reboots the host through logind, so that other programs' inhibitors are respected.
 
 import AgentCore
+import AgentProtocol
 import Host
 import Planner
+import Protobuf
 
-struct RebootStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = RebootCommand
+extension AgentPB.RebootRequest: StepRequest {
+    package var validationError: String? { bootId.isEmpty ? "the request names no boot" : nil }
+}
 
-    private let command: RebootCommand
+struct RebootStep: SynchronousStep {
+    static let method = RPC.Agent.reboot
+    static func name(_ request: AgentPB.RebootRequest) -> String { "reboot" }
+
+    private let bootID: String
     let host: ManagedHost
 
-    init(_ request: AuthorizedRequest<CommandRequest<RebootCommand>>, _ host: ManagedHost) {
-        (command, self.host) = (request.payload(), host)
+    init(_ request: AuthorizedRequest<AgentPB.RebootRequest>, _ host: ManagedHost) {
+        (bootID, self.host) = (request.bootId, host)
     }
 
     func alreadyDone() throws(AgentError) -> String? {
-        try command.bootID != machine.perform { try host.bootID() } ? "it has rebooted" : host.isRebootApproved ? "it is rebooting" : nil
+        try bootID != machine.perform { try host.bootID() } ? "it has rebooted" : host.isRebootApproved ? "it is rebooting" : nil
     }
 
     func act() throws(AgentError) -> String {

@@ -4,27 +4,27 @@ import AgentCore
 import AgentProtocol
 import Glibc
 import Host
-import JSON
 import Linux
 import Planner
 import Primitives
+import Protobuf
 
-struct ReceiveBackupStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = ReceiveBackupCommand
+struct ReceiveBackupStep: SynchronousStep {
+    static let method = RPC.Agent.receiveBackup
+    static func name(_ request: AgentPB.RebuildRequest) -> String { "receive-backup" }
 
-    private let request: AuthorizedRequest<CommandRequest<ReceiveBackupCommand>>
+    private let request: AuthorizedRequest<AgentPB.RebuildRequest>
     let host: ManagedHost
     private var received: UInt64 = 0
 
-    init(_ request: AuthorizedRequest<CommandRequest<ReceiveBackupCommand>>, _ host: ManagedHost) {
+    init(_ request: AuthorizedRequest<AgentPB.RebuildRequest>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
-    /// The number of bytes received.
-    var facts: JSONValue { .number(received) }
+    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.UploadReleaseResponse { .init(received: received) }
 
     mutating func alreadyDone() throws(AgentError) -> String? {
-        let newCluster = request.payload().newCluster
+        let newCluster = request.newCluster
         try request.step.checkMayStage(newCluster, on: machine.name)
         let places = try MemberDataPaths(machine)
         guard let backup = newCluster.backup else { throw AgentError(.invalidRequest, "the request names no backup") }
@@ -34,7 +34,7 @@ struct ReceiveBackupStep: JSONCommandStep, SynchronousStep {
     }
 
     mutating func act() throws(AgentError) -> String {
-        guard let backup = request.payload().newCluster.backup else { return "" }
+        guard let backup = request.newCluster.backup else { return "" }
         let places = try MemberDataPaths(machine)
         try machine.makeDataDirectory(places.data)
         let file = places.received(backup.sha256)

@@ -1,18 +1,23 @@
 // Requests a full backup now, by creating a file that the backup worker checks every second.
 
 import AgentCore
+import AgentProtocol
 import Backup
 import Host
 import Linux
 import Planner
+import Protobuf
 
-struct RequestBackupStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = BackupNowCommand
+extension AgentPB.RequestBackupRequest: StepRequest {}
 
-    private let request: AuthorizedRequest<CommandRequest<BackupNowCommand>>
+struct RequestBackupStep: SynchronousStep {
+    static let method = RPC.Agent.requestBackup
+    static func name(_ request: AgentPB.RequestBackupRequest) -> String { "backup" }
+
+    private let request: AuthorizedRequest<AgentPB.RequestBackupRequest>
     let host: ManagedHost
 
-    init(_ request: AuthorizedRequest<CommandRequest<BackupNowCommand>>, _ host: ManagedHost) {
+    init(_ request: AuthorizedRequest<AgentPB.RequestBackupRequest>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
@@ -27,7 +32,7 @@ struct RequestBackupStep: JSONCommandStep, SynchronousStep {
         // After a CA rotation or an eviction, the backup must be signed with new credentials.
         BackupWorkerSupervisor(machine: machine).update()
         let path = machine.paths.backups + "/" + BackupRunner.requestFileName
-        let content = BackupRunner.Request(number: request.payload().number, pins: request.payload().pins).bytes
+        let content = BackupRunner.Request(number: request.number, pins: request.pins).bytes
         try machine.perform { () throws(SystemError) in try machine.disk.write(content, to: path, mode: 0o644) }
         return "backup requested"
     }

@@ -1,17 +1,22 @@
 // Sets or removes the link to the release that `covey rollback` returns to. A release without a link is deleted later.
 
 import AgentCore
+import AgentProtocol
 import Host
 import Linux
 import Planner
+import Protobuf
 
-struct SetRollbackTargetStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = RollbackTargetCommand
+extension AgentPB.SetRollbackTargetRequest: StepRequest {}
 
-    private let request: AuthorizedRequest<CommandRequest<RollbackTargetCommand>>
+struct SetRollbackTargetStep: SynchronousStep {
+    static let method = RPC.Agent.setRollbackTarget
+    static func name(_ request: AgentPB.SetRollbackTargetRequest) -> String { "set-rollback-target" }
+
+    private let request: AuthorizedRequest<AgentPB.SetRollbackTargetRequest>
     let host: ManagedHost
 
-    init(_ request: AuthorizedRequest<CommandRequest<RollbackTargetCommand>>, _ host: ManagedHost) {
+    init(_ request: AuthorizedRequest<AgentPB.SetRollbackTargetRequest>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
@@ -19,7 +24,7 @@ struct SetRollbackTargetStep: JSONCommandStep, SynchronousStep {
     private var previous: String { host.memberRelease.previousRelease() ?? "" }
     /// Nil if the release has been deleted meanwhile.
     private func requested() throws(AgentError) -> InstalledRelease? {
-        try machine.perform { try host.memberRelease.releases.release(request.payload().release) }
+        try machine.perform { try host.memberRelease.releases.release(request.release) }
     }
 
     func alreadyDone() throws(AgentError) -> String? {

@@ -1,31 +1,37 @@
 // Creates the data of the next timeline beside the old data, from this host's member, a quarantine entry or an uploaded backup.
 
 import AgentCore
+import AgentProtocol
 import ClusterIO
 import Host
-import JSON
 import Linux
 import Planner
+import Protobuf
 import Recovery
 
-struct StageRecoveryDataStep: JSONCommandStep, LongRunningStep {
-    typealias Payload = StageRecoveryDataCommand
+extension AgentPB.RebuildRequest: StepRequest {
+    var newCluster: ClusterRebuildSpec { spec ?? ClusterRebuildSpec() }
+    package var validationError: String? { newCluster.isValid ? nil : "the new timeline is not specified completely" }
+}
+
+struct StageRecoveryDataStep: LongRunningStep {
+    static let method = RPC.Agent.stageData
+    static func name(_ request: AgentPB.RebuildRequest) -> String { "stage-data" }
     struct Plan: Sendable {
         var places: MemberDataPaths
         var newCluster: ClusterRebuildSpec
     }
 
-    private let request: AuthorizedRequest<CommandRequest<StageRecoveryDataCommand>>
+    private let request: AuthorizedRequest<AgentPB.RebuildRequest>
     let host: ManagedHost
-    private var newCluster: ClusterRebuildSpec { request.payload().newCluster }
+    private var newCluster: ClusterRebuildSpec { request.newCluster }
     private var isInPlace = false
 
-    init(_ request: AuthorizedRequest<CommandRequest<StageRecoveryDataCommand>>, _ host: ManagedHost) {
+    init(_ request: AuthorizedRequest<AgentPB.RebuildRequest>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
-    /// True if the new data is already in place, so that nothing must be quarantined.
-    var facts: JSONValue { .bool(isInPlace) }
+    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.StageDataResponse { .init(isInPlace: isInPlace) }
 
     mutating func alreadyDone() throws(AgentError) -> String? {
         try request.step.checkMayStage(newCluster, on: machine.name)
@@ -64,18 +70,19 @@ struct StageRecoveryDataStep: JSONCommandStep, LongRunningStep {
 }
 
 /// Gives up the new data before it is in use. The files stay beside the old ones but belong to no member.
-struct DiscardStagedDataStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = DiscardStagedDataCommand
+struct DiscardStagedDataStep: SynchronousStep {
+    static let method = RPC.Agent.discardStagedData
+    static func name(_ request: AgentPB.RebuildRequest) -> String { "discard-staged-data" }
 
-    private let request: AuthorizedRequest<CommandRequest<DiscardStagedDataCommand>>
+    private let request: AuthorizedRequest<AgentPB.RebuildRequest>
     let host: ManagedHost
 
-    init(_ request: AuthorizedRequest<CommandRequest<DiscardStagedDataCommand>>, _ host: ManagedHost) {
+    init(_ request: AuthorizedRequest<AgentPB.RebuildRequest>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
     func act() throws(AgentError) -> String {
-        let newCluster = request.payload().newCluster
+        let newCluster = request.newCluster
         let places = try MemberDataPaths(machine)
         guard request.step.record.membership?.token != newCluster.token,
             try !machine.perform({ try places.isActivated(newCluster) || places.isPartlyActivated(newCluster) })

@@ -2,27 +2,34 @@
 // trust.
 
 import AgentCore
+import AgentProtocol
 import Host
 import Inventory
 import Linux
 import Planner
+import Protobuf
 
-struct StoreEncryptedCAsStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = StoreCAArchiveCommand
+extension AgentPB.StoreCAArchiveRequest: StepRequest {
+    /// The archive holds a few small files and two indexes of issued certificates, which are compacted at 256 KiB.
+    package var validationError: String? { (1...1 << 20).contains(encrypted.count) ? nil : "the archive is empty or too large" }
+}
 
-    private let request: AuthorizedRequest<CommandRequest<StoreCAArchiveCommand>>
+struct StoreEncryptedCAsStep: SynchronousStep {
+    static let method = RPC.Agent.storeCAArchive
+    static func name(_ request: AgentPB.StoreCAArchiveRequest) -> String { "store-ca-archive" }
+
+    private let request: AuthorizedRequest<AgentPB.StoreCAArchiveRequest>
     let host: ManagedHost
 
-    init(_ request: AuthorizedRequest<CommandRequest<StoreCAArchiveCommand>>, _ host: ManagedHost) {
+    init(_ request: AuthorizedRequest<AgentPB.StoreCAArchiveRequest>, _ host: ManagedHost) {
         (self.request, self.host) = (request, host)
     }
 
     func act() throws(AgentError) -> String {
-        let wanted: StoreCAArchiveCommand = request.payload()
         let path = machine.paths.encryptedCAs
         // The file is encrypted, and this host has no key for it.
-        try machine.perform { () throws(SystemError) in try machine.disk.write(wanted.encrypted, to: path, mode: 0o644) }
+        try machine.perform { () throws(SystemError) in try machine.disk.write(request.encrypted, to: path, mode: 0o644) }
         _ = try host.files.writeIfChanged(RenderedFile(path: machine.paths.encryptedCAsVersion, text: request.step.record.caVersion))
-        return "\(wanted.encrypted.count) bytes, encrypted"
+        return "\(request.encrypted.count) bytes, encrypted"
     }
 }

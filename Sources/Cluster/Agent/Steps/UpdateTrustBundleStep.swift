@@ -4,6 +4,7 @@
 // A bundle that would reject the host's own certificates is refused, because the other hosts get the same bundle.
 
 import AgentCore
+import AgentProtocol
 import Certificates
 import ClusterIO
 import Crypto
@@ -11,19 +12,27 @@ import Host
 import Linux
 import Planner
 import Primitives
+import Protobuf
 
-struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = TrustCAsCommand
+extension AgentPB.TrustCAsRequest: StepRequest {
+    package var validationError: String? { CAKind(rawValue: role) == nil || bundle.isEmpty ? "a role and a bundle are required" : nil }
+}
 
-    private let request: AuthorizedRequest<CommandRequest<TrustCAsCommand>>
+struct UpdateTrustBundleStep: SynchronousStep {
+    static let method = RPC.Agent.trustCAs
+    static func name(_ request: AgentPB.TrustCAsRequest) -> String { "trust" }
+
     let host: ManagedHost
-    private var command: TrustCAsCommand { request.payload() }
-    private var pem: [UInt8] { Array(command.bundle.utf8) }
+    private let kind: CAKind
+    private let pem: [UInt8]
     private var caSet: [Certificate] = []
     /// Restores the old bundle.
     private var restorePreviousBundle: (() throws(AgentError) -> Void)?
 
-    init(_ request: AuthorizedRequest<CommandRequest<TrustCAsCommand>>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
+    init(_ request: AuthorizedRequest<AgentPB.TrustCAsRequest>, _ host: ManagedHost) {
+        guard let kind = CAKind(rawValue: request.role) else { unreachable("the request was validated") }
+        (self.host, self.kind, pem) = (host, kind, request.bundle)
+    }
 
     mutating func alreadyDone() throws(AgentError) -> String? {
         let pem = pem
@@ -32,7 +41,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
             throw AgentError(.invalidRequest, "the bundle contains a certificate that is not a CA certificate")
         }
         try checkOwnCertificatesStayValid()
-        guard let file = machine.trustFile(command.role), try machine.perform({ try machine.disk.readIfExists(file) }) == pem,
+        guard let file = machine.trustFile(kind), try machine.perform({ try machine.disk.readIfExists(file) }) == pem,
             try verificationFailure() == nil
         else { return nil }
         try updateIssuerBundle()
@@ -40,7 +49,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
     }
 
     mutating func act() throws(AgentError) -> String {
-        let (pem, role, machine) = (pem, command.role, machine)
+        let (pem, role, machine) = (pem, kind, machine)
         if let member = CARole(rawValue: role.rawValue) {
             let link = machine.paths.tls
             let before = machine.linkTarget(link)
@@ -70,7 +79,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
 
     /// Renewals install the bundle that is stored with the intermediate CA.
     private func updateIssuerBundle() throws(AgentError) {
-        let path = "\(machine.paths.intermediatesDirectory)/\(command.role.rawValue).bundle"
+        let path = "\(machine.paths.intermediatesDirectory)/\(kind.rawValue).bundle"
         if try machine.exists(path) { try machine.write(pem, to: path, mode: 0o644) }
     }
 
@@ -78,7 +87,7 @@ struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
 
     private func checkOwnCertificatesStayValid() throws(AgentError) {
 
-        guard let role = CARole(rawValue: command.role.rawValue) else {
+        guard let role = CARole(rawValue: kind.rawValue) else {
             return try machine.perform { () throws(PKIError) in
                 let chain = try machine.pki.certificates(machine.paths.certificate), key = try machine.pki.key(machine.paths.key)
                 let problem = AgentIdentity.problem(chain, key, trusted: caSet, machine.host, now: machine.now)
@@ -103,8 +112,8 @@ struct UpdateTrustBundleStep: JSONCommandStep, SynchronousStep {
     /// Why the port does not accept certificates of exactly these CAs; nil when it does, or when nothing runs there.
     private func verificationFailure() throws(AgentError) -> String? {
         // etcd reads the bundle at its next start, which the coordinator requests.
-        if command.role != .agent, machine.renderedInventory?.installedBinary != nil { return nil }
-        guard let taken = try machine.acceptedCAs(command.role) else { return nil }
+        if kind != .agent, machine.renderedInventory?.installedBinary != nil { return nil }
+        guard let taken = try machine.acceptedCAs(kind) else { return nil }
         return taken == Set(caSet.map(\.commonName))
             ? nil : "the port accepts certificates issued by \(taken.sorted().joined(separator: " and "))"
     }
@@ -162,7 +171,7 @@ extension Machine {
     }
 
     /// What this host trusts and accepts, and who issued its certificates, for the rotation of a CA.
-    func trust(_ role: CAKind) throws(AgentError) -> CARotation.Host {
+    func trust(_ role: CAKind) throws(AgentError) -> AgentPB.TrustedCAs {
         // The old CA is retired once no host names it, so a file that cannot be read must not pass for a missing one.
         func certificates(_ path: String?) throws(AgentError) -> [Certificate]? {
             guard let path, let pem = try perform({ try disk.readIfExists(path) }) else { return nil }
@@ -178,7 +187,8 @@ extension Machine {
         for file in files {
             if let leaf = try certificates(file)?.first { issuers.insert(DistinguishedName.common(leaf.issuer)) }
         }
-        let trusted = try certificates(trustFile(role)).map { Set($0.map(\.commonName)) }
-        return CARotation.Host(trusts: trusted, accepts: try acceptedCAs(role), issuers: issuers)
+        return AgentPB.TrustedCAs(
+            trusts: try certificates(trustFile(role)).map { .init(names: $0.map(\.commonName)) },
+            accepts: try acceptedCAs(role).map { .init(names: $0.sorted()) }, issuers: issuers.sorted())
     }
 }

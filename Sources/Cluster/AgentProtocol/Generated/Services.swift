@@ -21,7 +21,10 @@ extension RPC {
             AgentPB.EndorseRequest.descriptor, AgentPB.Signature.descriptor)
         package static let getRecord = MethodDescriptor(
             "/coveyagentpb.Agent/GetRecord",
-            AgentPB.GetRecordRequest.descriptor, AgentPB.SignedRecord.descriptor)
+            AgentPB.Empty.descriptor, AgentPB.SignedRecord.descriptor)
+        package static let reportProgress = MethodDescriptor(
+            "/coveyagentpb.Agent/ReportProgress",
+            AgentPB.OperationStatus.descriptor, AgentPB.Empty.descriptor)
         package static let probeMember = MethodDescriptor(
             "/coveyagentpb.Agent/ProbeMember",
             AgentPB.ProbeMemberRequest.descriptor, AgentPB.MemberReport.descriptor)
@@ -49,6 +52,12 @@ extension RPC {
         package static let installCertificates = MethodDescriptor(
             "/coveyagentpb.Agent/InstallCertificates",
             AgentPB.InstallCertificatesRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let trustCAs = MethodDescriptor(
+            "/coveyagentpb.Agent/TrustCAs",
+            AgentPB.TrustCAsRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let getTrustedCAs = MethodDescriptor(
+            "/coveyagentpb.Agent/GetTrustedCAs",
+            AgentPB.GetTrustedCAsRequest.descriptor, AgentPB.TrustedCAs.descriptor)
         package static let probeTLS = MethodDescriptor(
             "/coveyagentpb.Agent/ProbeTLS",
             AgentPB.ProbeTLSRequest.descriptor, AgentPB.ProbeTLSResponse.descriptor)
@@ -63,7 +72,55 @@ extension RPC {
             AgentPB.QuarantineRequest.descriptor, AgentPB.StepResponse.descriptor)
         package static let listQuarantine = MethodDescriptor(
             "/coveyagentpb.Agent/ListQuarantine",
-            AgentPB.ListQuarantineRequest.descriptor, AgentPB.ListQuarantineResponse.descriptor)
+            AgentPB.Empty.descriptor, AgentPB.ListQuarantineResponse.descriptor)
+        package static let changeEngine = MethodDescriptor(
+            "/coveyagentpb.Agent/ChangeEngine",
+            AgentPB.ChangeEngineRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let reboot = MethodDescriptor(
+            "/coveyagentpb.Agent/Reboot",
+            AgentPB.RebootRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let requestBackup = MethodDescriptor(
+            "/coveyagentpb.Agent/RequestBackup",
+            AgentPB.RequestBackupRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let storeCAArchive = MethodDescriptor(
+            "/coveyagentpb.Agent/StoreCAArchive",
+            AgentPB.StoreCAArchiveRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let getBackupReport = MethodDescriptor(
+            "/coveyagentpb.Agent/GetBackupReport",
+            AgentPB.Empty.descriptor, AgentPB.Document.descriptor)
+        package static let getBackupFiles = MethodDescriptor(
+            "/coveyagentpb.Agent/GetBackupFiles",
+            AgentPB.GetBackupFilesRequest.descriptor, AgentPB.GetBackupFilesResponse.descriptor)
+        package static let inspectData = MethodDescriptor(
+            "/coveyagentpb.Agent/InspectData",
+            AgentPB.InspectDataRequest.descriptor, AgentPB.Document.descriptor)
+        package static let receiveBackup = MethodDescriptor(
+            "/coveyagentpb.Agent/ReceiveBackup",
+            AgentPB.RebuildRequest.descriptor, AgentPB.UploadReleaseResponse.descriptor)
+        package static let stageData = MethodDescriptor(
+            "/coveyagentpb.Agent/StageData",
+            AgentPB.RebuildRequest.descriptor, AgentPB.StageDataResponse.descriptor)
+        package static let activateStagedData = MethodDescriptor(
+            "/coveyagentpb.Agent/ActivateStagedData",
+            AgentPB.RebuildRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let discardStagedData = MethodDescriptor(
+            "/coveyagentpb.Agent/DiscardStagedData",
+            AgentPB.RebuildRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let stopAPIServer = MethodDescriptor(
+            "/coveyagentpb.Agent/StopAPIServer",
+            AgentPB.APIServerRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let startAPIServer = MethodDescriptor(
+            "/coveyagentpb.Agent/StartAPIServer",
+            AgentPB.APIServerRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let probeAPIServer = MethodDescriptor(
+            "/coveyagentpb.Agent/ProbeAPIServer",
+            AgentPB.Empty.descriptor, AgentPB.ProbeAPIServerResponse.descriptor)
+        package static let findChange = MethodDescriptor(
+            "/coveyagentpb.Agent/FindChange",
+            AgentPB.FindChangeRequest.descriptor, AgentPB.Document.descriptor)
+        package static let getHistory = MethodDescriptor(
+            "/coveyagentpb.Agent/GetHistory",
+            AgentPB.Empty.descriptor, AgentPB.Document.descriptor)
         package static let readAudit = MethodDescriptor(
             "/coveyagentpb.Agent/ReadAudit",
             AgentPB.ReadAuditRequest.descriptor, AgentPB.ReadAuditResponse.descriptor)
@@ -79,12 +136,18 @@ extension RPC {
         package static let activateRelease = MethodDescriptor(
             "/coveyagentpb.Agent/ActivateRelease",
             AgentPB.ActivateReleaseRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let getRollbackTarget = MethodDescriptor(
+            "/coveyagentpb.Agent/GetRollbackTarget",
+            AgentPB.Empty.descriptor, AgentPB.GetRollbackTargetResponse.descriptor)
+        package static let setRollbackTarget = MethodDescriptor(
+            "/coveyagentpb.Agent/SetRollbackTarget",
+            AgentPB.SetRollbackTargetRequest.descriptor, AgentPB.StepResponse.descriptor)
     }
 
     package enum Enrollment {
         package static let getCA = MethodDescriptor(
             "/coveyagentpb.Enrollment/GetCA",
-            AgentPB.GetCARequest.descriptor, AgentPB.GetCAResponse.descriptor)
+            AgentPB.Empty.descriptor, AgentPB.GetCAResponse.descriptor)
         package static let join = MethodDescriptor(
             "/coveyagentpb.Enrollment/Join",
             AgentPB.JoinRequest.descriptor, AgentPB.JoinResponse.descriptor)
@@ -97,6 +160,7 @@ extension RPC {
         Agent.accept,
         Agent.endorse,
         Agent.getRecord,
+        Agent.reportProgress,
         Agent.probeMember,
         Agent.hashMember,
         Agent.getMemberPage,
@@ -106,16 +170,36 @@ extension RPC {
         Agent.obtainCertificates,
         Agent.requestCertificates,
         Agent.installCertificates,
+        Agent.trustCAs,
+        Agent.getTrustedCAs,
         Agent.probeTLS,
         Agent.render,
         Agent.control,
         Agent.quarantine,
         Agent.listQuarantine,
+        Agent.changeEngine,
+        Agent.reboot,
+        Agent.requestBackup,
+        Agent.storeCAArchive,
+        Agent.getBackupReport,
+        Agent.getBackupFiles,
+        Agent.inspectData,
+        Agent.receiveBackup,
+        Agent.stageData,
+        Agent.activateStagedData,
+        Agent.discardStagedData,
+        Agent.stopAPIServer,
+        Agent.startAPIServer,
+        Agent.probeAPIServer,
+        Agent.findChange,
+        Agent.getHistory,
         Agent.readAudit,
         Agent.prepareUpload,
         Agent.uploadRelease,
         Agent.installRelease,
         Agent.activateRelease,
+        Agent.getRollbackTarget,
+        Agent.setRollbackTarget,
         Enrollment.getCA,
         Enrollment.join,
     ]

@@ -45,6 +45,50 @@ package enum AgentPB {
             ])
     }
 
+    package struct Empty: WireMessage {
+        package init() {}
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while try reader.nextField() != nil { try reader.skip() }
+        }
+
+        package func encode(into writer: inout WireWriter) {}
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.Empty", [])
+    }
+
+    /// Something that is stored or printed as JSON in any case, and is passed on as it is.
+    package struct Document: WireMessage {
+        package var text: String = ""
+
+        package init() {}
+        package init(
+            text: String = ""
+        ) {
+            self.text = text
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&text)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(1, text)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.Document",
+            [
+                FieldDescriptor(1, "text", .string)
+            ])
+    }
+
     /// One coordinator's attempt to hold the operation lock. Ballots are ordered by era, epoch, round and nonce.
     package struct Ballot: WireMessage {
         package var epoch: UInt64 = 0
@@ -444,17 +488,19 @@ package enum AgentPB {
         package var outcome: String = ""
         package var plan: String = ""
         package var isAborted: Bool = false
-        package var progress: String = ""
+        package var progress: AgentPB.OperationStatus? = nil
         package var losses: [String] = []
         package var tolerance: Int64 = 0
         package var completed: [String] = []
         package var acceptors: [String] = []
+        package var options: AgentPB.OperationOptions? = nil
 
         package init() {}
         package init(
             id: String = "", kind: String = "", arguments: [String] = [], owner: String = "", epoch: UInt64 = 0, state: String = "",
             began: Int64 = 0, changed: Int64 = 0, inventory: String = "", outcome: String = "", plan: String = "", isAborted: Bool = false,
-            progress: String = "", losses: [String] = [], tolerance: Int64 = 0, completed: [String] = [], acceptors: [String] = []
+            progress: AgentPB.OperationStatus? = nil, losses: [String] = [], tolerance: Int64 = 0, completed: [String] = [],
+            acceptors: [String] = [], options: AgentPB.OperationOptions? = nil
         ) {
             self.id = id
             self.kind = kind
@@ -473,6 +519,7 @@ package enum AgentPB {
             self.tolerance = tolerance
             self.completed = completed
             self.acceptors = acceptors
+            self.options = options
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -495,12 +542,14 @@ package enum AgentPB {
                 case 15: try reader.read(&tolerance)
                 case 16: try reader.read(&completed)
                 case 17: try reader.read(&acceptors)
+                case 18: try reader.read(&options)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(18, options)
             writer.field(17, acceptors)
             writer.field(16, completed)
             writer.field(15, tolerance)
@@ -535,11 +584,285 @@ package enum AgentPB {
                 FieldDescriptor(10, "outcome", .string),
                 FieldDescriptor(11, "plan", .string),
                 FieldDescriptor(12, "is_aborted", .bool),
-                FieldDescriptor(13, "progress", .string),
+                FieldDescriptor(13, "progress", .message({ AgentPB.OperationStatus.descriptor }), .explicit),
                 FieldDescriptor(14, "losses", .string, .repeated),
                 FieldDescriptor(15, "tolerance", .int64),
                 FieldDescriptor(16, "completed", .string, .repeated),
                 FieldDescriptor(17, "acceptors", .string, .repeated),
+                FieldDescriptor(18, "options", .message({ AgentPB.OperationOptions.descriptor }), .explicit),
+            ])
+    }
+
+    /// Whatever another machine needs to resume an operation. Agents may set none of it.
+    package struct OperationOptions: WireMessage {
+        package var overriddenChecks: [String] = []
+        package var overrideReason: String = ""
+        package var isInventoryEdited: Bool = false
+        package var distrusted: [String] = []
+        package var rebuilds: [UInt64] = []
+        package var acceptsEvenCount: Bool = false
+        package var canarySeconds: Int64 = 0
+        package var rollbacks: [AgentPB.HostRelease] = []
+        package var bootId: String = ""
+        package var rotation: AgentPB.CARotationOptions? = nil
+        package var newCluster: AgentPB.ClusterRebuildSpec? = nil
+
+        package init() {}
+        package init(
+            overriddenChecks: [String] = [], overrideReason: String = "", isInventoryEdited: Bool = false, distrusted: [String] = [],
+            rebuilds: [UInt64] = [], acceptsEvenCount: Bool = false, canarySeconds: Int64 = 0, rollbacks: [AgentPB.HostRelease] = [],
+            bootId: String = "", rotation: AgentPB.CARotationOptions? = nil, newCluster: AgentPB.ClusterRebuildSpec? = nil
+        ) {
+            self.overriddenChecks = overriddenChecks
+            self.overrideReason = overrideReason
+            self.isInventoryEdited = isInventoryEdited
+            self.distrusted = distrusted
+            self.rebuilds = rebuilds
+            self.acceptsEvenCount = acceptsEvenCount
+            self.canarySeconds = canarySeconds
+            self.rollbacks = rollbacks
+            self.bootId = bootId
+            self.rotation = rotation
+            self.newCluster = newCluster
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&overriddenChecks)
+                case 2: try reader.read(&overrideReason)
+                case 3: try reader.read(&isInventoryEdited)
+                case 4: try reader.read(&distrusted)
+                case 5: try reader.read(&rebuilds)
+                case 6: try reader.read(&acceptsEvenCount)
+                case 7: try reader.read(&canarySeconds)
+                case 8: try reader.read(&rollbacks)
+                case 9: try reader.read(&bootId)
+                case 10: try reader.read(&rotation)
+                case 11: try reader.read(&newCluster)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(11, newCluster)
+            writer.field(10, rotation)
+            writer.field(9, bootId)
+            writer.field(8, rollbacks)
+            writer.field(7, canarySeconds)
+            writer.field(6, acceptsEvenCount)
+            writer.packed(5, rebuilds)
+            writer.field(4, distrusted)
+            writer.field(3, isInventoryEdited)
+            writer.field(2, overrideReason)
+            writer.field(1, overriddenChecks)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.OperationOptions",
+            [
+                FieldDescriptor(1, "overridden_checks", .string, .repeated),
+                FieldDescriptor(2, "override_reason", .string),
+                FieldDescriptor(3, "is_inventory_edited", .bool),
+                FieldDescriptor(4, "distrusted", .string, .repeated),
+                FieldDescriptor(5, "rebuilds", .uint64, .packed),
+                FieldDescriptor(6, "accepts_even_count", .bool),
+                FieldDescriptor(7, "canary_seconds", .int64),
+                FieldDescriptor(8, "rollbacks", .message({ AgentPB.HostRelease.descriptor }), .repeated),
+                FieldDescriptor(9, "boot_id", .string),
+                FieldDescriptor(10, "rotation", .message({ AgentPB.CARotationOptions.descriptor }), .explicit),
+                FieldDescriptor(11, "new_cluster", .message({ AgentPB.ClusterRebuildSpec.descriptor }), .explicit),
+            ])
+    }
+
+    package struct CARotationOptions: WireMessage {
+        package var from: String = ""
+        package var quietSeconds: Int64 = 0
+        package var waived: [String] = []
+        package var isCompromised: Bool = false
+
+        package init() {}
+        package init(
+            from: String = "", quietSeconds: Int64 = 0, waived: [String] = [], isCompromised: Bool = false
+        ) {
+            self.from = from
+            self.quietSeconds = quietSeconds
+            self.waived = waived
+            self.isCompromised = isCompromised
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&from)
+                case 2: try reader.read(&quietSeconds)
+                case 3: try reader.read(&waived)
+                case 4: try reader.read(&isCompromised)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(4, isCompromised)
+            writer.field(3, waived)
+            writer.field(2, quietSeconds)
+            writer.field(1, from)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.CARotationOptions",
+            [
+                FieldDescriptor(1, "from", .string),
+                FieldDescriptor(2, "quiet_seconds", .int64),
+                FieldDescriptor(3, "waived", .string, .repeated),
+                FieldDescriptor(4, "is_compromised", .bool),
+            ])
+    }
+
+    package struct HostRelease: WireMessage {
+        package var host: String = ""
+        package var release: String = ""
+
+        package init() {}
+        package init(
+            host: String = "", release: String = ""
+        ) {
+            self.host = host
+            self.release = release
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&host)
+                case 2: try reader.read(&release)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, release)
+            writer.field(1, host)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.HostRelease",
+            [
+                FieldDescriptor(1, "host", .string),
+                FieldDescriptor(2, "release", .string),
+            ])
+    }
+
+    /// What only the coordinator of an operation knows about its progress.
+    package struct OperationStatus: WireMessage {
+        package var operation: String = ""
+        package var number: Int64 = 0
+        package var checks: [AgentPB.SafetyResult] = []
+        package var step: String = ""
+        package var waiting: String = ""
+
+        package init() {}
+        package init(
+            operation: String = "", number: Int64 = 0, checks: [AgentPB.SafetyResult] = [], step: String = "", waiting: String = ""
+        ) {
+            self.operation = operation
+            self.number = number
+            self.checks = checks
+            self.step = step
+            self.waiting = waiting
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&operation)
+                case 2: try reader.read(&number)
+                case 3: try reader.read(&checks)
+                case 4: try reader.read(&step)
+                case 5: try reader.read(&waiting)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(5, waiting)
+            writer.field(4, step)
+            writer.field(3, checks)
+            writer.field(2, number)
+            writer.field(1, operation)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.OperationStatus",
+            [
+                FieldDescriptor(1, "operation", .string),
+                FieldDescriptor(2, "number", .int64),
+                FieldDescriptor(3, "checks", .message({ AgentPB.SafetyResult.descriptor }), .repeated),
+                FieldDescriptor(4, "step", .string),
+                FieldDescriptor(5, "waiting", .string),
+            ])
+    }
+
+    package struct SafetyResult: WireMessage {
+        package struct State: WireEnum {
+            package var rawValue: Int32
+            package init(rawValue: Int32) { self.rawValue = rawValue }
+            package static var passed: Self { Self(rawValue: 0) }
+            package static var informational: Self { Self(rawValue: 1) }
+            package static var overridden: Self { Self(rawValue: 2) }
+            package static var refused: Self { Self(rawValue: 3) }
+            package static var waits: Self { Self(rawValue: 4) }
+            package static let descriptor = EnumDescriptor(
+                "coveyagentpb.SafetyResult.State",
+                [
+                    (0, "PASSED"),
+                    (1, "INFORMATIONAL"),
+                    (2, "OVERRIDDEN"),
+                    (3, "REFUSED"),
+                    (4, "WAITS"),
+                ])
+        }
+
+        package var name: String = ""
+        package var state: AgentPB.SafetyResult.State = AgentPB.SafetyResult.State(rawValue: 0)
+        package var details: String = ""
+
+        package init() {}
+        package init(
+            name: String = "", state: AgentPB.SafetyResult.State = AgentPB.SafetyResult.State(rawValue: 0), details: String = ""
+        ) {
+            self.name = name
+            self.state = state
+            self.details = details
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&name)
+                case 2: try reader.read(&state)
+                case 3: try reader.read(&details)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, details)
+            writer.field(2, state)
+            writer.field(1, name)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.SafetyResult",
+            [
+                FieldDescriptor(1, "name", .string),
+                FieldDescriptor(2, "state", .enumeration(AgentPB.SafetyResult.State.descriptor)),
+                FieldDescriptor(3, "details", .string),
             ])
     }
 
@@ -676,19 +999,6 @@ package enum AgentPB {
                 FieldDescriptor(1, "parent", .message({ AgentPB.SignedRecord.descriptor }), .explicit),
                 FieldDescriptor(2, "payload", .bytes),
             ])
-    }
-
-    package struct GetRecordRequest: WireMessage {
-        package init() {}
-
-        package mutating func merge(from reader: inout WireReader) throws(WireError) {
-            while try reader.nextField() != nil { try reader.skip() }
-        }
-
-        package func encode(into writer: inout WireWriter) {}
-
-        package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.GetRecordRequest", [])
     }
 
     package struct StepHeader: WireMessage {
@@ -1302,7 +1612,7 @@ package enum AgentPB {
         package var record: AgentPB.SignedRecord? = nil
         package var promise: AgentPB.SignedBallot? = nil
         package var recordProblem: String = ""
-        package var progress: String = ""
+        package var progress: AgentPB.OperationStatus? = nil
         package var lastStep: Int64 = 0
         package var wallClock: Int64 = 0
         package var bootId: String = ""
@@ -1340,9 +1650,9 @@ package enum AgentPB {
         package init() {}
         package init(
             host: String = "", address: String = "", record: AgentPB.SignedRecord? = nil, promise: AgentPB.SignedBallot? = nil,
-            recordProblem: String = "", progress: String = "", lastStep: Int64 = 0, wallClock: Int64 = 0, bootId: String = "",
-            data: AgentPB.MemberData? = nil, engine: String = "", unit: AgentPB.UnitState? = nil, health: String = "", diskFree: UInt64 = 0,
-            diskSize: UInt64 = 0, syncTime: UInt64 = 0, elections: AgentPB.ElectionHistory? = nil,
+            recordProblem: String = "", progress: AgentPB.OperationStatus? = nil, lastStep: Int64 = 0, wallClock: Int64 = 0,
+            bootId: String = "", data: AgentPB.MemberData? = nil, engine: String = "", unit: AgentPB.UnitState? = nil, health: String = "",
+            diskFree: UInt64 = 0, diskSize: UInt64 = 0, syncTime: UInt64 = 0, elections: AgentPB.ElectionHistory? = nil,
             laggingVoters: [AgentPB.LaggingVoter] = [], problems: [AgentPB.Check] = [], inventoryDigest: String = "",
             configurationDigest: String = "", needsRestart: Bool = false, differences: [AgentPB.HostDifference] = [],
             localSettings: [String] = [], file: AgentPB.InventoryFileState? = nil, certificates: [AgentPB.CertificateState] = [],
@@ -1489,7 +1799,7 @@ package enum AgentPB {
                 FieldDescriptor(3, "record", .message({ AgentPB.SignedRecord.descriptor }), .explicit),
                 FieldDescriptor(4, "promise", .message({ AgentPB.SignedBallot.descriptor }), .explicit),
                 FieldDescriptor(5, "record_problem", .string),
-                FieldDescriptor(6, "progress", .string),
+                FieldDescriptor(6, "progress", .message({ AgentPB.OperationStatus.descriptor }), .explicit),
                 FieldDescriptor(7, "last_step", .int64),
                 FieldDescriptor(8, "wall_clock", .int64),
                 FieldDescriptor(9, "boot_id", .string),
@@ -1614,19 +1924,6 @@ package enum AgentPB {
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
                 FieldDescriptor(2, "actions", .enumeration(AgentPB.ControlRequest.Action.descriptor), .packed),
             ])
-    }
-
-    package struct ListQuarantineRequest: WireMessage {
-        package init() {}
-
-        package mutating func merge(from reader: inout WireReader) throws(WireError) {
-            while try reader.nextField() != nil { try reader.skip() }
-        }
-
-        package func encode(into writer: inout WireWriter) {}
-
-        package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.ListQuarantineRequest", [])
     }
 
     package struct QuarantinedData: WireMessage {
@@ -3277,17 +3574,853 @@ package enum AgentPB {
             ])
     }
 
-    package struct GetCARequest: WireMessage {
-        package init() {}
+    package struct GetRollbackTargetResponse: WireMessage {
+        package var release: String = ""
 
-        package mutating func merge(from reader: inout WireReader) throws(WireError) {
-            while try reader.nextField() != nil { try reader.skip() }
+        package init() {}
+        package init(
+            release: String = ""
+        ) {
+            self.release = release
         }
 
-        package func encode(into writer: inout WireWriter) {}
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&release)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(1, release)
+        }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.GetCARequest", [])
+            "coveyagentpb.GetRollbackTargetResponse",
+            [
+                FieldDescriptor(1, "release", .string)
+            ])
+    }
+
+    package struct SetRollbackTargetRequest: WireMessage {
+        package var header: AgentPB.StepHeader? = nil
+        package var release: String = ""
+
+        package init() {}
+        package init(
+            header: AgentPB.StepHeader? = nil, release: String = ""
+        ) {
+            self.header = header
+            self.release = release
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&header)
+                case 2: try reader.read(&release)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, release)
+            writer.field(1, header)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.SetRollbackTargetRequest",
+            [
+                FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
+                FieldDescriptor(2, "release", .string),
+            ])
+    }
+
+    package struct TrustCAsRequest: WireMessage {
+        package var header: AgentPB.StepHeader? = nil
+        package var role: String = ""
+        package var bundle: Bytes = []
+
+        package init() {}
+        package init(
+            header: AgentPB.StepHeader? = nil, role: String = "", bundle: Bytes = []
+        ) {
+            self.header = header
+            self.role = role
+            self.bundle = bundle
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&header)
+                case 2: try reader.read(&role)
+                case 3: try reader.read(&bundle)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, bundle)
+            writer.field(2, role)
+            writer.field(1, header)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.TrustCAsRequest",
+            [
+                FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
+                FieldDescriptor(2, "role", .string),
+                FieldDescriptor(3, "bundle", .bytes),
+            ])
+    }
+
+    package struct GetTrustedCAsRequest: WireMessage {
+        package var role: String = ""
+
+        package init() {}
+        package init(
+            role: String = ""
+        ) {
+            self.role = role
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&role)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(1, role)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.GetTrustedCAsRequest",
+            [
+                FieldDescriptor(1, "role", .string)
+            ])
+    }
+
+    /// The common names of the CAs that one host trusts and uses for one role.
+    package struct TrustedCAs: WireMessage {
+        package var trusts: AgentPB.CANames? = nil
+        package var accepts: AgentPB.CANames? = nil
+        package var issuers: [String] = []
+
+        package init() {}
+        package init(
+            trusts: AgentPB.CANames? = nil, accepts: AgentPB.CANames? = nil, issuers: [String] = []
+        ) {
+            self.trusts = trusts
+            self.accepts = accepts
+            self.issuers = issuers
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&trusts)
+                case 2: try reader.read(&accepts)
+                case 3: try reader.read(&issuers)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, issuers)
+            writer.field(2, accepts)
+            writer.field(1, trusts)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.TrustedCAs",
+            [
+                FieldDescriptor(1, "trusts", .message({ AgentPB.CANames.descriptor }), .explicit),
+                FieldDescriptor(2, "accepts", .message({ AgentPB.CANames.descriptor }), .explicit),
+                FieldDescriptor(3, "issuers", .string, .repeated),
+            ])
+    }
+
+    package struct CANames: WireMessage {
+        package var names: [String] = []
+
+        package init() {}
+        package init(
+            names: [String] = []
+        ) {
+            self.names = names
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&names)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(1, names)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.CANames",
+            [
+                FieldDescriptor(1, "names", .string, .repeated)
+            ])
+    }
+
+    package struct ChangeEngineRequest: WireMessage {
+        package var header: AgentPB.StepHeader? = nil
+        package var engine: String = ""
+
+        package init() {}
+        package init(
+            header: AgentPB.StepHeader? = nil, engine: String = ""
+        ) {
+            self.header = header
+            self.engine = engine
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&header)
+                case 2: try reader.read(&engine)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, engine)
+            writer.field(1, header)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ChangeEngineRequest",
+            [
+                FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
+                FieldDescriptor(2, "engine", .string),
+            ])
+    }
+
+    package struct RebootRequest: WireMessage {
+        package var header: AgentPB.StepHeader? = nil
+        package var bootId: String = ""
+
+        package init() {}
+        package init(
+            header: AgentPB.StepHeader? = nil, bootId: String = ""
+        ) {
+            self.header = header
+            self.bootId = bootId
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&header)
+                case 2: try reader.read(&bootId)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, bootId)
+            writer.field(1, header)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.RebootRequest",
+            [
+                FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
+                FieldDescriptor(2, "boot_id", .string),
+            ])
+    }
+
+    package struct RequestBackupRequest: WireMessage {
+        package var header: AgentPB.StepHeader? = nil
+        package var pins: Bool = false
+        package var number: Int64 = 0
+
+        package init() {}
+        package init(
+            header: AgentPB.StepHeader? = nil, pins: Bool = false, number: Int64 = 0
+        ) {
+            self.header = header
+            self.pins = pins
+            self.number = number
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&header)
+                case 2: try reader.read(&pins)
+                case 3: try reader.read(&number)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, number)
+            writer.field(2, pins)
+            writer.field(1, header)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.RequestBackupRequest",
+            [
+                FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
+                FieldDescriptor(2, "pins", .bool),
+                FieldDescriptor(3, "number", .int64),
+            ])
+    }
+
+    package struct StoreCAArchiveRequest: WireMessage {
+        package var header: AgentPB.StepHeader? = nil
+        package var encrypted: Bytes = []
+
+        package init() {}
+        package init(
+            header: AgentPB.StepHeader? = nil, encrypted: Bytes = []
+        ) {
+            self.header = header
+            self.encrypted = encrypted
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&header)
+                case 2: try reader.read(&encrypted)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, encrypted)
+            writer.field(1, header)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.StoreCAArchiveRequest",
+            [
+                FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
+                FieldDescriptor(2, "encrypted", .bytes),
+            ])
+    }
+
+    package struct GetBackupFilesRequest: WireMessage {
+        package var target: String = ""
+        package var name: String = ""
+        package var lists: Bool = false
+        package var after: String = ""
+        package var offset: Int64 = 0
+
+        package init() {}
+        package init(
+            target: String = "", name: String = "", lists: Bool = false, after: String = "", offset: Int64 = 0
+        ) {
+            self.target = target
+            self.name = name
+            self.lists = lists
+            self.after = after
+            self.offset = offset
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&target)
+                case 2: try reader.read(&name)
+                case 3: try reader.read(&lists)
+                case 4: try reader.read(&after)
+                case 5: try reader.read(&offset)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(5, offset)
+            writer.field(4, after)
+            writer.field(3, lists)
+            writer.field(2, name)
+            writer.field(1, target)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.GetBackupFilesRequest",
+            [
+                FieldDescriptor(1, "target", .string),
+                FieldDescriptor(2, "name", .string),
+                FieldDescriptor(3, "lists", .bool),
+                FieldDescriptor(4, "after", .string),
+                FieldDescriptor(5, "offset", .int64),
+            ])
+    }
+
+    package struct GetBackupFilesResponse: WireMessage {
+        package var exists: Bool = false
+        package var files: [AgentPB.BackupFile] = []
+        package var data: Bytes = []
+
+        package init() {}
+        package init(
+            exists: Bool = false, files: [AgentPB.BackupFile] = [], data: Bytes = []
+        ) {
+            self.exists = exists
+            self.files = files
+            self.data = data
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&exists)
+                case 2: try reader.read(&files)
+                case 3: try reader.read(&data)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, data)
+            writer.field(2, files)
+            writer.field(1, exists)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.GetBackupFilesResponse",
+            [
+                FieldDescriptor(1, "exists", .bool),
+                FieldDescriptor(2, "files", .message({ AgentPB.BackupFile.descriptor }), .repeated),
+                FieldDescriptor(3, "data", .bytes),
+            ])
+    }
+
+    package struct BackupFile: WireMessage {
+        package var name: String = ""
+        package var bytes: Int64 = 0
+
+        package init() {}
+        package init(
+            name: String = "", bytes: Int64 = 0
+        ) {
+            self.name = name
+            self.bytes = bytes
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&name)
+                case 2: try reader.read(&bytes)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, bytes)
+            writer.field(1, name)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.BackupFile",
+            [
+                FieldDescriptor(1, "name", .string),
+                FieldDescriptor(2, "bytes", .int64),
+            ])
+    }
+
+    package struct InspectDataRequest: WireMessage {
+        package var quarantined: String = ""
+
+        package init() {}
+        package init(
+            quarantined: String = ""
+        ) {
+            self.quarantined = quarantined
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&quarantined)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(1, quarantined)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.InspectDataRequest",
+            [
+                FieldDescriptor(1, "quarantined", .string)
+            ])
+    }
+
+    /// How a cluster is rebuilt from one copy of its data. One host starts a new timeline with that data, and the others join it empty.
+    package struct ClusterRebuildSpec: WireMessage {
+        package var host: String = ""
+        package var peerUrl: String = ""
+        package var token: String = ""
+        package var memberId: UInt64 = 0
+        package var clusterId: UInt64 = 0
+        package var ended: String = ""
+        package var backup: AgentPB.BackupToRestore? = nil
+        package var bump: Int64 = 0
+        package var lost: [String] = []
+        package var apiServers: [String] = []
+        package var quarantined: String = ""
+        package var distrusted: [String] = []
+        package var parent: UInt64 = 0
+        package var branchRevision: Int64 = 0
+
+        package init() {}
+        package init(
+            host: String = "", peerUrl: String = "", token: String = "", memberId: UInt64 = 0, clusterId: UInt64 = 0, ended: String = "",
+            backup: AgentPB.BackupToRestore? = nil, bump: Int64 = 0, lost: [String] = [], apiServers: [String] = [],
+            quarantined: String = "", distrusted: [String] = [], parent: UInt64 = 0, branchRevision: Int64 = 0
+        ) {
+            self.host = host
+            self.peerUrl = peerUrl
+            self.token = token
+            self.memberId = memberId
+            self.clusterId = clusterId
+            self.ended = ended
+            self.backup = backup
+            self.bump = bump
+            self.lost = lost
+            self.apiServers = apiServers
+            self.quarantined = quarantined
+            self.distrusted = distrusted
+            self.parent = parent
+            self.branchRevision = branchRevision
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&host)
+                case 2: try reader.read(&peerUrl)
+                case 3: try reader.read(&token)
+                case 4: try reader.read(&memberId)
+                case 5: try reader.read(&clusterId)
+                case 6: try reader.read(&ended)
+                case 7: try reader.read(&backup)
+                case 8: try reader.read(&bump)
+                case 9: try reader.read(&lost)
+                case 10: try reader.read(&apiServers)
+                case 11: try reader.read(&quarantined)
+                case 12: try reader.read(&distrusted)
+                case 13: try reader.read(&parent)
+                case 14: try reader.read(&branchRevision)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(14, branchRevision)
+            writer.field(13, parent)
+            writer.field(12, distrusted)
+            writer.field(11, quarantined)
+            writer.field(10, apiServers)
+            writer.field(9, lost)
+            writer.field(8, bump)
+            writer.field(7, backup)
+            writer.field(6, ended)
+            writer.field(5, clusterId)
+            writer.field(4, memberId)
+            writer.field(3, token)
+            writer.field(2, peerUrl)
+            writer.field(1, host)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ClusterRebuildSpec",
+            [
+                FieldDescriptor(1, "host", .string),
+                FieldDescriptor(2, "peer_url", .string),
+                FieldDescriptor(3, "token", .string),
+                FieldDescriptor(4, "member_id", .uint64),
+                FieldDescriptor(5, "cluster_id", .uint64),
+                FieldDescriptor(6, "ended", .string),
+                FieldDescriptor(7, "backup", .message({ AgentPB.BackupToRestore.descriptor }), .explicit),
+                FieldDescriptor(8, "bump", .int64),
+                FieldDescriptor(9, "lost", .string, .repeated),
+                FieldDescriptor(10, "api_servers", .string, .repeated),
+                FieldDescriptor(11, "quarantined", .string),
+                FieldDescriptor(12, "distrusted", .string, .repeated),
+                FieldDescriptor(13, "parent", .uint64),
+                FieldDescriptor(14, "branch_revision", .int64),
+            ])
+    }
+
+    package struct BackupToRestore: WireMessage {
+        package var path: String = ""
+        package var sha256: String = ""
+        package var bytes: UInt64 = 0
+
+        package init() {}
+        package init(
+            path: String = "", sha256: String = "", bytes: UInt64 = 0
+        ) {
+            self.path = path
+            self.sha256 = sha256
+            self.bytes = bytes
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&path)
+                case 2: try reader.read(&sha256)
+                case 3: try reader.read(&bytes)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, bytes)
+            writer.field(2, sha256)
+            writer.field(1, path)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.BackupToRestore",
+            [
+                FieldDescriptor(1, "path", .string),
+                FieldDescriptor(2, "sha256", .string),
+                FieldDescriptor(3, "bytes", .uint64),
+            ])
+    }
+
+    package struct RebuildRequest: WireMessage {
+        package var header: AgentPB.StepHeader? = nil
+        package var spec: AgentPB.ClusterRebuildSpec? = nil
+
+        package init() {}
+        package init(
+            header: AgentPB.StepHeader? = nil, spec: AgentPB.ClusterRebuildSpec? = nil
+        ) {
+            self.header = header
+            self.spec = spec
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&header)
+                case 2: try reader.read(&spec)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, spec)
+            writer.field(1, header)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.RebuildRequest",
+            [
+                FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
+                FieldDescriptor(2, "spec", .message({ AgentPB.ClusterRebuildSpec.descriptor }), .explicit),
+            ])
+    }
+
+    package struct StageDataResponse: WireMessage {
+        package var isInPlace: Bool = false
+
+        package init() {}
+        package init(
+            isInPlace: Bool = false
+        ) {
+            self.isInPlace = isInPlace
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&isInPlace)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(1, isInPlace)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.StageDataResponse",
+            [
+                FieldDescriptor(1, "is_in_place", .bool)
+            ])
+    }
+
+    package struct APIServerRequest: WireMessage {
+        package var header: AgentPB.StepHeader? = nil
+
+        package init() {}
+        package init(
+            header: AgentPB.StepHeader? = nil
+        ) {
+            self.header = header
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&header)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(1, header)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.APIServerRequest",
+            [
+                FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit)
+            ])
+    }
+
+    package struct APIServerState: WireMessage {
+        package var isSetAside: Bool = false
+        package var isListening: Bool = false
+        package var isReady: Bool = false
+        package var details: String = ""
+
+        package init() {}
+        package init(
+            isSetAside: Bool = false, isListening: Bool = false, isReady: Bool = false, details: String = ""
+        ) {
+            self.isSetAside = isSetAside
+            self.isListening = isListening
+            self.isReady = isReady
+            self.details = details
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&isSetAside)
+                case 2: try reader.read(&isListening)
+                case 3: try reader.read(&isReady)
+                case 4: try reader.read(&details)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(4, details)
+            writer.field(3, isReady)
+            writer.field(2, isListening)
+            writer.field(1, isSetAside)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.APIServerState",
+            [
+                FieldDescriptor(1, "is_set_aside", .bool),
+                FieldDescriptor(2, "is_listening", .bool),
+                FieldDescriptor(3, "is_ready", .bool),
+                FieldDescriptor(4, "details", .string),
+            ])
+    }
+
+    package struct ProbeAPIServerResponse: WireMessage {
+        package var state: AgentPB.APIServerState? = nil
+
+        package init() {}
+        package init(
+            state: AgentPB.APIServerState? = nil
+        ) {
+            self.state = state
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&state)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(1, state)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ProbeAPIServerResponse",
+            [
+                FieldDescriptor(1, "state", .message({ AgentPB.APIServerState.descriptor }), .explicit)
+            ])
+    }
+
+    package struct FindChangeRequest: WireMessage {
+        package var revision: Int64 = 0
+        package var key: Bytes = []
+
+        package init() {}
+        package init(
+            revision: Int64 = 0, key: Bytes = []
+        ) {
+            self.revision = revision
+            self.key = key
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&revision)
+                case 2: try reader.read(&key)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, key)
+            writer.field(1, revision)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.FindChangeRequest",
+            [
+                FieldDescriptor(1, "revision", .int64),
+                FieldDescriptor(2, "key", .bytes),
+            ])
     }
 
     package struct GetCAResponse: WireMessage {

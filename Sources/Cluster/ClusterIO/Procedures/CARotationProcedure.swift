@@ -38,18 +38,20 @@ package struct CARotationProcedure: Procedure {
         (self.quietPeriod, self.waived, self.isCompromised) = (quietPeriod, waived, isCompromised)
     }
 
-    package var arguments: [String] {
-        [role.rawValue, "--from=\(from)", "--quiet=\(quietPeriod)"] + (isCompromised ? ["--compromised"] : [])
-            + waived.sorted().map { "--waive=\($0)" } + overrides.arguments
+    package var arguments: [String] { [role.rawValue] }
+
+    package var options: OperationOptions {
+        var options = OperationOptions(overrides)
+        options.rotation = .init(from: from, quietSeconds: quietPeriod, waived: waived.sorted(), isCompromised: isCompromised)
+        return options
     }
 
-    package init(recorded arguments: [String]) throws(OperationError) {
-        guard let role = arguments.words.first.flatMap({ CAKind(rawValue: $0) }), let from = arguments.values(of: "from").first,
-            let quietPeriod = arguments.values(of: "quiet").first.flatMap({ Int64($0) })
-        else { throw OperationError(text: "the recorded arguments of the CA rotation are invalid") }
-        (self.role, self.from, self.quietPeriod) = (role, from, quietPeriod)
-        (waived, isCompromised) = (Set(arguments.values(of: "waive")), arguments.contains("--compromised"))
-        overrides = SafetyCheckOverrides(recorded: arguments)
+    package init(_ arguments: [String], _ options: OperationOptions) throws(OperationError) {
+        guard let role = arguments.first.flatMap({ CAKind(rawValue: $0) }), let rotation = options.rotation else {
+            throw OperationError(text: "the recorded arguments of the CA rotation are invalid")
+        }
+        (self.role, from, quietPeriod) = (role, rotation.from, rotation.quietSeconds)
+        (waived, isCompromised, overrides) = (Set(rotation.waived), rotation.isCompromised, options.overrides)
     }
 
     package static func store(_ role: CAKind, in directory: StateDirectory) throws(OperationError) -> CAStore {
@@ -96,7 +98,7 @@ package struct CARotationProcedure: Procedure {
             impact.tolerance = max(0, min(impact.tolerance ?? 0, view.tolerance(of: membership.voters.map(\.memberID))))
         } else {
             impact = try await coordinator.checkRestart(
-                view, checks: [.quorum, .members, .certificates, .clock], arguments: arguments, isResuming: isResuming)
+                view, checks: [.quorum, .members, .certificates, .clock], overrides: options.overrides, isResuming: isResuming)
         }
         if !restartsMembers { impact = Impact() }
         if !isCompromised, try dropsUnknownClientCA(coordinator, view) { impact.losses.append(.distrustUnknownCA) }
@@ -259,10 +261,10 @@ private struct CARotationSteps: Sendable {
     private func trustedCAs() async throws(OperationError) -> [String: CARotation.Host] {
         let names = role == .agent ? operation.agents.hosts : members
         let reports = try await names.concurrently { name -> CARotation.Host in
-            guard let host = CARotation.Host(try await operation.agents.query(TrustedCAsQuery(role), of: name)) else {
-                throw OperationError(.stopped, text: "\(name) did not report which CAs it trusts")
-            }
-            return host
+            let request = AgentPB.GetTrustedCAsRequest(role: role.rawValue)
+            let cas: AgentPB.TrustedCAs = try await operation.agents.call(name, RPC.Agent.getTrustedCAs, request)
+            return CARotation.Host(
+                trusts: cas.trusts.map { Set($0.names) }, accepts: cas.accepts.map { Set($0.names) }, issuers: Set(cas.issuers))
         }
         return Dictionary(zip(names, reports)) { first, _ in first }
     }
@@ -270,7 +272,7 @@ private struct CARotationSteps: Sendable {
     /// Each host checks the new bundle on its own port, and restores the old one if that fails.
     private func trust(_ bundle: [UInt8], on hosts: [String]) async throws(OperationError) {
         for host in hosts {
-            let response = try await operation.execute(TrustCAsCommand(role: role, bundle: bundle), on: host, seconds: 30)
+            let response = try await CertificateProvisioner(operation).trust(bundle, for: role, on: host)
             operation.console.log(host, response.evidence.reported)
         }
         // etcd reads its CA bundles only when it starts.

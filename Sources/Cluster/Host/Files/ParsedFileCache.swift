@@ -5,7 +5,7 @@ import Crypto
 import Inventory
 import Linux
 
-final class ParsedFileCache {
+package final class ParsedFileCache {
     private var chains: [String: (bytes: [UInt8], value: [Certificate])] = [:]
     private var keys: [String: (bytes: [UInt8], value: PrivateKey)] = [:]
     private var inventories: [String: (bytes: [UInt8], value: Inventory)] = [:]
@@ -27,7 +27,7 @@ final class ParsedFileCache {
 
     init(_ disk: any Disk) { self.disk = disk }
 
-    func certificates(_ path: String) throws(PKIError) -> [Certificate] {
+    package func certificates(_ path: String) throws(PKIError) -> [Certificate] {
         let bytes = try disk.pki.read(path)
         if let known = chains[path], known.bytes == bytes { return known.value }
         let chain = try Certificate.chain(pem: bytes, source: path)

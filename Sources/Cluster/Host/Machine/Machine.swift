@@ -17,7 +17,7 @@ package final class Machine {
     package let backend: any ServiceBackend
     package let environment: HostEnvironment
     package let fileErrors: FileErrorLog
-    let parsedFiles: ParsedFileCache
+    package let parsedFiles: ParsedFileCache
     /// The server's user and group; nil if everything runs as one user.
     var serverOwner: (user: UInt32, group: UInt32)?
     package var packagedBinary: String

@@ -98,8 +98,8 @@ package final class StepLog {
         members += [.init("epoch", .number(record.epoch)), .init("step", .string(record.step))]
         members += [.init("phase", .string(record.phase.rawValue)), .init("result", .string(record.evidence))]
         if let operation, record.step == "lock" {
-            let overrides = SafetyCheckOverrides(recorded: operation.arguments)
-            members.append(.init("arguments", .array(operation.arguments.map { .string($0) })))
+            let overrides = operation.overrides
+            members.append(.init("arguments", .array(operation.words.map { .string($0) })))
             if !overrides.checks.isEmpty {
                 members.append(.init("overrides", .array(overrides.checks.sorted().map { .string($0) })))
                 members.append(.init("reason", .string(overrides.reason)))

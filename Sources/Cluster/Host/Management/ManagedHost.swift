@@ -103,7 +103,7 @@ package final class ManagedHost {
             caller.isOperator || record.ballot.coordinator == caller.description
         else { throw machine.denied("\(update.operation.reported) is not an open operation of \(caller) on this host") }
         if let progress, progress.operation == update.operation, progress.number >= update.number { return }
-        progress = update
+        progress = update.sanitized
     }
 
     // MARK: Observing
@@ -122,7 +122,7 @@ package final class ManagedHost {
         let data = machine.paths.data(machine.inventory ?? wanted)
         var seen = AgentPB.ObserveResponse()
         acceptor.describe(&seen)
-        if let progress, progress.operation == machine.knownRecord?.openOperation?.id { seen.progress = progress.json.text() }
+        if let progress, progress.operation == machine.knownRecord?.openOperation?.id { seen.progress = progress }
         seen.lastStep = log.lastStep
         seen.data = MemberData(machine).read(fallback: wanted)
         seen.engine = errors.reporting(else: "") { try DataDirectoryFormat.engine(data, on: machine.disk) }

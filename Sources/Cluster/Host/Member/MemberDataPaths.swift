@@ -8,12 +8,14 @@
 
 import Advice
 import AgentCore
+import AgentProtocol
 import ClusterIO
 import Crypto
 import Formats
 import Inventory
 import JSON
 import Linux
+import Planner
 import Recovery
 
 package struct MemberDataPaths: Sendable {
@@ -91,8 +93,8 @@ package struct MemberDataPaths: Sendable {
         }
         var words = [
             "snapshot", "restore", source, "--data-dir", staging, "--name", spec.host, "--initial-cluster",
-            "\(spec.host)=\(spec.peerURL)",
-            "--initial-advertise-peer-urls", spec.peerURL, "--initial-cluster-token", spec.token,
+            "\(spec.host)=\(spec.peerUrl)",
+            "--initial-advertise-peer-urls", spec.peerUrl, "--initial-cluster-token", spec.token,
         ]
         if let newLog { words += ["--wal-dir", newLog] }
         if spec.backup == nil, let wal = self.source.wal { words += ["--source-wal-dir", wal] }
@@ -121,10 +123,6 @@ extension MemberDataPaths {
         let response = runTool(words, writing: directories)
         return response.succeeded ? nil : response.errorMessage
     }
-}
-
-extension ClusterRebuildSpec {
-    package var identity: WALMemberIdentity { WALMemberIdentity(member: member, cluster: cluster) }
 }
 
 extension MemberDataPaths {

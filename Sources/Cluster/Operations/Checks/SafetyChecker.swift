@@ -40,7 +40,9 @@ package struct SafetyChecker: Sendable {
             let waits = context.waits(facts).filter { !overrides.checks.contains($0.check.rawValue) }
             guard let seconds = waits.map(\.seconds).max() else { break }
             for wait in waits { coordinator.console.log(wait.text) }
-            await operation?.report { status in for wait in waits { status.record(.init(wait.check.rawValue, .waits, wait.text)) } }
+            await operation?.report { status in
+                for wait in waits { status.record(.init(name: wait.check.rawValue, state: .waits, details: wait.text)) }
+            }
             waited += seconds
             try await runtime.pause(.seconds(seconds), before: "making any change")
             let before = facts
@@ -148,7 +150,7 @@ package struct SafetyChecker: Sendable {
     /// The state of the backups, as the host that takes them reports it.
     private func backups(_ inventory: Inventory, _ hosts: [String]) async -> SafetyFacts.Backups? {
         guard let settings = inventory.backup else { return nil }
-        let results = await hosts.concurrentResults { BackupReport(try await agents.query(BackupStatusQuery(), of: $0, seconds: 4)) }
+        let results = await hosts.concurrentResults { try await agents.backupReport(of: $0, seconds: 4) }
         let reports = results.compactMap { result -> BackupReport? in if case .success(let report) = result { report } else { nil } }
         let now = BackupTimestamp(nanoseconds: Int64(clamping: runtime.wall))
         return (reports.first(where: \.isTaking) ?? reports.first).map { SafetyFacts.Backups($0, settings.schedule, now: now) }

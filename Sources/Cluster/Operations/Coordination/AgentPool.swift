@@ -41,13 +41,14 @@ package final class AgentPool: Sendable {
             policy: policy)
     }
 
-    /// Sends a request that changes nothing, and therefore needs no lock.
-    package func query<Payload: AgentCommand>(
-        _ payload: Payload, of host: String, seconds: Int = 15, policy: CallPolicy = .repeatable
+    /// Calls a method that returns a JSON document; null if the host has none.
+    package func document(
+        _ method: MethodDescriptor, _ request: some WireMessage, of host: String, seconds: Int = 15, policy: CallPolicy = .repeatable
     ) async throws(OperationError) -> JSONValue {
-        let request = CommandRequest(payload, header: AgentPB.StepHeader(cluster: cluster, step: Payload.name))
-        let response: CommandResponse = try await call(host, CommandRequest<Payload>.method, request, seconds: seconds, policy: policy)
-        return response.facts
+        let response: AgentPB.Document = try await call(host, method, request, seconds: seconds, policy: policy)
+        do { return response.text.isEmpty ? .null : try JSONValue(parsing: response.text) } catch {
+            throw OperationError(text: "\(host) has sent an invalid document: \(error)")
+        }
     }
 
     /// `inventory` is the text to compare the host's files with; if empty, the one that they were rendered from.

@@ -117,11 +117,15 @@ package struct Coordinator: Sendable {
             }
             console.log("\(open.id) continues with the inventory that it was started with")
         }
-        agents.exclude(open.arguments.values(of: "exclude") + open.arguments.values(of: "distrust"))
+        agents.exclude(open.excludedHosts)
         view = await reader.observe(.full, against: target)
-        let recorded = open.arguments.filter { overrides.checks.isEmpty || !$0.hasPrefix("--override=") && !$0.hasPrefix("--reason=") }
         guard let kind = kinds.first(where: { $0.kinds.contains(open.kind) }) else { return try await abort(open.id, among: kinds) }
-        let procedure = try kind.init(recorded: recorded + overrides.arguments)
+        guard var options = open.options else {
+            let abort = Remedy.abort(operation: open.id).command(file: file)
+            throw OperationError(.refused, text: "an older release has started \(open.id). End it, and repeat the command: \(abort)")
+        }
+        if !overrides.checks.isEmpty { options.overrides = overrides }
+        let procedure = try kind.init(open.arguments, options)
         _ = try openOperation(open.id, view)
         try retireReplacedCAs(view.record?.content)
         do throws(OperationError) {
@@ -136,18 +140,17 @@ package struct Coordinator: Sendable {
 
     /// Undoes what can be undone, and closes the operation even if that fails, because `covey apply` plans from any state.
     package func abort(_ id: String?, among kinds: [any Procedure.Type]) async throws(OperationError) {
-        agents.exclude(try openOperation(id, await reader.observe(.hosts, policy: .probe)).arguments.values(of: "distrust"))
+        agents.exclude(try openOperation(id, await reader.observe(.hosts, policy: .probe)).options?.distrusted ?? [])
         let view = await reader.observe(.full)
         let open = try openOperation(id, view)
-        let procedure = try kinds.first { $0.kinds.contains(open.kind) }.map { kind throws(OperationError) in
-            try kind.init(recorded: open.arguments)
-        }
+        let kind = kinds.first { $0.kinds.contains(open.kind) }
+        let procedure = try open.options.flatMap { options throws(OperationError) in try kind?.init(open.arguments, options) }
         var proposal = Proposal(impact: try procedure?.abortImpact(self, view) ?? Impact())
         proposal.plan = open.plan
         agents.exclude(view.unreachable.keys)
         environment.runtime.deferSignals(true)
         defer { environment.runtime.deferSignals(false) }
-        let operation = try await begin(open.kind, open.arguments, proposal, view, resuming: open)
+        let operation = try await begin(open.kind, open.arguments, open.options, proposal, view, resuming: open)
         var failure: OperationError?
         do throws(OperationError) { try await procedure?.abort(operation) } catch { failure = error }
         try await operation.close("aborted", "by \(environment.owner)", isAborted: true)
@@ -162,7 +165,7 @@ package struct Coordinator: Sendable {
         async throws(OperationError)
     {
         let kind = resuming?.kind ?? (environment.signatures.principal.isOperator ? type(of: procedure).kind : ReconcileOperationNames.kind)
-        let operation = try await begin(kind, procedure.arguments, proposal, view, resuming: resuming)
+        let operation = try await begin(kind, procedure.arguments, procedure.options, proposal, view, resuming: resuming)
         defer { environment.runtime.deferSignals(false) }
         do throws(OperationError) {
             try await operation.run(try await procedure.phases(operation))
@@ -178,12 +181,13 @@ package struct Coordinator: Sendable {
         agents.exclude(view.unreachable.keys)
         var proposal = Proposal()
         proposal.plan = view.record?.abortedFileVersion ?? ""
-        return try await begin(action.kind, action.arguments, proposal, view, resuming: view.record?.openOperation)
+        return try await begin(action.kind, action.arguments, nil, proposal, view, resuming: view.record?.openOperation)
     }
 
     /// Has the losses confirmed, and takes the lock.
     private func begin(
-        _ kind: String, _ arguments: [String], _ proposal: Proposal, _ view: ClusterView, resuming: AgentPB.Operation?
+        _ kind: String, _ arguments: [String], _ options: OperationOptions?, _ proposal: Proposal, _ view: ClusterView,
+        resuming: AgentPB.Operation?
     ) async throws(OperationError) -> OpenOperation {
         let isEnding = proposal.impact.losses.contains(.endTimeline(token: view.ledger?.token ?? ""))
         try checking { try view.checkIsDescribed(by: inventory, isEnding: isEnding) }
@@ -231,6 +235,7 @@ package struct Coordinator: Sendable {
             (operation.arguments, operation.owner, operation.epoch, operation.outcome) = (arguments, owner, ballot.epoch, "")
             (operation.plan, operation.tolerance) = (proposal.plan, tolerance.map(Int64.init) ?? operation.tolerance)
             operation.losses += losses
+            operation.options = options
             record.operation = operation
             record.target = proposal.target ?? record.target
             let known = Set((record.issued + record.revoked).map(\.serial))

@@ -32,7 +32,7 @@ package final class OpenOperation: Sendable {
     /// The inventory that the operation puts into effect.
     package var inventory: Inventory { record.target.inventory }
     package var voters: [String] { record.membership?.voters.map(\.name) ?? [] }
-    package var overrides: SafetyCheckOverrides { SafetyCheckOverrides(recorded: record.operation?.arguments ?? []) }
+    package var overrides: SafetyCheckOverrides { record.operation?.overrides ?? SafetyCheckOverrides() }
     var hasMadeChanges: Bool { state.withLock { $0.hasMadeChanges } }
 
     /// For a change that the operation makes outside the hosts, and that leaves it half done if it fails.
@@ -112,22 +112,13 @@ package final class OpenOperation: Sendable {
         await lock.update([host])
         do throws(OperationError) {
             let response: Response = try await agents.call(host, method, request(header(name)), seconds: seconds, policy: policy)
-            let isChanged = (response as? AgentPB.StepResponse)?.isChanged ?? (response as? CommandResponse)?.isChanged ?? true
+            let isChanged = (response as? AgentPB.StepResponse)?.isChanged ?? true
             if changesHost && isChanged { noteChange() }
             return response
         } catch {
             // The step may have taken effect all the same.
             if changesHost { noteChange() }
             throw error
-        }
-    }
-
-    @discardableResult
-    package func execute<Payload: AgentCommand>(_ payload: Payload, on host: String, seconds: Int = 15) async throws(OperationError)
-        -> CommandResponse
-    {
-        try await step(Payload.name, on: host, CommandRequest<Payload>.method, returning: CommandResponse.self, seconds: seconds) {
-            CommandRequest(payload, header: $0)
         }
     }
 
@@ -147,7 +138,7 @@ package final class OpenOperation: Sendable {
         guard let status else { return }
         let (agents, fenced) = (agents, await lock.fenced)
         _ = await record.acceptors.filter(fenced.contains).concurrentResults {
-            try await agents.query(status, of: $0, seconds: 1, policy: .probe)
+            try await agents.call($0, RPC.Agent.reportProgress, status, seconds: 1, policy: .probe) as AgentPB.Empty
         }
     }
 

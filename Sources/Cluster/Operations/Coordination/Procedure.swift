@@ -1,6 +1,7 @@
 // A procedure is one kind of operation. It is checked and confirmed before the lock is taken, and then runs as a flat list of phases. Each
 // phase observes before it acts, so `covey op resume` can run the same list again.
 
+import AgentProtocol
 import Inventory
 import Planner
 
@@ -9,9 +10,10 @@ package protocol Procedure: Sendable {
     static var kind: String { get }
     /// The recorded kinds that this procedure resumes.
     static var kinds: [String] { get }
-    /// Recorded with the operation, so that any operator can resume it.
+    /// Both are recorded with the operation, so that any operator can resume it.
     var arguments: [String] { get }
-    init(recorded arguments: [String]) throws(OperationError)
+    var options: OperationOptions { get }
+    init(_ arguments: [String], _ options: OperationOptions) throws(OperationError)
 
     /// Checks the preconditions, and describes the operation. Nothing is changed. `view` is a full one.
     func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal
@@ -24,6 +26,8 @@ package protocol Procedure: Sendable {
 
 extension Procedure {
     package static var kinds: [String] { [kind] }
+    package var arguments: [String] { [] }
+    package var options: OperationOptions { OperationOptions() }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         Proposal()

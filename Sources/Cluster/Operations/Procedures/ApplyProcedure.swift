@@ -35,11 +35,11 @@ package final class ApplyProcedure: Procedure {
         case changed
     }
 
-    package let arguments: [String]
+    package let options: OperationOptions
     /// The Raft term when the safety checks passed, so that an election in between is noticed.
     private let checkedTerm = Mutex<UInt64?>(nil)
 
-    package init(recorded arguments: [String]) { self.arguments = arguments }
+    package init(_ arguments: [String], _ options: OperationOptions) { self.options = options }
 
     package static func run(_ coordinator: Coordinator, _ options: Options = Options()) async throws(OperationError) -> Outcome {
         var outcome = Outcome.upToDate
@@ -53,11 +53,12 @@ package final class ApplyProcedure: Procedure {
                 guard let member = view.ledger?.member(named: name) else {
                     throw OperationError(.refused, text: "\(name) is not a member, so it cannot be rebuilt")
                 }
-                return "--rebuild=\(member.id)"
+                return member.memberID
             }
-            let flags =
-                (options.acceptsEvenCount ? ["--accept-even"] : []) + (target == coordinator.document ? [] : [HostSteps.editedArgument])
-            let procedure = ApplyProcedure(recorded: rebuilds + flags + options.overrides.arguments)
+            var recorded = OperationOptions(
+                isInventoryEdited: target != coordinator.document, rebuilds: rebuilds, acceptsEvenCount: options.acceptsEvenCount)
+            recorded.overrides = options.overrides
+            let procedure = ApplyProcedure([], recorded)
             let isAgent = !coordinator.environment.signatures.principal.isOperator
             // An agent continues the unattended operation that is open.
             let open = isAgent && view.record?.openOperation?.isReconciliation == true ? view.record?.openOperation : nil
@@ -123,9 +124,9 @@ package final class ApplyProcedure: Procedure {
 
     private func plan(_ coordinator: Coordinator, _ target: InventoryDocument, _ view: ClusterView) throws(OperationError) -> ChangePlan {
         var desired = DesiredState(inventory: target.inventory)
-        desired.overrides = SafetyCheckOverrides(recorded: arguments)
-        desired.rebuilds = Set(arguments.values(of: "rebuild").compactMap { UInt64($0, radix: 16) })
-        desired.acceptsEvenCount = arguments.contains("--accept-even") || target.inventory.allowsEvenVoters
+        desired.overrides = options.overrides
+        desired.rebuilds = Set(options.rebuilds)
+        desired.acceptsEvenCount = options.acceptsEvenCount || target.inventory.allowsEvenVoters
         // Agents cannot upload a release, so members keep theirs.
         if coordinator.environment.signatures.principal.isOperator, let release = try coordinator.release(of: target.inventory) {
             desired.release = .init(
@@ -163,7 +164,7 @@ package final class ApplyProcedure: Procedure {
         try CertificateProvisioner.checkCanProvision(plan.joining, target.inventory, view, coordinator.environment)
         if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {
             try target.inventory.refuseToStop(context.leaving)
-            let term = try await SafetyChecker(coordinator).run(context, SafetyCheckOverrides(recorded: arguments), view).term
+            let term = try await SafetyChecker(coordinator).run(context, options.overrides, view).term
             // A resumed operation must not fail because its own members have come back since.
             if !isResuming { checkedTerm.withLock { $0 = term } }
         }

@@ -9,9 +9,9 @@ import AgentProtocol
 import BackupModel
 import Formats
 import Inventory
-import JSON
 import Planner
 import Primitives
+import Protobuf
 import Recovery
 import StateMachine
 
@@ -22,18 +22,15 @@ package struct DisasterRecovery: EmergencyProcedure {
 
     package init(_ spec: ClusterRebuildSpec) { self.spec = spec }
 
-    package init(recorded arguments: [String]) throws(OperationError) {
-        // Text that is not JSON is reported below.
-        guard let json = try? JSONValue(parsing: arguments.values(of: "new-cluster").first ?? ""), let spec = ClusterRebuildSpec(json)
-        else {
+    package init(_ arguments: [String], _ options: OperationOptions) throws(OperationError) {
+        guard let spec = options.newCluster, spec.isValid else {
             throw OperationError(.refused, text: "the operation's record is incomplete; start a new recovery")
         }
         self.spec = spec
     }
 
-    package var arguments: [String] {
-        ["--new-cluster=\(spec.json.text())"] + spec.lost.map { spec.distrusted.contains($0) ? "--distrust=\($0)" : "--exclude=\($0)" }
-    }
+    package var arguments: [String] { [spec.host] }
+    package var options: OperationOptions { OperationOptions(distrusted: spec.lost.filter(spec.distrusted.contains), newCluster: spec) }
 
     /// The reachable hosts that have, had or will have a member.
     private func participants(_ inventory: Inventory, _ view: ClusterView) -> [String] {
@@ -144,13 +141,13 @@ package struct DisasterRecovery: EmergencyProcedure {
                 phases.append(.unlisted { try await ReleaseDistributor(operation).stage([spec.host]) })
             }
             if !apiServers.isEmpty {
-                phases.append(Phase("api servers", "stopped on \(kubernetes)") { try await stopAPIServers(apiServers, operation) })
+                phases.append(Phase("api servers", "stopped on \(kubernetes)") { try await APIServerControl(operation).stop(apiServers) })
             }
             phases += [
                 Phase("fence", olds.isEmpty ? "no host has old data" : "old servers stopped and masked on \(shown)") {
                     try await fence(olds, operation, view)
                 },
-                Phase("data", "\(spec.host) created member \(spec.member) of cluster \(spec.cluster) from \(source)") {
+                Phase("data", "\(spec.host) created member \(spec.identity.member) of cluster \(spec.identity.cluster) from \(source)") {
                     do throws(OperationError) { try await stage(operation) } catch var error {
                         error.text += "\nIf \(spec.host) is at fault, abort the operation, and start again with: --exclude \(spec.host)"
                         throw error
@@ -164,16 +161,9 @@ package struct DisasterRecovery: EmergencyProcedure {
                 for name in olds where name != spec.host { try await hosts.clearIfPossible(name, reason: reason) }
                 // Once others have joined, a fresh copy would be a second cluster with the same IDs.
                 guard operation.record.membership?.members.count == 1 else { return }
-                guard
-                    try await operation.execute(StageRecoveryDataCommand(spec), on: spec.host, seconds: stagingTimeout(operation)).facts
-                        .bool == true
-                else {
-                    try await hosts.clear(spec.host, reason: reason)
-                    try await operation.execute(ActivateStagedDataCommand(spec), on: spec.host)
-                    return
-                }
-                // A crash may have interrupted the activation between the data and its separate WAL.
-                try await operation.execute(ActivateStagedDataCommand(spec), on: spec.host)
+                if try await !stageData(operation).isInPlace { try await hosts.clear(spec.host, reason: reason) }
+                // Also if it is in place, because a crash may have interrupted the activation between the data and its separate WAL.
+                try await operation.step("activate-staged-data", on: spec.host, RPC.Agent.activateStagedData, request)
             },
             Phase("start", "\(spec.host) is running, still closed to clients") { try await startFirstMember(operation) },
         ]
@@ -190,7 +180,9 @@ package struct DisasterRecovery: EmergencyProcedure {
         ]
         if !apiServers.isEmpty {
             phases.append(
-                Phase("kubernetes", "the API servers on \(kubernetes) are ready") { try await startAPIServers(apiServers, operation) })
+                Phase("kubernetes", "the API servers on \(kubernetes) are ready") {
+                    try await APIServerControl(operation).start(apiServers)
+                })
         }
         return phases
     }
@@ -211,22 +203,30 @@ package struct DisasterRecovery: EmergencyProcedure {
 
     private func stage(_ operation: OpenOperation) async throws(OperationError) {
         if let backup = spec.backup {
-            guard let offset = try await operation.execute(ReceiveBackupCommand(spec), on: spec.host).facts.uint64 else {
-                throw OperationError(text: "\(spec.host) did not report how much of \(backup.path) it has received")
-            }
+            let offset = try await operation.step(
+                "receive-backup", on: spec.host, RPC.Agent.receiveBackup, returning: AgentPB.UploadReleaseResponse.self, request
+            ).received
             try await HostSteps(operation).upload(backup.path, sha256: backup.sha256, size: backup.bytes, from: offset, to: spec.host)
             operation.console.log("\(spec.host) is checking the backup and building a store from it")
         }
-        try await operation.execute(StageRecoveryDataCommand(spec), on: spec.host, seconds: stagingTimeout(operation))
+        _ = try await stageData(operation)
     }
+
+    private func stageData(_ operation: OpenOperation) async throws(OperationError) -> AgentPB.StageDataResponse {
+        try await operation.step(
+            "stage-data", on: spec.host, RPC.Agent.stageData, returning: AgentPB.StageDataResponse.self,
+            seconds: stagingTimeout(operation), request)
+    }
+
+    private func request(_ header: AgentPB.StepHeader) -> AgentPB.RebuildRequest { AgentPB.RebuildRequest(header: header, spec: spec) }
 
     private func switchTimeline(_ operation: OpenOperation, _ view: ClusterView) async throws(OperationError) {
         try await checkLostHostsStayOffline(operation)
         var membership = Ledger(
-            cluster: operation.inventory.name, state: .active, token: spec.token, clusterID: hex16(spec.cluster.rawValue),
+            cluster: operation.inventory.name, state: .active, token: spec.token, clusterID: hex16(spec.clusterId),
             bootstrapped: operation.runtime.now, generation: (operation.record.membership?.generation ?? 0) + 1,
             digest: operation.inventory.digest,
-            members: [Ledger.Member(name: spec.host, peerURL: spec.peerURL, wasStarted: true, id: hex16(spec.member.rawValue))])
+            members: [Ledger.Member(name: spec.host, peerURL: spec.peerUrl, wasStarted: true, id: hex16(spec.memberId))])
         membership.isClosed = true
         if spec.parent != 0 { membership.branch = .init(parent: spec.parent, revision: spec.branchRevision) }
         let ended = view.forks + (spec.ended.isEmpty ? [] : [AgentPB.Timeline(token: spec.ended)])
@@ -341,40 +341,6 @@ package struct DisasterRecovery: EmergencyProcedure {
                 + Remedy.apply.command(file: operation.coordinator.file))
     }
 
-    // MARK: Kubernetes
-
-    /// No API server may write to the cluster, or serve from its cache, while the data is replaced.
-    private func stopAPIServers(_ names: [String], _ operation: OpenOperation) async throws(OperationError) {
-        for name in names { try await operation.execute(StopAPIServerCommand(), on: name) }
-        for name in names {
-            // A pod has half a minute to end, and with open watches the API server needs all of it.
-            try await operation.wait(
-                seconds: 120, "the API server on \(name), whose manifest was moved aside (check the kubelet there), has not stopped"
-            ) {
-                // A host that does not respond is asked again.
-                (try? await operation.agents.apiServerState(name))?.isListening == false
-            }
-        }
-    }
-
-    /// One at a time, so that only one fills its caches from the members.
-    private func startAPIServers(_ names: [String], _ operation: OpenOperation) async throws(OperationError) {
-        for name in names {
-            try await operation.execute(StartAPIServerCommand(), on: name)
-            var state: APIServerState?
-            do throws(OperationError) {
-                try await operation.wait(seconds: 300, "the API server on \(name) is not ready") {
-                    // A host that does not respond is asked again.
-                    state = try? await operation.agents.apiServerState(name)
-                    return state?.isReady == true
-                }
-            } catch {
-                let details = state?.details.reported ?? "agent unreachable"
-                throw OperationError(error.kind, text: "\(error.text): \(details). On \(name): crictl ps -a --name kube-apiserver")
-            }
-        }
-    }
-
     // MARK: Aborting
 
     package func abortImpact(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> Impact {
@@ -393,16 +359,10 @@ package struct DisasterRecovery: EmergencyProcedure {
         try await HostSteps(operation).start(names)
         if !names.isEmpty { operation.console.log("restarted the members on \(names.joined(separator: ", ")) with their previous data") }
         let apiServers = spec.apiServers.filter { view.agents[$0] != nil }
-        for name in apiServers { try await operation.execute(StartAPIServerCommand(), on: name) }
+        for name in apiServers { try await APIServerControl(operation).restoreManifest(on: name) }
         if !apiServers.isEmpty { operation.console.log("restarted the API servers on \(apiServers.joined(separator: ", "))") }
-        if view.agents[spec.host] != nil { try await operation.execute(DiscardStagedDataCommand(spec), on: spec.host) }
-    }
-}
-
-extension AgentPool {
-    /// Nil if the host has no API server.
-    package func apiServerState(_ host: String) async throws(OperationError) -> APIServerState? {
-        APIServerState(try await query(APIServerStateRequest(), of: host))
+        guard view.agents[spec.host] != nil else { return }
+        try await operation.step("discard-staged-data", on: spec.host, RPC.Agent.discardStagedData, request)
     }
 }
 
@@ -416,7 +376,7 @@ extension Coordinator {
         let token = Bootstrap.newToken(inventory.name, environment.runtime)
         let initial = InitialMembers(token: token, members: [(host.name, [host.peerURL])])
         var spec = ClusterRebuildSpec(
-            host: name, peerURL: host.peerURL, token: token, member: initial.members[0].id, cluster: initial.cluster,
+            host: name, peerUrl: host.peerURL, token: token, memberId: initial.members[0].id.rawValue, clusterId: initial.cluster.rawValue,
             ended: view.ledger?.token ?? "",
             bump: bump, lost: view.unreachable.keys.sorted())
         spec.distrusted = agents.excluded.sorted()

@@ -2,20 +2,28 @@
 // certificates; its data is converted in place while its unit is masked, and compared with the others' before the next one is touched.
 
 import Advice
+import AgentProtocol
 import Inventory
 import Planner
+import Protobuf
 
 package struct EngineMigration: Procedure {
     package static let kind = "migrate"
-    package let arguments: [String]
+    package private(set) var options: OperationOptions
+    package var arguments: [String] { [engine] }
     /// covey or etcd.
-    private var engine: String { arguments.values(of: "to").first ?? "covey" }
+    private let engine: String
     private var otherEngine: String { engine == "covey" ? "etcd" : "covey" }
 
     package init(to engine: String, _ overrides: SafetyCheckOverrides) {
-        arguments = ["--to=\(engine)", HostSteps.editedArgument] + overrides.arguments
+        (self.engine, options) = (engine, OperationOptions(overrides))
+        options.isInventoryEdited = true
     }
-    package init(recorded arguments: [String]) { self.arguments = arguments }
+
+    package init(_ arguments: [String], _ options: OperationOptions) throws(OperationError) {
+        guard let engine = arguments.first else { throw OperationError(.refused, text: "the migration's record names no engine") }
+        (self.engine, self.options) = (engine, options)
+    }
 
     /// The members that do not match the inventory, or were left halfway.
     package static func pendingMembers(_ view: ClusterView, _ inventory: Inventory) -> Set<String> {
@@ -41,7 +49,7 @@ package struct EngineMigration: Procedure {
         let checks = SafetyCheck.change.filter { !isMixed || $0 != .version }
         var proposal = Proposal(
             impact: try await coordinator.checkRestart(
-                view, inventory: target.inventory, checks: checks, arguments: arguments, isResuming: isResuming), target: target)
+                view, inventory: target.inventory, checks: checks, overrides: options.overrides, isResuming: isResuming), target: target)
         // A migration that is resumed has had its losses confirmed, and its only member may be down.
         if engine == "covey", !isResuming {
             let check = EngineMigrationCheck.toCovey(await coordinator.agents.clusterVersion(voters))
@@ -129,8 +137,10 @@ package struct EngineMigration: Procedure {
         let end = operation.runtime.deadline(.seconds(operation.storeTimeout(seconds: 6 * 3_600)))
         while true {
             do throws(OperationError) {
-                operation.console.log(
-                    name, try await operation.execute(ChangeEngineCommand(to: engine), on: name, seconds: 20).evidence.reported)
+                let response = try await operation.step("change-engine", on: name, RPC.Agent.changeEngine, seconds: 20) {
+                    AgentPB.ChangeEngineRequest(header: $0, engine: engine)
+                }
+                operation.console.log(name, response.evidence.reported)
                 break
             } catch {
                 guard error.cause == .unreachable, operation.runtime.monotonic < end, await operation.unit(of: name) != nil else {
@@ -145,7 +155,7 @@ package struct EngineMigration: Procedure {
         try await hosts.render([name])
         try await ReleaseDistributor(operation).activate(release, on: name)
         // The previous release belongs to the other engine, so `covey rollback` must not start it on this data.
-        try await operation.execute(RollbackTargetCommand(), on: name)
+        try await ReleaseDistributor(operation).setRollbackTarget(nil, on: name)
         try await hosts.start([name])
         try await restarter.waitUntilRejoined(name, after: 0)
     }

@@ -11,8 +11,9 @@ package struct HostEviction: EmergencyProcedure {
     private let name: String
 
     private init(_ name: String) { self.name = name }
-    package init(recorded arguments: [String]) { name = arguments.words.first ?? "" }
-    package var arguments: [String] { [name, "--distrust=\(name)", HostSteps.editedArgument] }
+    package init(_ arguments: [String], _ options: OperationOptions) { name = arguments.first ?? "" }
+    package var arguments: [String] { [name] }
+    package var options: OperationOptions { OperationOptions(isInventoryEdited: true, distrusted: [name]) }
 
     package static func run(_ name: String, _ coordinator: Coordinator) async throws(OperationError) {
         coordinator.agents.exclude([name])

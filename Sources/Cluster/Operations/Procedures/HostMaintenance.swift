@@ -3,21 +3,23 @@
 import AgentProtocol
 import Inventory
 import Planner
+import Protobuf
 
 /// `covey host drain`: stops the member until the next `covey apply`, and keeps the agents from replacing it.
 package struct HostDrain: Procedure {
     package static let kind = "drain"
 
     package let arguments: [String]
+    package let options: OperationOptions
 
-    package init(recorded arguments: [String]) { self.arguments = arguments }
+    package init(_ arguments: [String], _ options: OperationOptions) { (self.arguments, self.options) = (arguments, options) }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        try await RollingRestart(recorded: arguments).proposeStop(coordinator, view, isResuming: isResuming)
+        try await RollingRestart(arguments, options).proposeStop(coordinator, view, isResuming: isResuming)
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
-        arguments.words.map { host in
+        arguments.map { host in
             Phase("drain \(host)", "its member is stopped, also after a reboot") {
                 try await MemberRestarter(operation).prepareToStop(host)
                 try await operation.commit { if !$0.drained.contains(host) { $0.drained.append(host) } }
@@ -32,27 +34,32 @@ package struct HostReboot: Procedure {
     package static let kind = "host-reboot"
 
     package let arguments: [String]
+    package let options: OperationOptions
 
-    package init(recorded arguments: [String]) { self.arguments = arguments }
+    package init(_ arguments: [String], _ options: OperationOptions) { (self.arguments, self.options) = (arguments, options) }
 
     package init(_ host: String, _ view: ClusterView, _ overrides: SafetyCheckOverrides) throws(OperationError) {
         guard let boot = view.agents[host]?.bootId, !boot.isEmpty else {
             let reason = view.agents[host] == nil ? view.unreachable[host] ?? "it is not a host" : "its agent does not use systemd"
             throw OperationError(.refused, text: "\(host) cannot be rebooted: \(reason)")
         }
-        arguments = [host, "--boot=\(boot)"] + overrides.arguments
+        var options = OperationOptions(overrides)
+        options.bootId = boot
+        self.init([host], options)
     }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        try await RollingRestart(recorded: arguments).proposeStop(coordinator, view, isResuming: isResuming)
+        try await RollingRestart(arguments, options).proposeStop(coordinator, view, isResuming: isResuming)
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
-        let (host, boot) = (arguments.words.first ?? "", arguments.values(of: "boot").first ?? "")
+        let (host, boot) = (arguments.first ?? "", options.bootId)
         let reboot = Phase("reboot \(host)", "it has booted") {
             if !operation.hasPassed("reboot") {
                 try await MemberRestarter(operation).prepareToStop(host)
-                do throws(OperationError) { try await operation.execute(RebootCommand(bootID: boot), on: host) } catch {
+                do throws(OperationError) {
+                    try await operation.step("reboot", on: host, RPC.Agent.reboot) { AgentPB.RebootRequest(header: $0, bootId: boot) }
+                } catch {
                     throw error.cause == .stepRefused ? OperationError(.refused, text: error.text, cause: .rolledBack) : error
                 }
                 // With one or two voters, nothing can be committed until the host is back.

@@ -17,13 +17,13 @@ package enum ProcedureRegistry {
 extension Coordinator {
     /// Runs the safety checks of an operation that restarts members, and returns its impact. `inventory` defaults to the one in effect.
     package func checkRestart(
-        _ view: ClusterView, inventory: Inventory? = nil, checks: [SafetyCheck] = SafetyCheck.rolling, arguments: [String],
+        _ view: ClusterView, inventory: Inventory? = nil, checks: [SafetyCheck] = SafetyCheck.rolling, overrides: SafetyCheckOverrides,
         only: String? = nil, isResuming: Bool
     ) async throws(OperationError) -> Impact {
         let ledger = try checking { try view.activeMembership() }
         let inventory = inventory ?? view.record?.inventory.inventory ?? self.inventory
         let context = SafetyCheckContext(inventory: inventory, ledger: ledger, restarting: only, isResuming: isResuming, checks: checks)
-        try await SafetyChecker(self).run(context, SafetyCheckOverrides(recorded: arguments), view)
+        try await SafetyChecker(self).run(context, overrides, view)
         var impact = Impact.restarting(among: ledger.voters.count)
         let ids = ledger.voters.map(\.memberID)
         impact.tolerance = max(0, min(impact.tolerance ?? 0, view.tolerance(of: ids)))
@@ -35,11 +35,12 @@ extension Coordinator {
 package struct RollingRestart: Procedure {
     package static let kind = "restart"
     package let arguments: [String]
-    private var only: String? { arguments.words.first }
+    package let options: OperationOptions
+    private var only: String? { arguments.first }
 
     /// `only` is the one member to restart; nil for all.
-    package init(only: String?, _ overrides: SafetyCheckOverrides) { arguments = (only.map { [$0] } ?? []) + overrides.arguments }
-    package init(recorded arguments: [String]) { self.arguments = arguments }
+    package init(only: String?, _ overrides: SafetyCheckOverrides) { self.init(only.map { [$0] } ?? [], OperationOptions(overrides)) }
+    package init(_ arguments: [String], _ options: OperationOptions) { (self.arguments, self.options) = (arguments, options) }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         if let host = view.record?.drained.first(where: { $0 == only ?? $0 }) {
@@ -56,7 +57,7 @@ package struct RollingRestart: Procedure {
         let (current, hosts) = (view.record?.inventory.inventory ?? coordinator.inventory, only.map { [$0] } ?? voters)
         try current.refuseToStop(hosts)
         try coordinator.checking { try view.checkEngine(of: current, on: hosts) }
-        return Proposal(impact: try await coordinator.checkRestart(view, arguments: arguments, only: only, isResuming: isResuming))
+        return Proposal(impact: try await coordinator.checkRestart(view, overrides: options.overrides, only: only, isResuming: isResuming))
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
@@ -78,9 +79,10 @@ package struct RollingRestart: Procedure {
 package struct MoveLeaderProcedure: Procedure {
     package static let kind = "move-leader"
     package let arguments: [String]
+    package let options: OperationOptions
 
-    package init(to target: String, _ overrides: SafetyCheckOverrides) { arguments = [target] + overrides.arguments }
-    package init(recorded arguments: [String]) { self.arguments = arguments }
+    package init(to target: String, _ overrides: SafetyCheckOverrides) { self.init([target], OperationOptions(overrides)) }
+    package init(_ arguments: [String], _ options: OperationOptions) { (self.arguments, self.options) = (arguments, options) }
 
     /// The member that is named, or the healthy follower with the most data. Nil if the named one already leads.
     package static func successor(_ wanted: String, _ ledger: Ledger, _ view: ClusterView) throws(OperationError) -> String? {
@@ -104,12 +106,12 @@ package struct MoveLeaderProcedure: Procedure {
     }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        if !isResuming { _ = try await coordinator.checkRestart(view, arguments: arguments, isResuming: false) }
+        if !isResuming { _ = try await coordinator.checkRestart(view, overrides: options.overrides, isResuming: false) }
         return Proposal()
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
-        let target = arguments.words.first ?? ""
+        let target = arguments.first ?? ""
         return [
             .unlisted {
                 guard let leader = await operation.probeMembers().leader else {
@@ -132,17 +134,17 @@ package struct CertificateRenewal: Procedure {
     /// The names of members.
     package let arguments: [String]
 
-    package init(recorded arguments: [String]) { self.arguments = arguments }
+    package init(_ hosts: [String], _ options: OperationOptions = OperationOptions()) { arguments = hosts }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let inventory = view.record?.inventory.inventory ?? coordinator.inventory
-        try CertificateProvisioner.checkCanProvision(arguments.words, inventory, view, coordinator.environment)
+        try CertificateProvisioner.checkCanProvision(arguments, inventory, view, coordinator.environment)
         return Proposal()
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
         let provisioner = CertificateProvisioner(operation)
-        let renewals = arguments.words.map { host in
+        let renewals = arguments.map { host in
             Phase("renew \(host)", "the member presents the new certificate") {
                 try await provisioner.provision([host], isForced: true)
                 try await provisioner.updateOwnCABundles(on: host)
@@ -160,7 +162,7 @@ package struct CADistribution: Procedure {
     package let arguments = ["distribute"]
 
     package init() {}
-    package init(recorded arguments: [String]) {}
+    package init(_ arguments: [String], _ options: OperationOptions) {}
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
@@ -195,7 +197,7 @@ package struct RecordUpdate: Procedure {
         (arguments, self.isEmergency, self.change) = (words, isEmergency, change)
     }
 
-    package init(recorded arguments: [String]) { self.init(arguments) { _ in } }
+    package init(_ arguments: [String], _ options: OperationOptions) { self.init(arguments) { _ in } }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) -> Proposal {
         var proposal = Proposal()
@@ -209,10 +211,9 @@ package struct RecordUpdate: Procedure {
 /// `covey decommission`: ends the timeline, and quarantines the data on every reachable host.
 package struct ClusterDecommission: Procedure {
     package static let kind = "decommission"
-    package let arguments: [String] = []
 
     package init() {}
-    package init(recorded arguments: [String]) {}
+    package init(_ arguments: [String], _ options: OperationOptions) {}
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         if isResuming { return Proposal() }
@@ -240,10 +241,9 @@ package struct ClusterDecommission: Procedure {
 /// The last part of `covey adopt`: records a running etcd cluster whose hosts have been enrolled. No member is stopped or changed.
 package struct AdoptionProcedure: Procedure {
     package static let kind = "adopt"
-    package let arguments: [String] = []
 
     package init() {}
-    package init(recorded arguments: [String]) {}
+    package init(_ arguments: [String], _ options: OperationOptions) {}
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }

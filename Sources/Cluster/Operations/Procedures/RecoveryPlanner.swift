@@ -16,7 +16,8 @@ package struct RecoveryPlanner: Sendable {
     package func offlineState(_ host: String, quarantined: String = "") async throws(OperationError) -> OfflineMemberState {
         // The agent has to read the whole log, which may be long.
         let seconds = coordinator.reader.storeTimeout(seconds: 300)
-        let json = try await coordinator.agents.query(OfflineStateRequest(quarantined: quarantined), of: host, seconds: seconds)
+        let request = AgentPB.InspectDataRequest(quarantined: quarantined)
+        let json = try await coordinator.agents.document(RPC.Agent.inspectData, request, of: host, seconds: seconds)
         guard let state = OfflineMemberState(json), (0..<1 << 62).contains(state.revision ?? 0),
             [state.end.index, state.commit, state.applied].allSatisfy({ $0 < 1 << 48 })
         else {
@@ -184,7 +185,7 @@ package struct RecoveryPlanner: Sendable {
 
     package func quarantine(on host: String) async throws(OperationError) -> [AgentPB.QuarantinedData] {
         let response: AgentPB.ListQuarantineResponse = try await coordinator.agents.call(
-            host, RPC.Agent.listQuarantine, AgentPB.ListQuarantineRequest(), policy: .patientProbe)
+            host, RPC.Agent.listQuarantine, AgentPB.Empty(), policy: .patientProbe)
         return response.entries.filter { isPlainName($0.name) }.map { entry in
             var entry = entry
             (entry.path, entry.reason, entry.operation) = (entry.path.reported, entry.reason.reported, entry.operation.reported)

@@ -2,16 +2,21 @@
 // is finalized, which lets the members write their data in the newest format.
 
 import Advice
+import AgentProtocol
 import Inventory
 import Planner
 
 package struct UpgradeProcedure: Procedure {
     package static let kind = "upgrade"
-    package let arguments: [String]
+    package private(set) var options: OperationOptions
 
     /// `canary` is how long the first member is observed, in seconds.
-    package init(canary: Int64, _ overrides: SafetyCheckOverrides) { arguments = ["--canary=\(canary)"] + overrides.arguments }
-    package init(recorded arguments: [String]) { self.arguments = arguments }
+    package init(canary: Int64, _ overrides: SafetyCheckOverrides) {
+        options = OperationOptions(overrides)
+        options.canarySeconds = canary
+    }
+
+    package init(_ arguments: [String], _ options: OperationOptions) { self.options = options }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let target = isResuming ? view.record?.target ?? coordinator.document : coordinator.document
@@ -24,7 +29,7 @@ package struct UpgradeProcedure: Procedure {
         let checks = SafetyCheck.change.filter { !isBegun || $0 != .version }
         return Proposal(
             impact: try await coordinator.checkRestart(
-                view, inventory: target.inventory, checks: checks, arguments: arguments, isResuming: isResuming), target: target)
+                view, inventory: target.inventory, checks: checks, overrides: options.overrides, isResuming: isResuming), target: target)
     }
 
     package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
@@ -32,7 +37,7 @@ package struct UpgradeProcedure: Procedure {
         let agents = await operation.observe(.hosts).agents
         let behind = Set(operation.voters.filter { agents[$0]?.runningRelease != releases[$0] ?? "" })
         let changed = operation.hosts(past: "activate").filter { !behind.contains($0) }
-        let canary = Duration.seconds(arguments.values(of: "canary").first.flatMap { Int64($0) } ?? 600)
+        let canary = Duration.seconds(options.canarySeconds)
         let (restarter, soak) = (MemberRestarter(operation), operation.environment.soak)
         return [
             // A member whose canary period was interrupted completes it before the next one is touched.
@@ -69,8 +74,8 @@ package struct UpgradeProcedure: Procedure {
 
 package struct RollbackProcedure: Procedure {
     package static let kind = "rollback"
-    /// The release that each member ran before, as `HOST=RELEASE`.
-    package let arguments: [String]
+    package let options: OperationOptions
+    package var arguments: [String] { options.rollbacks.map(\.host) }
 
     package init(planningWith coordinator: Coordinator) async throws(OperationError) {
         let view = await coordinator.reader.observe(.hosts)
@@ -79,7 +84,7 @@ package struct RollbackProcedure: Procedure {
         // An unfinished upgrade has left some members as they were. Their previous release is that of an earlier upgrade.
         let upgraded = previous.filter { _, release in members.contains { view.agents[$0]?.activeRelease == release } }
         let reverted = upgraded.isEmpty ? previous : upgraded
-        let former = reverted.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
+        let former = reverted.sorted { $0.key < $1.key }.map { AgentPB.HostRelease(host: $0.key, release: $0.value) }
         guard !former.isEmpty else {
             throw OperationError(
                 .refused, text: "there is nothing to roll back to: no member has a previous release, or \(Remedy.finalize) has removed it")
@@ -91,10 +96,10 @@ package struct RollbackProcedure: Procedure {
                 text: "a rollback would leave the members on different releases: \(results.sorted().joined(separator: ", ")). Nothing was "
                     + "changed.\nName the binary that you want in spec.server.artifact, and run: \(Remedy.upgrade)")
         }
-        arguments = former
+        options = OperationOptions(rollbacks: former)
     }
 
-    package init(recorded arguments: [String]) { self.arguments = arguments }
+    package init(_ arguments: [String], _ options: OperationOptions) { self.options = options }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let voters = try coordinator.checking { try view.activeMembership() }.voters
@@ -102,8 +107,8 @@ package struct RollbackProcedure: Procedure {
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
-        let pairs = arguments.words.map { $0.split(separator: "=", maxSplits: 1).map(String.init) }.filter { $0.count == 2 }
-        return [.unlisted { try await Self.rollBack(Dictionary(pairs.map { ($0[0], $0[1]) }) { first, _ in first }, operation) }]
+        let former = Dictionary(options.rollbacks.map { ($0.host, $0.release) }) { first, _ in first }
+        return [.unlisted { try await Self.rollBack(former, operation) }]
     }
 
     /// Afterwards these members have no previous release.
@@ -114,17 +119,16 @@ package struct RollbackProcedure: Procedure {
         for (name, release) in former.sorted(by: { $0.key < $1.key }) {
             // A member may have been switched, but not restarted yet.
             if !behind.contains(name) { try await ReleaseDistributor(operation).activate(release, on: name) }
-            try await operation.execute(RollbackTargetCommand(), on: name)
+            try await ReleaseDistributor(operation).setRollbackTarget(nil, on: name)
         }
     }
 }
 
 package struct UpgradeFinalization: Procedure {
     package static let kind = "finalize"
-    package let arguments: [String] = []
 
     package init() {}
-    package init(recorded arguments: [String]) {}
+    package init(_ arguments: [String], _ options: OperationOptions) {}
 
     package func phases(_ operation: OpenOperation) async -> [Phase] {
         let (agents, voters) = (operation.agents, operation.voters)
@@ -133,7 +137,7 @@ package struct UpgradeFinalization: Procedure {
         let newest = formats.contains(nil) ? nil : formats.compactMap { $0?.newest }.min()
         // Rollback is disabled first, because an older release would refuse data in the new format.
         let disabling = Phase("disable rollback", "rollback targets removed") {
-            for name in voters { try await operation.execute(RollbackTargetCommand(), on: name) }
+            for name in voters { try await ReleaseDistributor(operation).setRollbackTarget(nil, on: name) }
         }
         guard let newest else { return [disabling] }
         return [disabling]

@@ -64,11 +64,18 @@ package struct CertificateProvisioner: Sendable {
         }
     }
 
+    @discardableResult
+    package func trust(_ bundle: [UInt8], for role: CAKind, on host: String) async throws(OperationError) -> AgentPB.StepResponse {
+        try await operation.step("trust", on: host, RPC.Agent.trustCAs, seconds: 30) {
+            AgentPB.TrustCAsRequest(header: $0, role: role.rawValue, bundle: bundle)
+        }
+    }
+
     /// In mode `files` the user edits the bundle, which otherwise reaches a host only together with a new intermediate CA.
     func updateOwnCABundles(on host: String) async throws(OperationError) {
         guard inventory.renewsOnHosts, let issuer = operation.environment.certificates else { return }
         for role in CARole.allCases where role.settings(inventory).files != nil {
-            try await operation.execute(TrustCAsCommand(role: CAKind(role), bundle: issuer.bundle(role)), on: host, seconds: 30)
+            try await trust(issuer.bundle(role), for: CAKind(role), on: host)
             guard inventory.engine.binary != nil else { continue }
             let restart = Remedy.restart(host: host).command(file: operation.coordinator.file)
             operation.console.log(host, "etcd reads CAs only at its start. If you changed the \(role.rawValue) CA bundle, run: \(restart)")

@@ -72,7 +72,7 @@ package struct HostSteps: Sendable {
 
     /// Puts the operation's inventory into effect: in the record, in this machine's file, and in the files of every reachable host.
     package func publish() async throws(OperationError) {
-        let isAutomatic = operation.record.operation?.arguments.contains(Self.editedArgument) == true
+        let isAutomatic = operation.record.operation?.options?.isInventoryEdited == true
         try await operation.commit { record in
             if record.target.inventory.generation != record.inventory.inventory.generation { record.isGenerationAutomatic = isAutomatic }
             record.inventory = record.target
@@ -105,9 +105,6 @@ package struct HostSteps: Sendable {
         let others = view.membersOfOtherEngine(than: operation.inventory)
         return hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true && !others.contains($0) }
     }
-
-    /// Marks an operation whose inventory a command has edited.
-    package static let editedArgument = "--edited"
 
     /// Gives a member with data what its host lacks to start it, as the first member of a recovered timeline may.
     func prepareToStart(_ name: String) async throws(OperationError) {

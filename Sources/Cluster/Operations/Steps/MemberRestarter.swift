@@ -253,7 +253,7 @@ package struct MemberRestarter: Sendable {
                 throw OperationError(.stopped, text: "\(reason); the member does not start with its previous release either: \(error.text)")
             }
         }
-        try await operation.execute(RollbackTargetCommand(to: rollback.before), on: name)
+        try await ReleaseDistributor(operation).setRollbackTarget(rollback.before, on: name)
         let agents = await operation.observe(.hosts).agents
         let changed = operation.voters.filter { $0 != name && agents[$0].map { $0.runningRelease != rollback.release } == true }
         let rest =

@@ -53,6 +53,13 @@ package struct ReleaseDistributor: Sendable {
         let releases = try await stage(hosts)
         try await hosts.concurrently { try await activate(releases[$0], on: $0) }
     }
+
+    /// Nil disables rollback.
+    func setRollbackTarget(_ release: String?, on host: String) async throws(OperationError) {
+        try await operation.step("set-rollback-target", on: host, RPC.Agent.setRollbackTarget) {
+            AgentPB.SetRollbackTargetRequest(header: $0, release: release ?? "")
+        }
+    }
 }
 
 /// The data format that a member writes, and the newest one that its release knows.
@@ -82,7 +89,8 @@ extension AgentPool {
     package func previousReleases(_ members: [String]) async throws(OperationError) -> [String: String] {
         var all: [String: String] = [:]
         for name in members {
-            if let release = try await query(RollbackTargetQuery(), of: name).string, isPlainName(release) { all[name] = release }
+            let response: AgentPB.GetRollbackTargetResponse = try await call(name, RPC.Agent.getRollbackTarget, AgentPB.Empty())
+            if isPlainName(response.release) { all[name] = response.release }
         }
         return all
     }

@@ -199,8 +199,7 @@ package struct ClusterView: Sendable {
         guard var operation = record?.operation else { return nil }
         guard operation.state == "open" else { return operation }
         operation.changed = max(operation.changed, agents.values.map(\.lastStep).max() ?? 0)
-        let reports = agents.values.map { AgentPB.Operation(progress: $0.progress) }.filter { $0.parsedStatus?.operation == operation.id }
-        operation.progress = reports.max { $0.parsedStatus?.number ?? 0 < $1.parsedStatus?.number ?? 0 }?.progress ?? ""
+        operation.progress = agents.values.compactMap(\.progress).filter { $0.operation == operation.id }.max { $0.number < $1.number }
         return operation
     }
 

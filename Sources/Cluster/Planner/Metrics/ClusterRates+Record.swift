@@ -29,19 +29,3 @@ extension ClusterRates {
         (syncTime, storeBytes, leaderChanges) = (numbers[3], numbers[4], numbers[5])
     }
 }
-
-/// Requests the plot history that an agent has stored.
-package struct PlotHistoryQuery: ParameterlessCommand {
-    package static let name = "plot-history"
-    package init() {}
-
-    /// Encodes the points as the response's result.
-    package static func facts(_ points: [ClusterRates]) -> JSONValue { .string(Base64.encode(points.flatMap(\.record))) }
-
-    package static func points(_ facts: JSONValue) -> [ClusterRates] {
-        guard let text = facts.string, let bytes = Base64.decode(text.utf8) else { return [] }
-        return stride(from: 0, to: bytes.count, by: ClusterRates.recordBytes).compactMap {
-            ClusterRates(record: bytes[$0..<min($0 + ClusterRates.recordBytes, bytes.count)])
-        }
-    }
-}

@@ -90,7 +90,7 @@ package struct ClusterRecord: Sendable, Equatable {
 
     /// The hosts that the last operation distrusted, and that have been neither evicted nor added again.
     package var distrustedByLastRecovery: [String] {
-        (operation?.arguments.values(of: "distrust") ?? []).filter { !evicted.contains($0) && membership?.member(named: $0) == nil }
+        (operation?.options?.distrusted ?? []).filter { !evicted.contains($0) && membership?.member(named: $0) == nil }
     }
 
     package func allows(_ loss: Loss) -> Bool {

@@ -31,7 +31,8 @@ package enum UnattendedPolicy {
         try require(record.sequence > basis.sequence && record.sequence - basis.sequence < 1 << 32, "skip records")
         guard let operation = record.operation else { throw RecordError("the record has no operation") }
         try require(
-            operation.isReconciliation && operation.arguments.isEmpty || operation.maintenance != nil,
+            (operation.isReconciliation && operation.arguments.isEmpty || operation.maintenance != nil)
+                && operation.options ?? OperationOptions() == OperationOptions(),
             "run this operation, or override a safety check")
         try require(operation.losses.isEmpty && operation.acceptors.isEmpty, "confirm a loss")
         try require(isWellFormed(operation, record), "write such a record")
@@ -66,7 +67,7 @@ package enum UnattendedPolicy {
             && operation.owner == record.ballot.coordinator && ["open", "done", "failed", "aborted"].contains(operation.state)
             && (operation.completed + [operation.outcome, operation.plan]).allSatisfy { $0 == $0.reported }
             && operation.completed.count < 100
-            && operation.progress.isEmpty && (operation.state == "open" || record.target == record.inventory)
+            && operation.progress == nil && (operation.state == "open" || record.target == record.inventory)
             && membership.map {
                 $0.cluster == record.inventory.inventory.name && isID($0.clusterID) && $0.members.allSatisfy { isID($0.id) }
             } != false

@@ -4,6 +4,8 @@
 // An operator can override a check by name, with a reason that is recorded. Checks of the cluster's identity and of agreement between
 // members cannot be overridden.
 
+import AgentProtocol
+
 package enum SafetyCheck: String, Sendable, CaseIterable {
     case quorum = "QUORUM"
     case members = "MEMBERS"
@@ -57,14 +59,26 @@ package struct SafetyCheckOverrides: Sendable, Equatable {
         }
     }
 
-    /// The form in which an operation records the overrides.
-    package var arguments: [String] {
-        checks.isEmpty ? [] : checks.sorted().map { "--override=\($0)" } + ["--reason=\(reason)"]
+    package init(checks: [String], reason: String) { (self.checks, self.reason) = (Set(checks), reason) }
+
+    /// As the operator has typed them, for display.
+    package var words: [String] { checks.isEmpty ? [] : checks.sorted().map { "--override=\($0)" } + ["--reason=\(reason)"] }
+}
+
+extension OperationOptions {
+    package init(_ overrides: SafetyCheckOverrides) {
+        self.init()
+        self.overrides = overrides
     }
 
-    /// Reads the overrides from the arguments of a recorded operation.
-    package init(recorded arguments: [String]) {
-        checks = Set(arguments.compactMap { $0.hasPrefix("--override=") ? String($0.dropFirst(11)) : nil })
-        reason = arguments.first { $0.hasPrefix("--reason=") }.map { String($0.dropFirst(9)) } ?? ""
+    package var overrides: SafetyCheckOverrides {
+        get { SafetyCheckOverrides(checks: overriddenChecks, reason: overrideReason) }
+        set { (overriddenChecks, overrideReason) = (newValue.checks.sorted(), newValue.checks.isEmpty ? "" : newValue.reason) }
     }
+}
+
+extension AgentPB.Operation {
+    package var overrides: SafetyCheckOverrides { options?.overrides ?? SafetyCheckOverrides() }
+    /// The arguments and the overrides, for display.
+    package var words: [String] { arguments + overrides.words }
 }

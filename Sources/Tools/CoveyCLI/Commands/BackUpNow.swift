@@ -48,7 +48,8 @@ extension OperatorSession {
         let requested = view.agents[taker]?.wallClock ?? 0
         try await coordinator.run(
             BackupRequest(
-                host: taker, archive: try .init(encrypting: command.directory, for: command.inventory), pins: command.flag("pin"),
+                host: taker, archive: try RecoveryKit.archiveForBackups(of: command.directory, command.inventory),
+                pins: command.flag("pin"),
                 number: requested), view: view)
         console.log(taker, "taking a backup")
         let tracker = BackupProgressTracker(before, requested: requested)
@@ -56,22 +57,20 @@ extension OperatorSession {
         let seconds = command.values.isSet("timeout") ? given : Int64(reader.storeTimeout(seconds: Int(given)))
         try await poll(seconds: seconds, "the backup is not verified") {
             // An agent that does not respond is polled again.
-            guard let json = try? await agents.query(BackupStatusQuery(), of: taker), let report = BackupReport(json) else {
-                return false
-            }
+            guard let report = try? await agents.backupReport(of: taker) else { return false }
             return tracker.update(report) { console.log(taker, $0.reported) }
         }
         return tracker
     }
 }
 
-extension StoreCAArchiveCommand {
+extension RecoveryKit {
     /// The recovery kit, encrypted to the backup recipients, for inclusion in every later backup. Nil without CA keys or recipients.
-    fileprivate init?(encrypting directory: StateDirectory, for inventory: Inventory) throws(OperationError) {
+    fileprivate static func archiveForBackups(of directory: StateDirectory, _ inventory: Inventory) throws(OperationError) -> [UInt8]? {
         let recipients = (inventory.backup?.caRecipients ?? []).compactMap { AgeRecipient($0) }
         guard !recipients.isEmpty, ClusterCAs.areOnThisMachine(directory) else { return nil }
         do {
-            self = StoreCAArchiveCommand(encrypted: RecoveryKit.encrypted(try RecoveryKit.files(of: directory), to: recipients))
+            return encrypted(try files(of: directory), to: recipients)
         } catch { throw OperationError(text: "\(error)") }
     }
 }
@@ -95,7 +94,7 @@ extension OperatorSession {
         var last = "no agent is reachable"
         for host in agents.hosts {
             do throws(OperationError) {
-                guard let report = BackupReport(try await agents.query(BackupStatusQuery(), of: host)) else {
+                guard let report = try await agents.backupReport(of: host) else {
                     last = "no host is taking backups yet; if you have just added targets to the inventory, run: \(Remedy.apply)"
                     continue
                 }

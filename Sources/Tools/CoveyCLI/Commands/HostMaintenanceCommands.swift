@@ -1,6 +1,7 @@
 // `covey host drain` and `covey host reboot`.
 
 import Advice
+import AgentProtocol
 import CLI
 import ClusterIO
 import Operations
@@ -14,7 +15,7 @@ extension Subcommand {
             options: CommonOptions.standard + CommonOptions.overrides + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
         guard let name = command.words.first else { throw OperationError(.usage, text: "specify the host to drain") }
-        try await session.coordinator.run(HostDrain(recorded: [name] + command.overrides().arguments))
+        try await session.coordinator.run(HostDrain([name], OperationOptions(command.overrides())))
         session.console.log("\(name) is drained; to bring it back: \(Remedy.apply.command(file: command.file.path))")
         return 0
     }

@@ -76,10 +76,10 @@ private struct OperationSteps {
     func show(asJSON: Bool) {
         if !asJSON {
             TerminalOutput.data(
-                "\(operation.id)  \(operation.kind) \(operation.arguments.joined(separator: " "))  \(operation.state)  "
+                "\(operation.id)  \(operation.kind) \(operation.words.joined(separator: " "))  \(operation.state)  "
                     + "epoch \(operation.epoch)  \(operation.owner)\n")
             if !operation.outcome.isEmpty { TerminalOutput.data("outcome: \(operation.outcome.reported)\n") }
-            if let progress = operation.parsedStatus {
+            if let progress = operation.progress {
                 let waits =
                     progress.checks.filter { $0.state == .waits }.map(\.details) + (progress.waiting.isEmpty ? [] : [progress.waiting])
                 if !progress.step.isEmpty { TerminalOutput.data("step \(progress.step.reported)\n") }
@@ -111,7 +111,7 @@ private struct OperationSteps {
             TerminalOutput.json([
                 "id": .string(operation.id), "kind": .string(operation.kind), "state": .string(operation.state),
                 "epoch": .number(operation.epoch), "owner": .string(operation.owner),
-                "arguments": .array(operation.arguments.map { .string($0) }), "steps": .array(steps),
+                "arguments": .array(operation.words.map { .string($0) }), "steps": .array(steps),
             ])
         }
     }

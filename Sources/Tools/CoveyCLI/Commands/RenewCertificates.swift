@@ -52,7 +52,7 @@ extension OperatorSession {
         if let name = names.first(where: { view.agents[$0] == nil }) {
             throw OperationError(.refused, text: "the agent on \(name) is unreachable; nothing was \(outcome)")
         }
-        try await coordinator.run(CertificateRenewal(recorded: names), view: view)
+        try await coordinator.run(CertificateRenewal(names), view: view)
     }
 
     /// Prints the problems of a member's certificates, and returns whether there are any.

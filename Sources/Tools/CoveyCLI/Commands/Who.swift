@@ -71,7 +71,7 @@ private struct WhoChangedCommand: Sendable {
             let pair = try await Client(configuration).kv.range(RangeRequest(key: key)).kvs.first
             current = pair.map { .init(revision: $0.modRevision, created: $0.createRevision, version: $0.version, lease: $0.lease) }
         } catch { readFailure = "\(error)" }
-        let payload = LastChangeQuery(revision: current?.revision ?? 0, key: key)
+        let payload = AgentPB.FindChangeRequest(revision: current?.revision ?? 0, key: key)
         let hosts = agents?.hosts ?? observer.file.inventory.hosts.map(\.name)
         let findings = await hosts.concurrentMap { host in
             if let agents { await queryAgent(agents, payload, host) } else { await runBlocking { readLocalLog(payload, host) } }
@@ -81,14 +81,14 @@ private struct WhoChangedCommand: Sendable {
             findings: zip(hosts, findings).map { (host: $0, finding: $1) })
     }
 
-    private func queryAgent(_ agents: AgentPool, _ payload: LastChangeQuery, _ host: String) async -> AccessLogResult {
+    private func queryAgent(_ agents: AgentPool, _ payload: AgentPB.FindChangeRequest, _ host: String) async -> AccessLogResult {
         do throws(OperationError) {
-            return AccessLogResult(try await agents.query(payload, of: host, seconds: 30, policy: .patientProbe))
+            return AccessLogResult(try await agents.document(RPC.Agent.findChange, payload, of: host, seconds: 30, policy: .patientProbe))
         } catch { return AccessLogResult(problem: "query failed: \(error.text)") }
     }
 
     /// Without agents: only this host's own log can be read.
-    private func readLocalLog(_ payload: LastChangeQuery, _ host: String) -> AccessLogResult {
+    private func readLocalLog(_ payload: AgentPB.FindChangeRequest, _ host: String) -> AccessLogResult {
         let inventory = observer.file.inventory
         guard let log = inventory.accessLog else { return AccessLogResult() }
         guard isThisHost(host) else {

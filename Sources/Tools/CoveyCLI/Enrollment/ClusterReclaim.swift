@@ -80,8 +80,7 @@ struct ClusterReclaim: Sendable {
             .refused,
             text: "the voters in \(command.file.path) are \(listed), but the hosts report:\n"
                 + reports.map { "  \($0.key): \($0.value.reported)\n" }.joined()
-                + "Correct the file. A host that has missed a change can be released there: "
-                + release)
+                + "Correct the file. A host that has missed a change can be released there: \(release)")
     }
 
     /// The results of the hosts for which `body` succeeds.

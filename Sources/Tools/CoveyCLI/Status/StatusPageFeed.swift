@@ -131,7 +131,8 @@ private enum AgentHistory {
     static func longest(_ agents: AgentPool) async -> ConsoleHistory {
         let all = await agents.hosts.concurrentMap { host -> ConsoleHistory in
             // An unreachable host has no points.
-            ConsoleHistory((try? await agents.query(PlotHistoryQuery(), of: host, seconds: 5, policy: .probe)) ?? .null)
+            ConsoleHistory(
+                (try? await agents.document(RPC.Agent.getHistory, AgentPB.Empty(), of: host, seconds: 5, policy: .probe)) ?? .null)
         }
         return all.max { $0.count < $1.count } ?? ConsoleHistory()
     }

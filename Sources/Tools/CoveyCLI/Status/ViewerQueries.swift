@@ -1,6 +1,7 @@
 // Responds to the console's queries with the credentials of the person who runs `covey ui`. Agents do not import this code.
 
 import AgentAPI
+import AgentProtocol
 import Backup
 import BackupModel
 import CLI
@@ -55,10 +56,10 @@ struct ViewerQueries: Sendable {
         guard let agents = try observer.reader()?.agents else {
             throw OperationError(text: "searching the access logs needs an operator certificate")
         }
-        let query = LastChangeQuery(revision: revision, key: key)
+        let query = AgentPB.FindChangeRequest(revision: revision, key: key)
         let results = await agents.hosts.concurrentMap { host -> AccessLogResult in
             do throws(OperationError) {
-                return AccessLogResult(try await agents.query(query, of: host, seconds: 30, policy: .probe))
+                return AccessLogResult(try await agents.document(RPC.Agent.findChange, query, of: host, seconds: 30, policy: .probe))
             } catch { return AccessLogResult(problem: error.text) }
         }
         guard let line = results.compactMap(\.line).first else {

@@ -1,14 +1,17 @@
 // A directory target on one of the hosts, read through its agent.
 
+import AgentProtocol
 import BackupModel
 import BackupTargets
 import ClusterIO
-import JSON
 import Operations
 import Planner
 import Primitives
+import Protobuf
 
 final class HostDirectoryTarget: PrunableTarget {
+    private typealias Response = AgentPB.GetBackupFilesResponse
+
     let title: String
     private let agents: AgentPool
     private let host: String
@@ -22,10 +25,10 @@ final class HostDirectoryTarget: PrunableTarget {
         (title, self.agents, self.host, name) = ("\(settings.name) (\(settings.url) on \(host))", agents, host, settings.name)
     }
 
-    private func query(_ request: BackupFileRequest) throws(TargetError) -> JSONValue {
+    private func query(_ request: AgentPB.GetBackupFilesRequest) throws(TargetError) -> Response {
         do throws(OperationError) {
             return try blockOn { [agents, host] () async throws(OperationError) in
-                try await agents.query(request, of: host, policy: .patientProbe)
+                try await agents.call(host, RPC.Agent.getBackupFiles, request, policy: .patientProbe) as Response
             }
         } catch { throw TargetError(.unreachable, title, error.text) }
     }
@@ -33,12 +36,13 @@ final class HostDirectoryTarget: PrunableTarget {
     func list(_ prefix: String) throws(TargetError) -> [StoredObject] {
         var found: [StoredObject] = []
         for _ in 0..<Self.pagesMax {
-            guard let page = try query(BackupFileRequest(target: name, name: prefix, after: found.last?.name ?? "")).members else {
+            let page = try query(.init(target: name, name: prefix, lists: true, after: found.last?.name ?? ""))
+            guard page.exists else {
                 isMissing = true
                 return []
             }
-            found += page.map { StoredObject(name: $0.name, bytes: $0.value.int64 ?? 0) }
-            if page.count < BackupFileRequest.pageFiles { return found.filter { $0.name.hasPrefix(prefix) } }
+            found += page.files.map { StoredObject(name: $0.name, bytes: $0.bytes) }
+            if page.files.count < Response.pageFiles { return found.filter { $0.name.hasPrefix(prefix) } }
         }
         throw TargetError(.failed, title, "it has too many files")
     }
@@ -46,12 +50,10 @@ final class HostDirectoryTarget: PrunableTarget {
     func read(_ file: String, at offset: Int64, count: Int) throws(TargetError) -> [UInt8] {
         var bytes: [UInt8] = []
         while bytes.count < count {
-            let response = try query(BackupFileRequest(target: name, name: file, offset: offset + Int64(bytes.count)))
-            guard let chunk = response.string.flatMap({ Base64.decode($0.utf8) }) else {
-                throw TargetError(.missing, title, "\(file) does not exist")
-            }
-            bytes += chunk
-            if chunk.count < BackupFileRequest.chunkBytes { break }
+            let response = try query(.init(target: name, name: file, offset: offset + Int64(bytes.count)))
+            guard response.exists else { throw TargetError(.missing, title, "\(file) does not exist") }
+            bytes += response.data
+            if response.data.count < Response.chunkBytes { break }
         }
         return Array(bytes.prefix(count))
     }
