@@ -42,13 +42,18 @@ package struct Coordinator: Sendable {
         try checking { try view.checkRecordIsKnown() }
         try retireReplacedCAs(view.record?.content)
         // A lock or a pause explains more than whatever else the checks would find.
-        let obstacle = obstacle(view)
+        let (obstacle, open) = (obstacle(view), operationToContinue(view))
         let proposal: Proposal
-        do throws(OperationError) { proposal = try await procedure.propose(self, view, isResuming: false) } catch {
+        do throws(OperationError) { proposal = try await procedure.propose(self, view, isResuming: open != nil) } catch {
             throw error.kind == .refused && !(procedure is any EmergencyProcedure) ? obstacle ?? error : error
         }
         if let obstacle, !proposal.isEmergency, !proposal.ignoresPause || view.record?.openOperation != nil { throw obstacle }
-        try await execute(procedure, proposal, view, resuming: nil)
+        try await execute(procedure, proposal, view, resuming: open)
+    }
+
+    /// An agent takes over the unattended change that is open, because its coordinator may be dead.
+    func operationToContinue(_ view: ClusterView) -> AgentPB.Operation? {
+        view.record?.openOperation.flatMap { $0.isReconciliation && !environment.signatures.principal.isOperator ? $0 : nil }
     }
 
     /// A CA that was rotated away may have been stolen. A machine that still has it is treated like one that has lost the key.
@@ -61,6 +66,7 @@ package struct Coordinator: Sendable {
 
     /// Why no operation may start; nil if one may.
     func obstacle(_ view: ClusterView) -> OperationError? {
+        if operationToContinue(view) != nil { return nil }
         if let open = view.record?.openOperation, let action = open.maintenance {
             let abort = Remedy.abort(operation: open.id)
             return OperationError(
@@ -161,7 +167,7 @@ package struct Coordinator: Sendable {
             text: "the rollback is incomplete: \(failure.text)\nTo complete it: \(Remedy.apply.command(file: file))")
     }
 
-    func execute(_ procedure: some Procedure, _ proposal: Proposal, _ view: ClusterView, resuming: AgentPB.Operation?)
+    private func execute(_ procedure: some Procedure, _ proposal: Proposal, _ view: ClusterView, resuming: AgentPB.Operation?)
         async throws(OperationError)
     {
         let kind = resuming?.kind ?? (environment.signatures.principal.isOperator ? type(of: procedure).kind : ReconcileOperationNames.kind)

@@ -36,10 +36,13 @@ package final class ApplyProcedure: Procedure {
     }
 
     package let options: OperationOptions
+    /// Nil for the inventory of the open operation.
+    private let target: InventoryDocument?
     /// The Raft term when the safety checks passed, so that an election in between is noticed.
     private let checkedTerm = Mutex<UInt64?>(nil)
 
-    package init(_ arguments: [String], _ options: OperationOptions) { self.options = options }
+    private init(_ options: OperationOptions, target: InventoryDocument?) { (self.options, self.target) = (options, target) }
+    package convenience init(_ arguments: [String], _ options: OperationOptions) { self.init(options, target: nil) }
 
     package static func run(_ coordinator: Coordinator, _ options: Options = Options()) async throws(OperationError) -> Outcome {
         var outcome = Outcome.upToDate
@@ -47,7 +50,7 @@ package final class ApplyProcedure: Procedure {
         for isLast in [false, true] {
             var view = await coordinator.reader.observe(.full, against: coordinator.document)
             try coordinator.retireReplacedCAs(view.record?.content)
-            let target = try target(coordinator, options, view)
+            let target = try chooseTarget(coordinator, options, view)
             if target != coordinator.document { view = await coordinator.reader.observe(.full, against: target) }
             let rebuilds = try options.rebuilding.map { name throws(OperationError) in
                 guard let member = view.ledger?.member(named: name) else {
@@ -58,20 +61,22 @@ package final class ApplyProcedure: Procedure {
             var recorded = OperationOptions(
                 isInventoryEdited: target != coordinator.document, rebuilds: rebuilds, acceptsEvenCount: options.acceptsEvenCount)
             recorded.overrides = options.overrides
-            let procedure = ApplyProcedure([], recorded)
-            let isAgent = !coordinator.environment.signatures.principal.isOperator
-            // An agent continues the unattended operation that is open.
-            let open = isAgent && view.record?.openOperation?.isReconciliation == true ? view.record?.openOperation : nil
-            let obstacle = open == nil ? coordinator.obstacle(view) : nil
-            if let obstacle, view.record?.openOperation != nil, !options.isDryRun { throw obstacle }
+            let procedure = ApplyProcedure(recorded, target: target)
+            // Looking is always allowed, and so is finding nothing to do in a paused cluster.
+            let obstacle = options.isDryRun ? nil : coordinator.obstacle(view)
+            if let obstacle, view.record?.openOperation != nil { throw obstacle }
 
             let plan = try await procedure.planOnceStarted(coordinator, target, &view)
-            coordinator.console.show(plan, target.inventory)
-            if plan.kind == .nothing, open == nil { return !plan.isUpToDate ? .cannotRepair : outcome }
-            if let obstacle, !options.isDryRun { throw obstacle }
-            let proposal = try await procedure.proposal(plan, coordinator, target, view, isResuming: open != nil)
-            if options.isDryRun { return .wouldChange }
-            try await coordinator.execute(procedure, proposal, view, resuming: open)
+            if plan.kind == .nothing, coordinator.operationToContinue(view) == nil {
+                coordinator.console.show(plan, target.inventory)
+                return plan.isUpToDate ? outcome : .cannotRepair
+            }
+            if let obstacle { throw obstacle }
+            if options.isDryRun {
+                _ = try await procedure.propose(coordinator, view, isResuming: false)
+                return .wouldChange
+            }
+            try await coordinator.run(procedure, view: view)
             outcome = .changed
             if !plan.unhealthyMembers.isEmpty, plan.joining.isEmpty, plan.leaving.isEmpty {
                 view = await coordinator.reader.observe(.full, against: target)
@@ -87,7 +92,7 @@ package final class ApplyProcedure: Procedure {
         return outcome
     }
 
-    private static func target(_ coordinator: Coordinator, _ options: Options, _ view: ClusterView) throws(OperationError)
+    private static func chooseTarget(_ coordinator: Coordinator, _ options: Options, _ view: ClusterView) throws(OperationError)
         -> InventoryDocument
     {
         let named = options.adding + options.removing + options.rebuilding
@@ -152,9 +157,10 @@ package final class ApplyProcedure: Procedure {
         }
     }
 
-    private func proposal(
-        _ plan: ChangePlan, _ coordinator: Coordinator, _ target: InventoryDocument, _ view: ClusterView, isResuming: Bool
-    ) async throws(OperationError) -> Proposal {
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        let target = target ?? view.record?.target ?? coordinator.document
+        let plan = try plan(coordinator, target, view)
+        coordinator.console.show(plan, target.inventory)
         // An unreachable host that will have no member would only cost timeouts.
         coordinator.agents.exclude(view.unreachable.keys.filter { name in !target.inventory.voters.contains { $0.name == name } })
         if plan.kind != .nothing, let release = try coordinator.release(of: target.inventory), release.signature.isEmpty {
@@ -173,13 +179,6 @@ package final class ApplyProcedure: Procedure {
         proposal.plan = isAgent ? ReconcileRules.fileVersion(target.inventory) : plan.hash
         (proposal.isImpactShown, proposal.requiresAllHosts) = (true, plan.kind == .bootstrap)
         return proposal
-    }
-
-    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        let target = view.record?.target ?? coordinator.document
-        let plan = try plan(coordinator, target, view)
-        coordinator.console.show(plan, target.inventory)
-        return try await proposal(plan, coordinator, target, view, isResuming: isResuming)
     }
 
     package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
