@@ -158,6 +158,7 @@ package final class RecordAcceptor {
             try system.audit(AuditEntry(step: "lock", phase: .refused, result: refusal))
             return AgentPB.PromiseResponse(refusal: refusal, record: stored?.signed)
         }
+        invariant(wanted > ballot, "promises only rise")
         try persist { () throws(AgentError) in
             try system.audit(AuditEntry(step: "lock", phase: .intent, result: "epoch \(wanted.epoch), round \(wanted.round)"))
             try system.write(signed.encoded(), to: .promise)
@@ -235,6 +236,7 @@ package final class RecordAcceptor {
     }
 
     private func store(_ record: VerifiedRecord, after previous: VerifiedRecord?) {
+        invariant(record == stored, "only the record in effect is written")
         var failure: AgentError?
         func attempt(_ body: () throws(AgentError) -> Void) {
             do throws(AgentError) { try body() } catch { failure = failure ?? error }

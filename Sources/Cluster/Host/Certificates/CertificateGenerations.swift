@@ -4,6 +4,7 @@ import AgentCore
 import Glibc
 import Linux
 import Planner
+import Primitives
 
 package struct CertificateGenerations {
     private let machine: Machine
@@ -22,6 +23,7 @@ package struct CertificateGenerations {
 
     /// Removes a member's keys and certificates that nothing uses any more.
     package func remove(_ directory: String) throws(AgentError) {
+        invariant(directory.hasPrefix(machine.paths.configuration + "/"), "only certificates are ever deleted")
         try machine.perform { try machine.disk.removeTree(directory) }
     }
 

@@ -15,6 +15,7 @@ import Inventory
 import JSON
 import Linux
 import Planner
+import Primitives
 
 package struct Quarantine {
     private let machine: Machine
@@ -56,6 +57,7 @@ package struct Quarantine {
 
     /// Moves the member's data into a new entry, and returns the entry's path.
     func add(reason: String, operation: String) throws(AgentError) -> String {
+        invariant(isPlainName(reason), "the reason is part of one directory's name")
         try machine.perform { try indexCurrentLocation() }
         #if PLANTED_DEFECTS
             if PlantedDefect.deleteInsteadOfQuarantine.isPlanted {

@@ -4,6 +4,7 @@ import AgentProtocol
 import BackupModel
 import Inventory
 import Planner
+import Primitives
 import Protobuf
 import Synchronization
 
@@ -16,7 +17,8 @@ package final class OpenOperation: Sendable {
 
     init(_ lock: OperationLock, _ record: ClusterRecord, _ coordinator: Coordinator, isResumed: Bool) {
         (self.lock, self.coordinator, self.isResumed) = (lock, coordinator, isResumed)
-        id = record.operation?.id ?? ""
+        guard let operation = record.openOperation else { unreachable("the record that takes the lock opens an operation") }
+        id = operation.id
         var status = OperationStatus()
         status.operation = id
         state = Mutex((record, false, status))
@@ -52,6 +54,9 @@ package final class OpenOperation: Sendable {
         var after = before
         change(&after)
         guard after != before else { return }
+        invariant(after.operation?.id == id && after.uid == before.uid, "an operation changes neither its own ID nor the cluster's")
+        invariant(before.endedTimelines.allSatisfy { after.hasEnded($0.token) }, "a timeline that has ended stays ended")
+        invariant(before.evicted.allSatisfy(after.evicted.contains), "an evicted host stays evicted")
         if after.membership != before.membership { noteChange() }
         try await lock.commit(change)
         let committed = await lock.head?.content ?? after

@@ -4,6 +4,7 @@
 import Advice
 import AgentProtocol
 import Planner
+import Primitives
 import Protobuf
 
 actor OperationLock {
@@ -156,6 +157,7 @@ actor OperationLock {
         content.operation?.changed = environment.runtime.now
         do throws(OperationError) {
             let record = try await sign(content)
+            invariant(record.ballot == ballot, "a coordinator commits only under its own ballot")
             try await replicate(record, to: Self.quorums(content, after: previous))
             head = record
             reader.remember(record)
