@@ -89,7 +89,12 @@ package struct Quarantine {
         try machine.disk.makeDirectories(path, mode: 0o755)
         try machine.disk.write(Array(PrettyJSON.text(manifest).utf8), to: path + "/manifest.json", mode: 0o600)
         do { try machine.disk.rename(current.data + "/member", to: path + "/member") } catch {
-            bestEffort { try machine.disk.removeTree(path) }
+            // The data is there if only the sync has failed.
+            bestEffort {
+                guard try !machine.disk.exists(path + "/member") else { return }
+                try machine.disk.remove(path + "/manifest.json")
+                try machine.disk.removeEmptyDirectory(path)
+            }
             throw error
         }
         return path
