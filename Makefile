@@ -181,7 +181,7 @@ kubernetes: deps release ## run a real control plane on Covey, and kubeadm's che
 
 units: ## regenerate the files in Units
 	swift build --product covey
-	.build/debug/covey render --units --output-dir Units
+	.build/debug/covey inventory render --units --output-dir Units
 
 drill: test-deps package ## run drills on real systemd hosts (root): make drill ONLY='disk or power' TIER=all
 	$(PYTEST) -sv Tests/Lab --maxfail=3 --tier=$(or $(TIER),thorough) --seed=$(or $(SEED),random) $(if $(ONLY),-k '$(ONLY)')

@@ -1,5 +1,5 @@
-# Put this file on three hosts as /etc/covey/inventory.yaml, and their agents create the cluster after covey enroll and
-# covey ca distribute. Raise the generation for every change. Each host renews its own certificates.
+# Put this file on three hosts as /etc/covey/inventory.yaml, and their agents create the cluster after covey host enroll and
+# covey certs distribute-cas. Raise the generation for every change. Each host renews its own certificates.
 metadata: {name: main, generation: 1}
 spec:
   hosts:

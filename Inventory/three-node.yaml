@@ -1,5 +1,5 @@
-# Three hosts with systemd. Everything else has a default: covey plan -f FILE --explain KEY
-# covey enroll adds metadata.uid.
+# Three hosts with systemd. Everything else has a default: covey inventory plan -f FILE --explain KEY
+# covey host enroll adds metadata.uid.
 metadata: {name: main}
 spec:
   hosts:

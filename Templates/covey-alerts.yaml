@@ -1,4 +1,4 @@
-# Alert rules for the job that `covey scrape-config` prints. Page on severity critical: those rules exclude each other, so that one
+# Alert rules for the job that `covey inventory scrape-config` prints. Page on severity critical: those rules exclude each other, so that one
 # failure causes one page. Their order matters. Every host reports on the whole cluster, and one that is cut off sees too little, so the
 # rules use the best recent view: a voter that serves a linearizable read proves a quorum.
 groups:
@@ -57,7 +57,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Prometheus has no Covey targets, so no other alert can fire."
-          remedy: "covey scrape-config"
+          remedy: "covey inventory scrape-config"
           runbook_url: docs/how-to/alert-runbooks.md#coveynotscraped
       - alert: CoveyMemberAtRisk
         # A crash loop is reported only if the host names no cause.
@@ -133,7 +133,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "At its current growth, cluster {{ $labels.cluster }} will soon reach its quota."
-          remedy: "covey du; delete keys, or raise spec.storage.quota."
+          remedy: "covey ctl du; delete keys, or raise spec.storage.quota."
           runbook_url: docs/how-to/alert-runbooks.md#coveyquotasoonreached
       - alert: CoveyHealingBlocked
         expr: max by (cluster) (covey_member_problem{problem="healing.blocked"}) > 0
@@ -149,7 +149,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A CA of cluster {{ $labels.cluster }} expires soon."
-          remedy: "covey ca ls; covey certs rotate-ca"
+          remedy: "covey certs cas; covey certs rotate-ca"
           runbook_url: docs/how-to/alert-runbooks.md#coveycaexpiring
       - alert: CoveyWebhookFailing
         expr: covey_webhook_failing == 1
@@ -173,7 +173,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of cluster {{ $labels.cluster }} is {{ $value }} entries behind."
-          remedy: "Check its disk: covey preflight"
+          remedy: "Check its disk: covey host preflight"
           runbook_url: docs/how-to/alert-runbooks.md#coveymemberlags
       - alert: CoveyMemberDiskSlow
         # Two and a half times the usual storage.maxFsyncP99: above this, covey status reports AT-RISK and a leader steps down.
@@ -229,7 +229,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The agent's certificate on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
-          remedy: "covey enroll HOST"
+          remedy: "covey host enroll HOST"
           runbook_url: docs/how-to/alert-runbooks.md#coveyagentcertificateexpiring
       - alert: CoveyOperationStuck
         expr: max by (cluster) (covey_operation_open_seconds) > 3600
@@ -268,7 +268,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "Cluster {{ $labels.cluster }} has been paused for a day."
-          remedy: "covey resume"
+          remedy: "covey op unpause"
           runbook_url: docs/how-to/alert-runbooks.md#coveypaused
   - name: covey-members
     rules:

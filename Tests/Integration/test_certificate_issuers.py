@@ -92,7 +92,7 @@ def test_certificates_from_a_command(env, directory):
     # An agent coordinates the bootstrap, and so requests the other hosts' steps.
     operator.edit("name: main", "name: main, generation: 1")
     cluster.enroll()
-    operator.covey("ca", "distribute")
+    operator.covey("certs", "distribute-cas")
     for host in cluster.hosts:
         write_private(host.root / "etc/covey/inventory.yaml", operator.file.read_text())
     n1.agent.wait_for("inventory.yaml: in effect, generation 1")

@@ -110,7 +110,7 @@ def test_help_lists_every_command_with_examples_that_exist(binary):
             assert examples, "covey %s has no example" % " ".join(path)
             assert [problem for example in examples for problem in problems(binary, re.split(r" [>|] ", example)[0].split())] == []
             # These have etcd's layouts.
-            if command not in ("ctl", "du", "quota", "util", "server"):
+            if command not in ("ctl", "util", "server"):
                 assert max(map(len, text.splitlines())) <= 80, text
 
 

@@ -58,7 +58,7 @@ def without_proxy(monkeypatch):
 def test_monitoring_reveals_no_data_and_works_without_a_quorum(env, directory):
     cluster = Deployment(env, directory, server="{accessLog: writes, accessLogPrefixes: /confidential/}").bootstrap()
     operator, n1, n2, n3 = cluster.operator, *cluster.voters
-    operator.run("covey", "quota", "set", "/confidential/", "1MiB")
+    operator.run("covey", "ctl", "quota", "set", "/confidential/", "1MiB")
     operator.ctl("put", "/confidential/key", "confidential")
     until(lambda: "confidential" in get("http://127.0.0.1:%d/metrics" % n3.ports["metrics"]), "the member names no prefix")
     page = until(lambda: "\netcd_server_has_leader " in (text := metrics(n3)) and text, "the member's metrics are missing")
@@ -66,10 +66,10 @@ def test_monitoring_reveals_no_data_and_works_without_a_quorum(env, directory):
     assert "covey_cluster_health" in families and len(families) == len(set(families))
     assert "confidential" not in page and "prefix=" not in page
     assert "etcd_server" not in metrics(n3, "?member=false")
-    (cluster.directory / "prometheus.yml").write_text(operator.covey("scrape-config").stdout)
+    (cluster.directory / "prometheus.yml").write_text(operator.covey("inventory", "scrape-config").stdout)
     operator.run(PROMTOOL, "check", "config", cluster.directory / "prometheus.yml")
 
-    operator.covey("pause", "--reason", "confidential")
+    operator.covey("op", "pause", "--reason", "confidential")
     n1.kill()
     n2.kill()
     receiver = Receiver(cluster.hosts)
@@ -137,7 +137,7 @@ DRILLS = {
 @pytest.mark.parametrize("drill", DRILLS)
 def test_failure_fires_its_alert_and_no_other_page(env, directory, drill):
     cluster = Deployment(env, directory, auth="{enabled: true}").bootstrap()
-    prometheus = Prometheus(cluster.directory, cluster.operator.covey("scrape-config").stdout)
+    prometheus = Prometheus(cluster.directory, cluster.operator.covey("inventory", "scrape-config").stdout)
     until(lambda: len(prometheus.query("etcd_server_has_leader == 1 and covey_cluster_health == 0")) == 3, "the cluster is not healthy")
     for fail, alert in DRILLS[drill]:
         fail(cluster)

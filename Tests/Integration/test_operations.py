@@ -73,7 +73,7 @@ def test_bootstrap_survives_an_agent_crash_and_daily_commands_work(env, director
     operator.covey("member", "move-leader", "--override", "ALARM", code=2)
     operator.covey("member", "move-leader", "--override", "MEMBERS", "--reason", "no", code=2)
     operator.covey("member", "move-leader", "--override", "ALARM", "--reason", "it is being dealt with")
-    for command in (["op", "show"], ["audit"]):
+    for command in (["op", "show"], ["op", "audit"]):
         assert "--override=ALARM --reason=it is being dealt with" in operator.covey(*command)
     operator.ctl("alarm", "disarm")
 
@@ -151,14 +151,14 @@ def test_inventory_stays_in_step_with_a_replacement_and_a_member_can_move(env, d
     members = operator.member_ids()
     stale = colleague.covey("apply", "--yes", code=3)
     assert "GENERATION" in stale and operator.member_ids() == members
-    colleague.follow(re.search(r"covey pull.*", stale.output)[0])
+    colleague.follow(re.search(r"covey inventory pull.*", stale.output)[0])
     assert (colleague.directory / "cluster.yaml.bak").read_text() == text
     assert "Nothing to do" in colleague.covey("apply")
 
     old, new = cluster.n3.address, cluster.subnet + ".13"
     operator.edit("address: %s," % old, "address: %s," % new)
-    assert "covey enroll n3" in operator.covey("apply", code=3)
-    operator.covey("enroll", "n3", *cluster.remote_shell)
+    assert "covey host enroll n3" in operator.covey("apply", code=3)
+    operator.covey("host", "enroll", "n3", *cluster.remote_shell)
     cluster.n3.address = new
     cluster.n3.start()
     operator.covey("apply", "--soak", "0s")
@@ -201,7 +201,7 @@ def test_client_tls_is_switched_on_and_off(env, directory):
     operator = cluster.operator
     for setting, scheme in ((None, "https:"), ("{clientCA: {mode: none}}", "http:")):
         operator.configure(tls=setting)
-        operator.covey("enroll", "n4", *cluster.remote_shell)
+        operator.covey("host", "enroll", "n4", *cluster.remote_shell)
         operator.covey("apply", "--soak", "0s")
         operator.wait_until_healthy()
         assert operator.client_variables()["ETCDCTL_ENDPOINTS"].startswith(scheme)
@@ -285,14 +285,14 @@ def test_signed_release_is_installed_and_audit_logs_are_verified(env, directory)
     with open(binary, "ab") as file:
         file.write(b"\n")
     for name in ("release", "other"):
-        operator.run("covey", "artifact", "key", name, "--output-dir", ".")
+        operator.run("covey", "release", "key", name, "--output-dir", ".")
     operator.configure(server=trusting(operator, binary))
     assert "is not signed" in operator.covey("apply", code=3)
-    operator.run("covey", "artifact", "sign", binary, "--key", "other.key")
-    operator.run("covey", "artifact", "verify", binary, "--key", "release.pub", code=1)
+    operator.run("covey", "release", "sign", binary, "--key", "other.key")
+    operator.run("covey", "release", "verify", binary, "--key", "release.pub", code=1)
     assert "does not match any trusted key (release)" in operator.covey("apply", code=3)
-    operator.run("covey", "artifact", "sign", binary, "--key", "release.key")
-    operator.run("covey", "artifact", "verify", binary, "--key", "release.pub")
+    operator.run("covey", "release", "sign", binary, "--key", "release.key")
+    operator.run("covey", "release", "verify", binary, "--key", "release.pub")
     assert {host.release() for host in cluster.voters} == {packaged}
 
     cluster.n2.start(crash_at="activate/kept")
@@ -305,20 +305,20 @@ def test_signed_release_is_installed_and_audit_logs_are_verified(env, directory)
     upgraded = cluster.n1.release()
     assert upgraded != packaged and {host.release() for host in cluster.voters} == {upgraded}
     assert "Nothing to do" in operator.covey("apply")
-    lines = operator.covey("artifact", "ls").stdout.splitlines()
+    lines = operator.covey("release", "ls").stdout.splitlines()
     assert sum(upgraded in line and "release" in line and line.endswith("runs") for line in lines) == 3
     assert sum(packaged in line for line in lines) >= 3, "the previous release is kept for a rollback"
     operator.expect_keys()
 
-    shown = operator.covey("audit", "--last", "500")
+    shown = operator.covey("op", "audit", "--last", "500")
     assert "ARTIFACT: " in shown and "activate" in shown and "operator 127." in shown
-    assert operator.covey("audit", "--verify").stdout.count("  intact  ") == 4
+    assert operator.covey("op", "audit", "--verify").stdout.count("  intact  ") == 4
     log = min((cluster.n3.state / "audit").glob("audit-*.log"))
     lines = log.read_text().split("\n")
     lines[1] = lines[1].replace("operator", "intruder", 1)
     log.write_text("\n".join(lines))
-    assert "n3  BROKEN  record 1 " in operator.covey("audit", "--verify", code=1)
-    assert "record 1 " in operator.run("covey", "audit", "--verify", "--dir", log.parent, code=1)
+    assert "n3  BROKEN  record 1 " in operator.covey("op", "audit", "--verify", code=1)
+    assert "record 1 " in operator.run("covey", "op", "audit", "--verify", "--dir", log.parent, code=1)
 
 
 def use_release(cluster, version, prelude):
@@ -384,14 +384,14 @@ def test_data_stays_readable_for_the_rollback_target(env, directory):
     operator.configure(server=None)
     operator.covey("upgrade", "--canary", "0s", "--yes")
     # Unlike a real old release, the stand-in has written the newest format.
-    assert "cannot read the data on n1" in operator.covey("rollback", "--yes", code=(3, 4))
+    assert "cannot read the data on n1" in operator.covey("release", "rollback", "--yes", code=(3, 4))
     assert cluster.n1.release() != old
     operator.covey("op", "abort", code=(0, 1, 3))
 
     operator.ctl("snapshot", "save", "saved.db")
     operator.covey("restore", "saved.db", "--yes")
     assert json.loads(marker.read_text())["format"] == 2
-    operator.covey("rollback", "--yes")
+    operator.covey("release", "rollback", "--yes")
     assert cluster.n1.release() == old
     operator.expect_keys()
 
@@ -435,7 +435,7 @@ def test_etcd_migrates_to_covey_and_back_although_an_agent_crashes(env, director
     assert version in status and "- traffic is not encrypted" in status and " http://127." in status
     operator.covey("certs", "verify", code=3)
     operator.covey("certs", "rotate-ca", "peer", code=3)
-    operator.covey("rollback", code=3)
+    operator.covey("release", "rollback", code=3)
 
 
 # Changes without an operator
@@ -459,7 +459,7 @@ def test_hosts_create_and_update_a_cluster_from_their_inventory_files(env, direc
     operator, n1, n2, n3 = cluster.operator, *cluster.voters
     operator.edit("name: main", "name: main, generation: 1")
     cluster.enroll(n1="render/intent")
-    operator.covey("ca", "distribute")
+    operator.covey("certs", "distribute-cas")
     place(cluster, [n1, n2, cluster.n4])
     n1.agent.wait_for("n3 has no inventory file")
     place(cluster, [n3])
@@ -481,12 +481,12 @@ def test_hosts_create_and_update_a_cluster_from_their_inventory_files(env, direc
     place(cluster, [n2], operator.file.read_text().replace("quota:", "qouta:"))
     n1.agent.wait_for("invalid inventory on n2: ")
     assert "FAIL inventory.file n2: " in operator.covey("doctor", code=range(1, 15))
-    operator.covey("pause", "--reason", "maintenance window")
+    operator.covey("op", "pause", "--reason", "maintenance window")
     place(cluster, [n2])
     n1.agent.wait_for("maintenance window")
     assert cluster.server_pids() == before
 
-    operator.covey("resume")
+    operator.covey("op", "unpause")
     wait_until_in_effect(cluster.voters, 2)
     operator.wait_until_healthy()
     assert all(pid != before[name] for name, pid in cluster.server_pids().items())
@@ -508,7 +508,7 @@ def test_hosts_grow_a_cluster_from_one_member_although_an_agent_crashes(env, dir
     operator, n3 = cluster.operator, cluster.n3
     operator.edit("name: main", "name: main, generation: 1")
     cluster.enroll(n3="unmask+enable+start/acted")
-    operator.covey("ca", "distribute")
+    operator.covey("certs", "distribute-cas")
     place(cluster, cluster.hosts)
     wait_until_in_effect([cluster.n1], 1)
     operator.put_keys()

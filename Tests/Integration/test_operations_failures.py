@@ -259,7 +259,7 @@ def test_cluster_is_recovered_after_all_hosts_have_moved(env, directory):
         blocker.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
         old, host.address = host.address, "%s.%d" % (cluster.subnet, 30 + number)
         operator.edit(old + ",", host.address + ",")
-    operator.covey("enroll", "n1", "n2", "n3", *cluster.remote_shell)
+    operator.covey("host", "enroll", "n1", "n2", "n3", *cluster.remote_shell)
     for host in cluster.voters:
         host.start()
     advice = re.search(r"covey recover plan", operator.covey("apply", "--yes", code=3).output)[0]

@@ -54,13 +54,13 @@ def test_staging_cannot_touch_production(env, directory):
         return production.server_pids(), [path.read_bytes() for path in files], target.quarantine()
     before = production_state()
     staging.operator.edit(staging.n2.inventory_entry, target.inventory_entry)
-    for command in (["enroll", "n2", *production.remote_shell], ["apply", "--yes"]):
+    for command in (["host", "enroll", "n2", *production.remote_shell], ["apply", "--yes"]):
         assert "decommission" not in staging.operator.covey(*command, code=3)
     staging.operator.covey("decommission", "--yes")
     assert all(host.quarantine() for host in staging.voters)
 
     staging.operator.file.write_text(production.operator.file.read_text().replace(', uid: "%s"' % uid, ""))
-    for command in (["enroll", *production.remote_shell], ["apply", "--yes"], ["decommission", "--yes"]):
+    for command in (["host", "enroll", *production.remote_shell], ["apply", "--yes"], ["decommission", "--yes"]):
         assert "uid: " + uid in staging.operator.covey(*command, code=3)
     assert production_state() == before
     production.operator.wait_until_healthy()
@@ -73,7 +73,7 @@ def test_copy_of_an_inventory_does_not_stand_for_its_cluster(env, directory):
     copy, record, servers = Machine(env.covey, cluster.operator.directory, "staging.yaml"), cluster.n1.record(), cluster.server_pids()
     copy.file.write_text(cluster.operator.file.read_text().replace(cluster.subnet + ".", free_subnet() + ".", 3))
     cluster.operator.ctl("snapshot", "save", "snapshot.db", host=cluster.n1)
-    assert "metadata.uid" in copy.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=%s/staging/HOST" % directory, code=3)
+    assert "metadata.uid" in copy.covey("host", "enroll", "--remote-shell", "env COVEY_AGENT_ROOT=%s/staging/HOST" % directory, code=3)
     for command in (["apply"], ["decommission"], ["restore", "snapshot.db"]):
         copy.covey(*command, "--yes", code=3)
     assert (cluster.n1.record(), cluster.server_pids()) == (record, servers)
@@ -320,7 +320,7 @@ def test_checkout_cannot_take_over_and_revoked_operators_and_removed_members_are
     cluster = Deployment(env, directory).bootstrap()
     operator, n1, checkout = cluster.operator, cluster.n1, cluster.machine("checkout")
     anchor = (n1.identity / "ca.crt").read_bytes()
-    checkout.covey("enroll", *cluster.remote_shell, code=3)
+    checkout.covey("host", "enroll", *cluster.remote_shell, code=3)
     assert (n1.identity / "ca.crt").read_bytes() == anchor and not (checkout.state / "main/pki").exists()
     for command in (["certs", "renew", "n1"], ["env"]):
         assert "covey operator request" in checkout.covey(*command, code=3)
@@ -333,15 +333,15 @@ def test_checkout_cannot_take_over_and_revoked_operators_and_removed_members_are
     # Enrollment creates a CA that is missing from a copy of the state directory, but no member would accept its certificates.
     incomplete, serial = cluster.machine("incomplete"), n1.credentials("peer").field("serial")
     shutil.copytree(operator.state, incomplete.state, ignore=shutil.ignore_patterns("peer-ca.*"))
-    incomplete.covey("enroll", "n4", *cluster.remote_shell)
+    incomplete.covey("host", "enroll", "n4", *cluster.remote_shell)
     assert "do not trust the peer CA" in incomplete.covey("certs", "renew", "n1", code=3)
     assert n1.credentials("peer").field("serial") == serial
 
     alice = cluster.add_operator("alice")
     alice.covey("certs", "renew", "n2")
-    assert "operator:alice" in operator.covey("audit")
+    assert "operator:alice" in operator.covey("op", "audit")
     alice.wait_until_healthy()
-    alice.covey("ca", "distribute", code=3)
+    alice.covey("certs", "distribute-cas", code=3)
     credentials = alice.client_credentials()
     assert n1.accepts("client", credentials)
     operator.covey("operator", "revoke", "alice")
@@ -361,7 +361,7 @@ def test_checkout_cannot_take_over_and_revoked_operators_and_removed_members_are
 def test_hosts_join_only_with_the_printed_commands(env, directory):
     cluster = Deployment(env, directory)
     operator = cluster.operator
-    server = operator.start("enroll", "--token", "n1", "n2", "--listen", "127.0.0.1:0")
+    server = operator.start("host", "enroll", "--token", "n1", "n2", "--listen", "127.0.0.1:0")
     server.wait_for("--host n2 ")
     first, second = map(shlex.split, re.findall(r"^covey agent join .*", server.output, re.M))
 
@@ -414,7 +414,7 @@ def test_recovery_kit_replaces_a_lost_laptop(env, directory):
     assert "alice" in laptop.covey("operator", "ls")
     credentials = alice.client_credentials()
     laptop.covey("operator", "revoke", "alice")
-    alice.covey("pause", "--reason", "revoked", code=3)
+    alice.covey("op", "pause", "--reason", "revoked", code=3)
     assert not cluster.n1.accepts("client", credentials)
 
 
@@ -426,8 +426,8 @@ def test_cluster_is_reclaimed_without_a_kit_and_without_an_outage(env, directory
     refused = laptop.covey("restore", "snapshot.db", "--yes", code=3)
     assert "kit import" in refused and "enroll --reclaim" in refused
 
-    assert "certs rotate-ca peer" in laptop.covey("enroll", "--reclaim", *cluster.remote_shell)
-    lost.covey("pause", "--reason", "the laptop was stolen", code=3)
+    assert "certs rotate-ca peer" in laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+    lost.covey("op", "pause", "--reason", "the laptop was stolen", code=3)
     lost.expect_keys()
     laptop.covey("certs", "rotate-ca", "peer", "--yes")
     lost.expect_keys()
@@ -451,15 +451,15 @@ def test_reclaim_takes_no_hooks_and_works_with_a_dead_host(env, directory):
     shutil.rmtree(cluster.n3.root)
     cluster.n3.root.touch()
     laptop.before_step("any", "true")
-    assert "has hooks" in laptop.covey("enroll", "--reclaim", *cluster.remote_shell, code=3)
+    assert "has hooks" in laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell, code=3)
     laptop.configure(hooks=None)
     original = laptop.file.read_text()
     for host in (cluster.n2, cluster.n3):
         laptop.edit(host.inventory_entry, host.inventory_entry + ", role: spare")
-    assert "but the hosts report" in laptop.covey("enroll", "--reclaim", *cluster.remote_shell, code=3)
+    assert "but the hosts report" in laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell, code=3)
     laptop.file.write_text(original)
     laptop.configure(tuning="{snapshotEntries: 77777}")
-    laptop.covey("enroll", "--reclaim", *cluster.remote_shell)
+    laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
     assert "77777" not in laptop.file.read_text()
     laptop.wait_for_status("AT-RISK")
     assert "covey member remove n3" in laptop.covey("certs", "rotate-ca", "peer", "--yes", code=3)
@@ -476,7 +476,7 @@ def test_data_comes_back_although_the_ca_keys_and_the_certificates_are_lost(env,
     cluster = Deployment(env, directory, server=server_setting(env, kind), tls="{renewal: operator}").bootstrap()
     laptop = cluster.machine("laptop")
     cluster.operator.ctl("snapshot", "save", laptop.directory / "snapshot.db", host=cluster.n1)
-    laptop.covey("enroll", "--reclaim", *cluster.remote_shell)
+    laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
     for host in cluster.voters:
         host.lose_data()
     assert "creates a NEW client CA" in laptop.covey("restore", "snapshot.db", "--yes")
@@ -529,7 +529,7 @@ def test_neither_a_spare_that_missed_a_rotation_nor_a_kit_from_its_middle_brings
     cluster = Deployment(env, directory).bootstrap()
     operator, laptop, alice = cluster.operator, Machine(env.covey, directory + "/laptop"), cluster.add_operator("alice")
     old = operator.client_credentials().copy(cluster.directory / "old")
-    operator.covey("ca", "distribute")
+    operator.covey("certs", "distribute-cas")
     cluster.n4.kill()
     alice.ctl("get", "key")
     assert "POSTPONED" in operator.covey("certs", "rotate-ca", "client", "--yes", code=4)
@@ -561,9 +561,9 @@ def test_kit_from_the_middle_of_a_rotation_does_not_enroll_hosts_with_the_old_ag
     laptop.covey("kit", "import", "kit.age", "-i", "kit.key")
     spare.kill()
     shutil.rmtree(spare.root)
-    laptop.covey("enroll", spare.name, *cluster.remote_shell)
+    laptop.covey("host", "enroll", spare.name, *cluster.remote_shell)
     spare.start()
-    laptop.covey("ca", "distribute")
+    laptop.covey("certs", "distribute-cas")
     assert spare.accepts("agent", Credentials.at(laptop.state / "main/operator/agent")) and not spare.accepts("agent", old)
 
 

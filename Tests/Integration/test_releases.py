@@ -113,7 +113,7 @@ def test_cluster_and_backup_of_a_release_are_opened(env, directory, version):
     until(lambda: operator.status()["votersHealthy"] == 3, "the members do not serve")
     expect_contents(operator, expected)
     assert operator.ctl("get", "data/00", "--rev", expected["keys"][0]["mod_revision"] - 1).stdout == "data/00\nvalue-0\n"
-    assert operator.covey("audit", "--verify").stdout.count("  intact  ") == 4
+    assert operator.covey("op", "audit", "--verify").stdout.count("  intact  ") == 4
     operator.covey("apply", "--soak", "0s")
     operator.covey("certs", "renew", "n1")
 

@@ -13,9 +13,9 @@ def test_clusters_on_one_host_are_independent(env, directory):
     main = Deployment(env, directory, voters=1).bootstrap()
     process = main.n1.server_pid()
 
-    assert "spec.instance" in main.beside("events", 0).operator.covey("enroll", *main.remote_shell, code=3)
+    assert "spec.instance" in main.beside("events", 0).operator.covey("host", "enroll", *main.remote_shell, code=3)
     namesake = main.beside("main", 1).operator
-    assert "its own name" in namesake.covey("enroll", "--state-dir=other", *main.remote_shell, code=3)
+    assert "its own name" in namesake.covey("host", "enroll", "--state-dir=other", *main.remote_shell, code=3)
 
     events = main.beside("events", 1).enroll()
     own, taken = ("metrics: %d" % cluster.n1.ports["metrics"] for cluster in (events, main))

@@ -113,7 +113,7 @@ def constrain_addresses(cluster, host):
 def test_one_command_updates_an_existing_cluster(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, files, servers = cluster.operator, issue(cluster), cluster.server_pids()
-    operator.covey("ca", "distribute")
+    operator.covey("certs", "distribute-cas")
     for host in cluster.hosts:
         constrain_addresses(cluster, host)
 

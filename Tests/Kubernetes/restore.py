@@ -156,7 +156,7 @@ def restored_by_agents(scenario):
     os.makedirs(directory + "/bin")
     os.symlink(covey, directory + "/bin/covey")
     os.environ["PATH"] = directory + "/bin:" + os.environ["PATH"]
-    operate("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=%s/HOST" % directory)
+    operate("host", "enroll", "--remote-shell", "env COVEY_AGENT_ROOT=%s/HOST" % directory)
     agents, kubelet, is_mounted = [], None, False
     try:
         for name in hosts:

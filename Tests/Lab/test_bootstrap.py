@@ -36,7 +36,7 @@ def test_a_host_joins_with_a_token(testbed):
     # The token server needs the CAs that the first enrollment creates.
     if not fleet.enrolled:
         fleet.enroll(fleet.host("h1"))
-    enrollment = Command(fleet, ["enroll", "--token", host.name])
+    enrollment = Command(fleet, ["host", "enroll", "--token", host.name])
     line = enrollment.wait_for(r"(?m)^covey agent join .*$")[0]
     args = line.split()
     expect(args[args.index("--host") + 1] == host.name and args[args.index("--server") + 1].startswith("10.73.0.1:"), line)
@@ -49,7 +49,7 @@ def test_a_host_joins_with_a_token(testbed):
     fleet.wait_for_agent(host)
     expect(host.text("stat", "-c", "%a", "/etc/covey/agent/agent.key") == "600", "the agent's key does not have mode 600")
     # A token works only once, even while another enrollment is waiting for hosts.
-    again = Command(fleet, ["enroll", "--token", host.name])
+    again = Command(fleet, ["host", "enroll", "--token", host.name])
     fresh = again.wait_for(r"(?m)^covey agent join .*$")[0].split()
     used = host.run(args, check=False)
     expect(used.returncode == 3, f"a token was used twice: {used.stdout}{used.stderr}")
@@ -67,7 +67,7 @@ def test_an_unsafe_bootstrap_is_refused(testbed):
     fleet = testbed.cluster
     original = fleet.inventory.read_text()
     fleet.inventory.write_text(original.replace(fleet.host("h2").address, fleet.host("h3").address))
-    output = fleet.operate("validate", status=2)
+    output = fleet.operate("inventory", "validate", status=2)
     expect(
         fleet.host("h3").address in output and "cluster.yaml:" in output,
         f"validate does not name the address and its position in the file:\n{output}")

@@ -56,7 +56,7 @@ def test_an_operator_without_the_ca_cannot_take_over_hosts(testbed):
     fleet = testbed.cluster
     checksums = {host.name: host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{CONFIG}/tls/peer.crt") for host in fleet.hosts}
     # Like every `enroll`, this runs outside the lab's namespaces.
-    args = ["env", "-C", fleet.directory, fleet.binary, "enroll", "--state-dir", "colleague"]
+    args = ["env", "-C", fleet.directory, fleet.binary, "host", "enroll", "--state-dir", "colleague"]
     args += ["--remote-shell", fleet.remote_shell(fleet.all_hosts)]
     done = subprocess.run(args, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
     expect(

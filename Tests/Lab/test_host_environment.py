@@ -52,7 +52,7 @@ def test_clock_skew_is_reported(testbed):
     members = {host.name for host in fleet.hosts}
     for seconds in (180, -180):
         with skewed_clock(fleet, wrong, seconds):
-            for subcommand, code in (("preflight", 1), ("doctor", 1), (("member", "replace", old.name, wrong.name, "--yes"), 3)):
+            for subcommand, code in ((("host", "preflight"), 1), ("doctor", 1), (("member", "replace", old.name, wrong.name, "--yes"), 3)):
                 output = fleet.operate(*((subcommand,) if isinstance(subcommand, str) else subcommand), status=code)
                 found = re.search(rf"the clock of {wrong.name} differs by (-?\d+) ms", output)
                 reported = found and abs(int(found[1]) - seconds * 1000) < 5000
@@ -126,7 +126,7 @@ def test_wrong_name_resolution_is_reported(testbed):
 
     try:
         enroll(original.replace(f"address: {named.address}", f"address: {name}"))
-        output = operate("preflight", status=1)
+        output = operate("host", "preflight", status=1)
         for host, meaning in (
             (wrong, f"({name} resolves to {right.address} on that host)"), (unresolving, f"{name} cannot be resolved on that host"),
         ):

@@ -91,7 +91,7 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
     assert "trial  HEALTHY" in shell.run("covey status --context trial")
 
     # The documented undo of an uninstallation finds data that is not in the default directory.
-    shell.run("covey ctl put kept yes && covey decommission --uninstall --yes && covey enroll")
+    shell.run("covey ctl put kept yes && covey decommission --uninstall --yes && covey host enroll")
     entry = re.search(r"^kv1 +(\d+-retired)", shell.run("covey quarantine ls"), re.M)[1]
     shell.run(f"covey quarantine restore kv1 {entry} --yes")
     assert "yes" in shell.run("covey ctl get kept")

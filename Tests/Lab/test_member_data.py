@@ -55,7 +55,7 @@ def test_records_of_an_agent_are_deleted(testbed):
     host = fleet.followers()[0]
     process = host.property(UNIT, "MainPID")
     host.run(["systemctl", "stop", "covey-agent.service"])
-    # Keep the audit log, because `covey audit --verify` would rightly report its loss.
+    # Keep the audit log, because `covey op audit --verify` would rightly report its loss.
     host.run(["rm", f"{AGENT_STATE}/record", f"{AGENT_STATE}/promise", f"{DATA}.identity.json"])
     host.run(["systemctl", "start", "covey-agent.service"])
     fleet.wait_for_agent(host)
@@ -72,7 +72,7 @@ def test_a_host_is_reinstalled(testbed):
     host's audit log starts over."""
     fleet = testbed.cluster
     host = fleet.followers()[0]
-    fleet.operate("audit", "--verify")
+    fleet.operate("op", "audit", "--verify")
     wipe(host)
     fleet.install_on(host)
     fleet.enroll(host)
@@ -82,7 +82,7 @@ def test_a_host_is_reinstalled(testbed):
     output = fleet.operate("apply", "--yes")
     expect("can lose 0" in output, f"the output does not report the reduced fault tolerance:\n{output}")
     took = time.monotonic() - since
-    output = fleet.operate("audit", "--verify")
+    output = fleet.operate("op", "audit", "--verify")
     expect("the host was enrolled again" in output, f"audit --verify does not report the missing records:\n{output}")
     expect_settled(testbed)
     print(f"{took:.1f} s")

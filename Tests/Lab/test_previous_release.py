@@ -35,11 +35,11 @@ def test_the_previous_release_is_upgraded_and_rolled_back(testbed, options, pack
         fleet.wait_for_agent(host)
     assert running_commits(fleet) == {old}
 
-    for command, commit in ((("upgrade", "--canary", "2s"), new), (("rollback",), old), (("upgrade", "--canary", "2s"), new)):
+    for command, commit in ((("upgrade", "--canary", "2s"), new), (("release", "rollback"), old), (("upgrade", "--canary", "2s"), new)):
         fleet.wait_status_healthy()
         fleet.operate(*command, "--soak", "1s")
         assert running_commits(fleet) == {commit}
-    fleet.operate("finalize")
+    fleet.operate("release", "finalize")
 
     leaving, joining = fleet.followers()[0], fleet.spare
     fleet.operate("member", "replace", leaving.name, joining.name, "--yes")

@@ -73,7 +73,7 @@ def test_ca_rotation_needs_no_restart(testbed):
     end = f"{NAME} client CA G2 has replaced {NAME} client CA"
     until(lambda: end in fleet.operate(*rotate_client_ca, status=(0, 4)), 30, "the old client CA is not removed")
     expect(not old.is_served(victim), "a client with a certificate from the removed CA is served")
-    output = fleet.operate("ca", "ls")
+    output = fleet.operate("certs", "cas")
     for role in ("agent", "client", "peer"):
         expect(f"{NAME} {role} CA G2" in output and not re.search(rf"{NAME} {role} CA  ", output), f"a CA other than G2 remains:\n{output}")
     fleet.operate("certs", "verify")
@@ -101,12 +101,12 @@ class Releases:
     def __init__(self, fleet):
         self.fleet, self.directory = fleet, fleet.directory / f"releases-{time.monotonic_ns()}"
         self.hook_log = self.directory / "hooks.log"
-        fleet.operate("artifact", "key", "release", "--output-dir", self.directory)
+        fleet.operate("release", "key", "release", "--output-dir", self.directory)
         self.trusted = (self.directory / "release.pub").read_text().strip()
 
     def publish(self, binary):
         """Signs a binary, and makes it the inventory's release."""
-        run([self.fleet.binary, "artifact", "sign", binary, "--key", self.directory / "release.key"])
+        run([self.fleet.binary, "release", "sign", binary, "--key", self.directory / "release.key"])
         hook_command = f"[tee, -a, {self.hook_log}]"
         self.fleet.settings = [
             'server: {artifact: {file: %s, keys: {release: "%s"}}}' % (binary, self.trusted),
@@ -185,7 +185,7 @@ def test_a_slow_release_is_rolled_back(testbed):
 @runs_on(FLEET)
 def test_members_are_upgraded_and_rolled_back(testbed):
     """Drills 22 and 23: an upgrade is interrupted during the canary phase, resumed while an agent is killed, and finalized. A second
-    upgrade is then reverted with `covey rollback`."""
+    upgrade is then reverted with `covey release rollback`."""
     fleet, started_at = testbed.cluster, time.monotonic()
     releases, original_pids = Releases(fleet), pids(fleet)
     releases.publish_copy()
@@ -207,9 +207,9 @@ def test_members_are_upgraded_and_rolled_back(testbed):
     expect(all(pid != original_pids[name] for name, pid in pids(fleet).items()), "not all members were restarted")
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op after the upgrade")
     interrupted, since = longest_gap_summary(testbed, started_at), time.monotonic()
-    output = fleet.operate("finalize")
+    output = fleet.operate("release", "finalize")
     expect("rollback target" in output, f"finalize does not list the rollback target that it removes:\n{output}")
-    fleet.operate("rollback", status=3)
+    fleet.operate("release", "rollback", status=3)
     # Upgrade to the binary of the installed package, then roll back.
     releases.withdraw()
     leader = fleet.leader().name
@@ -217,8 +217,8 @@ def test_members_are_upgraded_and_rolled_back(testbed):
     order = re.findall(r"\] \d/\d restart (h\d)", output)
     expect(len(order) == 3 and order[-1] == leader, f"the leader {leader} was not last: {order}")
     upgraded, since = longest_gap_summary(testbed, since), time.monotonic()
-    fleet.operate("rollback", "--soak", "0s")
-    fleet.operate("rollback", status=3)
+    fleet.operate("release", "rollback", "--soak", "0s")
+    fleet.operate("release", "rollback", status=3)
     rolled_back = longest_gap_summary(testbed, since)
     print(f"{time.monotonic() - started_at:.1f} s, {outcome}; {interrupted}; uninterrupted: {upgraded}; rollback: {rolled_back}")
 

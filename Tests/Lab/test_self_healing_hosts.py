@@ -61,7 +61,7 @@ def test_a_reboot_waits_for_a_drained_host(testbed):
 def test_a_short_partition_changes_nothing(testbed):
     fleet = testbed.cluster
     set_policy(fleet, "policy: {quietTime: 2s, autoReplace: on, replaceAfter: 40s}")
-    fleet.operate("ca", "distribute")
+    fleet.operate("certs", "distribute-cas")
     isolated = fleet.leader()
     witness = fleet.others(isolated)[0]
     before = fleet.membership(witness)

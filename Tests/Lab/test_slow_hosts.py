@@ -188,8 +188,8 @@ def test_a_disk_that_syncs_slowly_is_reported(testbed):
     slow.slow_sync(UNIT, 80)
     slow.slow_sync(AGENT, 80)
     try:
-        for subcommand in ("preflight", "doctor"):
-            output = fleet.operate(subcommand, status=1)
+        for subcommand in (["host", "preflight"], ["doctor"]):
+            output = fleet.operate(*subcommand, status=1)
             lines = [line for line in output.splitlines() if line.startswith(f"FAIL disk.fdatasync {slow.name}: p99")]
             expect(lines and "/var/lib/covey" in lines[0], f"{subcommand} does not name the disk of {slow.name}:\n{output}")
         slow.normal_sync(AGENT)
@@ -246,7 +246,7 @@ def test_leadership_moves_away_from_a_slow_disk(testbed):
         entries = until(lambda: slow.text(*args), 20, f"the journal of {slow.name} does not give the reason")
         entry = json.loads(entries.splitlines()[-1])
         expect(entry["COVEY_MEMBER"] == slow.name and "transferred leadership to" in entry["MESSAGE"], f"unexpected journal entry: {entry}")
-        expect("move-leader" in fleet.operate("audit"), "the audit log does not record the transfer")
+        expect("move-leader" in fleet.operate("op", "audit"), "the audit log does not record the transfer")
     finally:
         slow.normal_sync(UNIT)
         fleet.write_inventory()

@@ -27,7 +27,7 @@ def test_an_outdated_inventory_is_refused(testbed):
         fleet.inventory.write_text(text)
         for args in (["apply"], ["member", "replace", fleet.hosts[0].name, fleet.spare.name, "--yes"]):
             output = fleet.operate(*args, status=3)
-            wanted = ("GENERATION: ", reason, "metadata.generation: 1003", "covey pull")
+            wanted = ("GENERATION: ", reason, "metadata.generation: 1003", "covey inventory pull")
             expect(all(part in output for part in wanted), f"covey {' '.join(args)}:\n{output}")
     expect(fleet.membership(fleet.hosts[0]) == membership, "something was changed")
     fleet.inventory.write_text(new)

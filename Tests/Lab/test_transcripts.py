@@ -19,7 +19,7 @@ def test_a_bootstrap(testbed, options):
     fleet = testbed.cluster
     page = Page(fleet, options.transcripts, "A bootstrap", "Three bare hosts with the package and enrolled agents, and a spare.")
     page.block("$", "cat cluster.yaml", fleet.inventory.read_text(), 0)
-    page.covey("preflight")
+    page.covey("host", "preflight")
     page.covey("apply", "--dry-run")
     page.paragraph("`covey apply` creates the cluster, and verifies that it works before reporting success.")
     page.covey("apply")

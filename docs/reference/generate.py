@@ -89,7 +89,7 @@ def settings(schema, path=""):
 
 
 def inventory(binary):
-    everything = list(settings(json.loads(run(binary, "schema"))))
+    everything = list(settings(json.loads(run(binary, "inventory", "schema"))))
     groups = [path for path, schema, _ in everything if re.fullmatch(r"spec\.\w+", path) and any(children(schema, path))]
     sections = {}
     for path, schema, is_required in everything:

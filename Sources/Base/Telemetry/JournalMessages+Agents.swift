@@ -107,7 +107,7 @@ extension JournalMessage {
                 The message gives the file, line and column. No host is changed until the file is fixed, because all hosts must have the
                 same inventory.
 
-                To check a file before you deploy it: covey validate FILE
+                To check a file before you deploy it: covey inventory validate FILE
                 """),
         JournalMessage(
             id: "5e1d70c94b3a4d1f8c26a0f7e9b31c02", text: "agent: reconciliation",
@@ -132,7 +132,7 @@ extension JournalMessage {
             subject: "The agent on @COVEY_MEMBER@ is maintaining cluster @COVEY_CLUSTER@",
             explanation: """
                 Agents replace dead members, reclaim space, move the leadership and coordinate reboots, as far as the inventory allows.
-                The message says what was done, or what the agent is waiting for. Failures are retried. See: covey status, covey audit.
+                The message says what was done, or what the agent is waiting for. Failures are retried. See: covey status, covey op audit.
                 """),
         JournalMessage(
             id: "b1f4d6a07c3e4f52a9c81e0d35f7a201", text: "agent: certificates are expiring",

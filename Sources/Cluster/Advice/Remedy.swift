@@ -118,7 +118,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
 
         switch self {
         case .apply: return covey("apply")
-        case .pull: return covey("pull")
+        case .pull: return covey("inventory pull")
         case .add(let host): return covey("member add", host)
         case .rebuild(let host): return covey("member rebuild", host)
         case .replace(let old, let new): return covey("member replace", old, new)
@@ -131,13 +131,13 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .up(let inventory): return "covey up \(inventory)"
         case .resume(let id): return covey("op resume", id)
         case .abort(let id): return covey("op abort", id)
-        case .pause: return covey("pause")
-        case .unpause: return covey("resume")
+        case .pause: return covey("op pause")
+        case .unpause: return covey("op unpause")
         case .upgrade: return covey("upgrade")
-        case .rollBack: return covey("rollback")
-        case .finalize: return covey("finalize")
+        case .rollBack: return covey("release rollback")
+        case .finalize: return covey("release finalize")
         case .migrate(let engine): return covey("migrate --to", engine)
-        case .signRelease: return "covey artifact sign BINARY --key KEY"
+        case .signRelease: return "covey release sign BINARY --key KEY"
         case .backUpNow: return covey("backup now")
         case .planRecovery(let excluded, let waits):
             return covey((["recover plan"] + excluded.map { "--exclude \($0)" }).joined(separator: " "), waits ? "--wait 30m" : nil)
@@ -147,14 +147,14 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .fetchBackup(let revision): return covey("backup get", revision.map { "--revision \($0)" }, "--to FILE")
         case .exportRecoveryKit: return covey("kit export")
         case .importRecoveryKit(let path, let identity): return covey("kit import", path, identity.map { "--identity \($0)" })
-        case .enroll(let host, .overSSH): return covey("enroll", host)
-        case .enroll(let host, .withToken): return covey("enroll --token", host)
-        case .enroll(let host, .reclaiming): return covey("enroll --reclaim", host)
-        case .enroll(let host, .releasing): return covey("enroll", host, "--release TOKEN")
-        case .enroll(let host, .reinstalling): return covey("enroll", host, "--binary \"$(command -v covey)\"")
+        case .enroll(let host, .overSSH): return covey("host enroll", host)
+        case .enroll(let host, .withToken): return covey("host enroll --token", host)
+        case .enroll(let host, .reclaiming): return covey("host enroll --reclaim", host)
+        case .enroll(let host, .releasing): return covey("host enroll", host, "--release TOKEN")
+        case .enroll(let host, .reinstalling): return covey("host enroll", host, "--binary \"$(command -v covey)\"")
         case .renewCertificates(let host): return covey("certs renew", host)
         case .repairCertificates(let host): return covey("certs repair", host)
-        case .distributeCAs: return covey("ca distribute")
+        case .distributeCAs: return covey("certs distribute-cas")
         case .rotateCA(let role, let isCompromised): return covey("certs rotate-ca", role, isCompromised ? "--compromised" : nil)
         case .requestGrant(let name): return covey("operator request", name)
         case .grantOperator(let request): return covey("operator add", request)
@@ -179,10 +179,10 @@ extension Remedy.Report {
         case .status: "status"
         case .diagnosis: "doctor"
         case .statusPage: "ui"
-        case .preflight: "preflight"
+        case .preflight: "host preflight"
         case .connections: "certs verify"
-        case .diskUsage: "du"
-        case .schema: "schema"
+        case .diskUsage: "ctl du"
+        case .schema: "inventory schema"
         case .contexts: "context ls"
         case .operators: "operator ls"
         case .certificates: "certs ls"
@@ -190,10 +190,10 @@ extension Remedy.Report {
         case .backups: "backup ls"
         case .backupIntegrity: "backup verify"
         case .prunableBackups: "backup prune --dry-run"
-        case .auditIntegrity: "audit --verify"
+        case .auditIntegrity: "op audit --verify"
         case .operation(let id): "op show \(id)"
-        case .audit(let id): "audit --op \(id)"
-        case .inventoryProblems(let path): "validate \(path)"
+        case .audit(let id): "op audit --op \(id)"
+        case .inventoryProblems(let path): "inventory validate \(path)"
         case .clientEnvironment(let inventory): "env \(inventory)"
         }
     }

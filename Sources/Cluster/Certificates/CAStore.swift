@@ -61,7 +61,7 @@ package struct CAStore: Sendable {
         return names
     }
 
-    /// The current CA with its key. Nil if the key was lost (`covey enroll --reclaim`); such a CA can only be rotated away.
+    /// The current CA with its key. Nil if the key was lost (`covey host enroll --reclaim`); such a CA can only be rotated away.
     package func issuer() throws(PKIError) -> CertificateAuthority? {
         guard try files.exists(path("", "key")) else { return nil }
         return try CertificateAuthority(certificate: current, key: try files.key(path("", "key"), mustBePrivate: true))

@@ -47,7 +47,7 @@ package struct StatusPageModel: Sendable, Equatable {
         prefixesNotice = TopPrefix.notice(counts)
     }
 
-    /// Parses the last lines of an audit log without verifying the hash chain; `covey audit --verify` does that.
+    /// Parses the last lines of an audit log without verifying the hash chain; `covey op audit --verify` does that.
     package static func records(_ lines: [UInt8]) -> [JSONValue] { lines.split(separator: 0x0a).compactMap { AuditChain.read($0)?.json } }
 
     /// Merges the records of several hosts by time.

@@ -93,7 +93,7 @@ package enum InventorySchema {
                     becomes: "an installed release on every host, and the symlink /etc/covey/NAME/program",
                     """
                     The release binary on the operator's machine, next to the FILE.manifest and FILE.manifest.sig from `covey \
-                    artifact sign`. It is uploaded to the hosts and activated with a rolling restart.
+                    release sign`. It is uploaded to the hosts and activated with a rolling restart.
                     """),
                 SettingDefinition(
                     "sha256", .text(hexDigest), becomes: "a check before a release is installed",
@@ -502,7 +502,7 @@ package enum InventorySchema {
     }
 
     private static let releaseKey = StringValidationRule(
-        "key", allowed: "ed25519: and 32 bytes in base64, as `covey artifact key` prints it", pattern: "^ed25519:[A-Za-z0-9+/]{43}=$"
+        "key", allowed: "ed25519: and 32 bytes in base64, as `covey release key` prints it", pattern: "^ed25519:[A-Za-z0-9+/]{43}=$"
     ) { text in
         text.hasPrefix("ed25519:") && Base64.decode(text.dropFirst(8).utf8)?.count == 32
     }

@@ -1,4 +1,4 @@
-// `covey plan --explain KEY`: what a setting does, which values it takes, and where its current value comes from.
+// `covey inventory plan --explain KEY`: what a setting does, which values it takes, and where its current value comes from.
 
 import Advice
 import CLI

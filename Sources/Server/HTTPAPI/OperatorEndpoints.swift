@@ -1,4 +1,5 @@
-// Endpoints on the client port that only operators may call; `covey certs clients`, `covey top` and `covey finalize` use them. An operator
+// Endpoints on the client port that only operators may call; `covey certs clients`, `covey top` and `covey release finalize` use them. An
+// operator
 // has a verified certificate with the common name `root`, the same name that authenticates a client as root. Host certificates do not
 // count, whatever name they carry.
 

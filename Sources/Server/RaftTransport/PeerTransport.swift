@@ -32,7 +32,7 @@ package final class PeerTransport {
         /// Snapshots that can be parsed while streaming are built directly into stores at `PATH.incoming-N`. If nil, all are saved as
         /// files.
         package var storePath: String?
-        /// The format of these stores, which `covey finalize` may raise at any time.
+        /// The format of these stores, which `covey release finalize` may raise at any time.
         package var storeFormat: @Sendable () -> DataFormat = { .newest }
         /// Whether received databases are validated before they are accepted. Only transport tests, which send arbitrary bytes, disable
         /// this.

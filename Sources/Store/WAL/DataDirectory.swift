@@ -35,7 +35,8 @@ package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvert
         case .newerFormat(let path, let found, let known, let program):
             "\(path) has format \(found), and this release supports formats up to \(known). Start it with covey "
                 + (program.isEmpty ? "of a newer release" : "\(program) or newer")
-                + ". An upgrade can be undone until covey finalize, which raises the format; after that an older release can only start "
+                + ". An upgrade can be undone until covey release finalize, which raises the format; "
+                + "after that an older release can only start "
                 + "from a backup, or as a new member"
         case .notRaised(let path, let from, let to, let newest):
             "\(path) has format \(from), which cannot be changed to \(to): a format is never lowered, and the newest this release "
@@ -47,7 +48,8 @@ package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvert
 }
 
 package struct DataDirectory: Sendable {
-    /// The format of a new data directory. An existing one keeps its format, so that an upgrade can be rolled back, until `covey finalize`
+    /// The format of a new data directory. An existing one keeps its format, so that an upgrade can be rolled back, until `covey release
+    /// finalize`
     /// raises it.
     package static let newestFormat = DataFormat.newest.rawValue
 

@@ -8,21 +8,21 @@ import Operations
 
 package enum OperatorCommands {
     package static let all: [Subcommand] = [
-        .up, .status, .statusPage, .top, .who, .validate, .plan, .starterInventory, .schema, .render,
-        .enroll, .apply, .pull, .context,
+        .up, .starterInventory, .apply, .adopt, .migrate, .context, .status, .doctor, .statusPage, .top, .who, .supportBundle,
+        .group(
+            "inventory", "check, compare, fetch and render inventories", [.plan, .pull, .validate, .schema, .render, .scrapeConfig]),
         .group(
             "member", "add, remove, replace and list members",
             [.addMembers, .removeMembers, .replaceMember, .rebuildMember, .listMembers, .moveLeader]),
-        .restart, .upgrade, .rollback, .finalize, .adopt, .migrate,
+        .restart, .upgrade,
         .group(
             "certs", "list, issue, renew, verify and rotate certificates",
             [
                 .listCertificates, .issueCertificate, .revokeCertificate, .renewCertificates, .repairCertificates, .verifyCertificates,
-                .rotateCA, .listClients,
+                .rotateCA, .listClients, .listCAs, .distributeCAs,
             ]),
-        .group("ca", "list and distribute CAs", [.listCAs, .distributeCAs]),
         .group("kit", "export and import the recovery kit", [.exportKit, .importKit]),
-        .group("host", "drain, reboot and evict hosts", [.drainHost, .rebootHost, .evictHost]),
+        .group("host", "enroll, check, drain, reboot and evict hosts", [.enroll, .preflight, .drainHost, .rebootHost, .evictHost]),
         .group(
             "operator", "grant other people access to manage the cluster from their own machines",
             description: """
@@ -33,17 +33,17 @@ package enum OperatorCommands {
         .group(
             "backup", "take, list, read, verify and prune backups",
             [.listBackups, .getBackup, .backUpNow, .verifyBackup, .rehearseRestore, .pinBackup, .unpinBackup, .pruneBackups]),
-        .audit,
         .group(
-            "artifact", "sign and verify release binaries, and list the installed releases",
-            [.makeSigningKey, .signBinary, .verifyBinary, .listReleases]),
-        .preflight, .doctor, .supportBundle, .scrapeConfig,
-        .group("op", "list, show, resume and abort operations", [.listOperations, .showOperation, .resumeOperation, .abortOperation]),
+            "release", "list, sign and verify releases, and roll back or finalize an upgrade",
+            [.listReleases, .rollback, .finalize, .makeSigningKey, .signBinary, .verifyBinary]),
+        .group(
+            "op", "list, resume, abort, pause and audit operations",
+            [.listOperations, .showOperation, .resumeOperation, .abortOperation, .pause, .unpause, .audit]),
         .group(
             "recover", "recover from quorum loss (disaster recovery)",
             [.planRecovery, .applyRecovery]),
         .restore,
         .group("quarantine", "list and restore quarantined data", [.listQuarantine, .restoreQuarantine]),
-        .pause, .resume, .decommission, .environment, .kubeadm.with([.restoreControlPlane]),
+        .decommission, .environment, .kubeadm.with([.restoreControlPlane]),
     ]
 }

@@ -53,8 +53,6 @@ import Proxies
             }
             return server(rest, calledAs: "covey server")
         case "ctl": return ctl(rest)
-        // Aliases for `covey ctl du` and `covey ctl quota`, because users expect them among the cluster commands.
-        case "du", "quota": return ctl(words)
         case "util": return EtcdutlMain.run(arguments: rest, calledAs: "covey util")
         case "man", "completion":
             if rest.contains(where: { ["--help", "-h"].contains($0) }) { return ManualAndCompletion.help(first) }
@@ -69,8 +67,9 @@ import Proxies
             print(Help.overview)
             return 0
         default:
-            let own = ["server", "ctl", "du", "quota", "util", "man", "completion", "version", "help"]
-            return refuse(first, below: "covey", among: ClusterCommands.tree.command.visibleCommands.map(\.name) + own)
+            let groups = ManualAndCompletion.everything.visibleCommands
+            let below = groups.filter { $0.find([first]) != nil }.map { "\($0.name) \(first)" }
+            return refuse(first, below: "covey", among: groups.map(\.name) + ["help"], preferring: below)
         }
     }
 
@@ -81,8 +80,9 @@ import Proxies
         }
     }
 
-    private static func refuse(_ word: String, below command: String, among names: [String]) -> Int32 {
-        let failure = CommandLineFailure.unknownCommand(word, root: command, suggestions: TypoSuggestions.intended(by: word, among: names))
+    private static func refuse(_ word: String, below command: String, among names: [String], preferring exact: [String] = []) -> Int32 {
+        let suggestions = exact + TypoSuggestions.intended(by: word, among: names)
+        let failure = CommandLineFailure.unknownCommand(word, root: command, suggestions: suggestions)
         ServerCommand.printError("covey: \(failure)\nRun '\(command) --help' for usage.")
         return 2
     }

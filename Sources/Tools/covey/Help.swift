@@ -8,38 +8,31 @@ enum Help {
           up            run a cluster on this machine
           init          print a starter inventory
           apply         install the hosts, and create or change the cluster
+          inventory     check, compare, fetch and render inventories
           adopt         take over a running etcd cluster, without restarting it
           migrate       migrate the members from etcd to Covey, or back
           context       list and select your clusters
 
         Check health:
-          status        show the members and their health
-          doctor        diagnose problems and show how to repair them
-          top           show the members' load, live
-          ui            show the status page in a browser
-          audit         show who changed the cluster, and when
-
-        Monitor and report:
-          scrape-config   print the scrape configuration for Prometheus
+          status          show the members and their health
+          doctor          diagnose problems and show how to repair them
+          top             show the members' load, live
+          ui              show the status page in a browser
           support-bundle  gather what a bug report needs
 
         Use the data:
           ctl           read and write keys, with the commands of etcdctl
-          du            show the space used by each key prefix
-          quota         limit the space of a key prefix
           who           show who last changed a key
           env           print environment variables for etcdctl
           kubeadm       configure a Kubernetes control plane to use the cluster
 
         Change the cluster:
           member        add, remove, replace and rebuild members
+          host          enroll, check, drain, reboot and evict hosts
           restart       restart the members one by one
           upgrade       upgrade the members one by one
-          rollback      return to the previous release
-          finalize      end an upgrade, and with it the way back
-          op            show, resume and abort operations
-          pause         block all operations
-          resume        allow operations again
+          release       sign releases, and roll back or finalize an upgrade
+          op            list, resume, abort, pause and audit operations
           decommission  shut down the cluster for good
 
         Back up and recover:
@@ -51,22 +44,10 @@ enum Help {
           util          work on snapshots and data directories, like etcdutl
 
         Manage access:
-          certs         issue, renew, verify and rotate certificates
-          ca            list and distribute CAs
+          certs         issue, renew and verify certificates, and rotate CAs
           operator      let other people manage the cluster
-          host          evict a compromised host
-          artifact      sign and verify releases
-
-        Work with the inventory:
-          plan          show what apply would change, or explain a setting
-          pull          fetch the inventory that is in effect
-          validate      check an inventory
-          schema        print the JSON Schema of inventories
-          render        write the hosts' configuration files
 
         Run single parts:
-          enroll        install Covey on hosts and start their agents
-          preflight     check whether the hosts can run members
           agent         run or install the agent on this host
           server        run a member, with the flags of etcd
 
@@ -110,12 +91,12 @@ enum Help {
         status --watch
         status --context staging -o json
         doctor
-        scrape-config > prometheus.yml
+        inventory scrape-config > prometheus.yml
         support-bundle --output-file report.json
         top --keys
         ui
-        audit --last 20
-        audit --verify
+        op audit --last 20
+        op audit --verify
         who /registry/secrets/default/token
         env > etcdctl.env
         kubeadm --output-dir pki > etcd.yaml
@@ -129,14 +110,14 @@ enum Help {
         restart
         restart kv2
         upgrade --canary 10m
-        rollback
-        finalize
+        release rollback
+        release finalize
         op ls
         op show
         op resume
         op abort
-        pause --reason "storage maintenance"
-        resume
+        op pause --reason "storage maintenance"
+        op unpause
         decommission
         decommission --uninstall
         backup now
@@ -163,8 +144,8 @@ enum Help {
         certs verify
         certs rotate-ca peer
         certs clients
-        ca ls
-        ca distribute
+        certs cas
+        certs distribute-cas
         operator request alice > alice.request
         operator add alice.request > alice.grant
         operator accept alice.grant
@@ -173,19 +154,19 @@ enum Help {
         host drain kv2
         host reboot kv2
         host evict kv3
-        artifact key releases
-        artifact sign ./covey --key releases.key
-        artifact verify ./covey --key releases.pub
-        artifact ls
-        plan
-        plan --explain spec.storage.quota
-        pull
-        validate cluster.yaml
-        schema > inventory.schema.json
-        render --output-dir rendered
-        enroll kv2
-        enroll --token
-        preflight
+        release key releases
+        release sign ./covey --key releases.key
+        release verify ./covey --key releases.pub
+        release ls
+        inventory plan
+        inventory plan --explain spec.storage.quota
+        inventory pull
+        inventory validate cluster.yaml
+        inventory schema > inventory.schema.json
+        inventory render --output-dir rendered
+        host enroll kv2
+        host enroll --token
+        host preflight
         agent --inventory off
         agent install
         agent uninstall
@@ -194,9 +175,9 @@ enum Help {
         ctl put greeting hello
         ctl get --prefix /app/
         ctl endpoint health
-        du /registry/ --depth 3
-        quota set /app/ 1GiB
-        quota ls
+        ctl du /registry/ --depth 3
+        ctl quota set /app/ 1GiB
+        ctl quota ls
         util snapshot status snapshot.db
         util snapshot restore snapshot.db --data-dir restored
         server --data-dir data

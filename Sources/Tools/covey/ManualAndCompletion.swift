@@ -103,12 +103,11 @@ enum ManualAndCompletion {
     }
 
     /// All commands in one tree: those of the operator, the tools and the server.
-    private static var everything: Command {
+    static var everything: Command {
         var root = ClusterCommands.tree.command
         root.commands += [
             below("ctl", EtcdctlMain.commands), below("util", EtcdutlMain.commands),
         ]
-        root.commands += [EtcdctlMain.commands.find(["du"]), EtcdctlMain.commands.find(["quota"])].compactMap(\.self)
         root.commands += [
             Command("server", "", "start a member", options: ServerCommand.options),
             Command("man", "[PAGE]", "print a manual page, or list them"),

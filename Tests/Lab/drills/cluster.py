@@ -100,7 +100,7 @@ class Cluster:
     def render(self, token=""):
         """With `token`, renders the configuration for a new cluster; without it, for existing members."""
         output_directory = self.directory / ("new" if token else "existing")
-        run([self.binary, "render", "--output-dir", output_directory, *(["--new", token] if token else []), self.inventory])
+        run([self.binary, "inventory", "render", "--output-dir", output_directory, *(["--new", token] if token else []), self.inventory])
         for host in self.hosts:
             for file in (output_directory / host.name).rglob("*"):
                 if file.is_file():

@@ -93,10 +93,15 @@ class Fleet(Cluster):
         if remaining := [host for host in self.all_hosts if host not in self.enrolled]:
             self.enroll(*remaining)
 
+    @property
+    def _host_group(self):
+        """Release 0.1.0 has `enroll` and `preflight` at the top level."""
+        return [] if "\n  enroll " in run([self.binary, "help"]) else ["host"]
+
     def bootstrap(self):
         """Creates the cluster. Returns the output of `covey apply`."""
         self.enroll_remaining()
-        self.operate("preflight")
+        self.operate(*self._host_group, "preflight")
         # On hosts whose earlier cluster was decommissioned, a new and empty one needs confirmation.
         output = self.operate("apply", "--yes")
         self.wait_healthy()
@@ -136,9 +141,10 @@ class Fleet(Cluster):
             raise LabError(f"{error}\n{status()}") from None
 
     def enroll(self, *hosts, wrapper=()):
-        """`wrapper` is a command that runs `covey enroll`."""
+        """`wrapper` is a command that runs `covey host enroll`."""
         names = [host.name for host in hosts]
-        run([*wrapper, "env", "-C", self.directory, self.binary, "enroll", *names, "--remote-shell", self.remote_shell(hosts)])
+        command = [self.binary, *self._host_group, "enroll", *names, "--remote-shell", self.remote_shell(hosts)]
+        run([*wrapper, "env", "-C", self.directory, *command])
         for host in hosts:
             self.wait_for_agent(host)
         self.enrolled.update(hosts)

@@ -33,7 +33,7 @@ def check_all(testbed):
         open_operations = [line for line in cluster.operate("op", "ls").splitlines() if " open " in line]
         expect(not open_operations, f"an operation is still open: {open_operations}")
         expect("Nothing to do" in cluster.operate("apply"), "a second apply is not a no-op")
-        cluster.operate("audit", "--verify")
+        cluster.operate("op", "audit", "--verify")
         expect_no_failed_units(cluster)
     cluster.clear_quarantine()
 

@@ -20,5 +20,5 @@ def expect_settled(fleet):
     expect("Nothing to do" in fleet.operate("apply"), "apply is not a no-op")
     open_operations = [line for line in fleet.operate("op", "ls").splitlines() if " open " in line]
     expect(not open_operations, f"an operation is still open: {open_operations}")
-    fleet.operate("audit", "--verify")
+    fleet.operate("op", "audit", "--verify")
     invariants.expect_no_failed_units(fleet)

@@ -94,7 +94,7 @@ class Deployment:
         self.operator.edit_inventory("  hosts:\n", f"  hosts:\n    {name}: {{address: {self.hosts[name].address}, role: spare}}\n")
 
     def enroll(self, names):
-        self.operator.run(f"covey enroll {' '.join(names)}")
+        self.operator.run(f"covey host enroll {' '.join(names)}")
         self.install_secrets(names)
 
     def install_secrets(self, names):

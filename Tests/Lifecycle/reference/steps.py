@@ -57,7 +57,7 @@ def replace_every_member(site, oracle, random):
         oracle.expect_working()
         site.operator.run(f"covey member replace {old} {new} --yes")
     assert site.voters() == spares
-    site.operator.run("covey ca distribute")
+    site.operator.run("covey certs distribute-cas")
     site.wait_until_healthy()
 
     with oracle.known_defect(FALSELY_HEALTHY):
@@ -79,7 +79,7 @@ def replace_automatically(site, oracle, random):
         oracle.expect_working()
         site.hosts[dead].boot()
         until(lambda: site.hosts[dead].property(UNIT, "LoadState") == "masked", 30, f"{dead} is not fenced on its return", pause=0.5)
-        site.operator.run("covey pull")
+        site.operator.run("covey inventory pull")
         site.wait_until_healthy()
         site.operator.run("covey apply --yes")
         assert dead not in site.voters()
@@ -179,7 +179,7 @@ def let_a_year_pass(site, oracle, random):
 
 
 def install_release(site):
-    site.operator.run('covey enroll --binary "$(command -v covey)"')
+    site.operator.run('covey host enroll --binary "$(command -v covey)"')
 
 
 def expect_members_on_own_release(site):
@@ -202,7 +202,7 @@ def upgrade(site, oracle, random):
 def upgrade_and_roll_back(site, oracle, random):
     upgrade(site, oracle, random)
     oracle.expect_working()
-    site.operator.run("covey rollback --soak 0s")
+    site.operator.run("covey release rollback --soak 0s")
     site.operator.run('truncate --size -1 "$(command -v covey)"')
     expect_members_on_own_release(site)
     # The hosts still have the rejected binary, and a new member would run it.
@@ -216,11 +216,11 @@ def upgrade_and_roll_back(site, oracle, random):
 def exceed_the_quota(site, oracle, random):
     with setting(site, "quota: 8GiB", f"quota: {64 + 2 * site.megabytes}MiB"):
         # The pause keeps the alarm up until it has been observed.
-        site.operator.run("covey pause --reason drill")
+        site.operator.run("covey op pause --reason drill")
         site.recorder.bulk("overflow")
         until(lambda: "NOSPACE" in site.operator.run("covey status", ANY_STATUS), 10, "the status does not name the alarm", pause=1)
         oracle.expect_outage_reported()
-        site.operator.run("covey resume")
+        site.operator.run("covey op unpause")
         oracle.expect_working()
 
 
@@ -322,5 +322,5 @@ def lose_everything(site, oracle, random):
         site.operator.edit_inventory("spec:\n", "spec:\n  ssh: {user: admin}\n")
         restore(site, oracle, options, revision)
     site.install_secrets(site.hosts)
-    site.operator.run("covey ca distribute")
+    site.operator.run("covey certs distribute-cas")
     site.save_cas()

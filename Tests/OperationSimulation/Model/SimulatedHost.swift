@@ -108,7 +108,7 @@ final class SimulatedHost: @unchecked Sendable {
         powerOn()
     }
 
-    /// What `covey enroll` leaves on the host. The agent is restarted.
+    /// What `covey host enroll` leaves on the host. The agent is restarted.
     func enroll() {
         let paths = Self.paths
         world.expectingSuccess("enrolling \(name)") {
@@ -235,7 +235,8 @@ final class SimulatedHost: @unchecked Sendable {
         }
         let lines = String(decoding: loadedDropIn ?? [], as: UTF8.self).split(separator: "\n")
         let command = lines.last { $0.hasPrefix("ExecStart=") }?.dropFirst("ExecStart=".count).prefix { $0 != " " }
-        return try launch(command.map(String.init) ?? Self.packagedBinary, SimulatedServer.settings(String(decoding: settings, as: UTF8.self)))
+        return try launch(
+            command.map(String.init) ?? Self.packagedBinary, SimulatedServer.settings(String(decoding: settings, as: UTF8.self)))
     }
 
     private func launchAdoptedServer() throws(StartFailure) -> SimulatedServer {

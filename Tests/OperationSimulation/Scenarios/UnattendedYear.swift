@@ -192,7 +192,9 @@ final class UnattendedYear: @unchecked Sendable {
             world.violation("acknowledged writes were lost")
         }
         await user.run(.remedy(.pull))
-        if Set(user.machine.file.inventory.voters.map(\.name)) != Set(voters.map(\.name)) { world.violation("covey pull has other voters") }
+        if Set(user.machine.file.inventory.voters.map(\.name)) != Set(voters.map(\.name)) {
+            world.violation("covey inventory pull has other voters")
+        }
         for spare in spares { spare.powerOff() }
         await wait("the warning that no spare is left") {
             voters.contains { $0.maintenance?.findings.contains { $0.problem == .healingBlocked && $0.text.contains("no spare") } == true }

@@ -227,7 +227,7 @@ class Machine:
         until(lambda: ["minTolerance" in reason for reason in self.wait_for_status("DEGRADED", ["n1", "n2"])["reasons"]] == [True], "other problems")
 
     def audit(self):
-        return json.loads(self.covey("audit", "--last", "1000", "-o", "json").stdout)["records"]
+        return json.loads(self.covey("op", "audit", "--last", "1000", "-o", "json").stdout)["records"]
 
     # Clients
 
@@ -484,7 +484,7 @@ class Deployment:
 
     def enroll(self, **crash_points):
         """Enrolls all hosts, and starts their agents. `crash_points` are by host name."""
-        self.operator.covey("enroll", *self.remote_shell)
+        self.operator.covey("host", "enroll", *self.remote_shell)
         for host in self.hosts:
             host.start(crash_points.get(host.name, ""))
         return self

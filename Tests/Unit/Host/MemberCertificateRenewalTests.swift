@@ -126,7 +126,7 @@ import Testing
         try host.commit { $0.revoke([.init(ca: "peer", serial: peer.serial, owner: "kv1", notAfter: peer.notAfter)], now: time.now) }
         #expect(try host.observe().intermediates.map(\.problem) == ["", "was revoked"])
         #expect(try host.observe().certificates.filter { !$0.problem.isEmpty }.map(\.name) == ["peer"])
-        #expect(failure { try obtain() }?.message.contains("was revoked; run: covey ca distribute") == true)
+        #expect(failure { try obtain() }?.message.contains("was revoked; run: covey certs distribute-cas") == true)
         try host.step(InstallIntermediateCAStep.self, .init(header: host.header, role: "client"))
         #expect(try !FileSystem.exists(host.paths.intermediatesDirectory + "/client.key"))
         #expect(failure { try obtain() }?.message.contains("is missing on kv1") == true)
@@ -169,7 +169,7 @@ import Testing
         #expect(failure { try replaceIdentity() }?.message.hasSuffix("the previous agent certificate was restored") == true)
         #expect(host.identity.state() == before && before.problem.isEmpty)
         time.now = before.notAfter + 1
-        #expect(host.identity.expiryStatus().text == "agent certificate has expired; run: covey enroll kv1")
+        #expect(host.identity.expiryStatus().text == "agent certificate has expired; run: covey host enroll kv1")
     }
 
     @Test func `a crash between replacing key and certificate is repaired before the agent serves`() throws {

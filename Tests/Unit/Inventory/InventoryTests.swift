@@ -25,7 +25,8 @@ import Testing
     static let wrong: [Case] = [
         Case(
             "", "c.yaml:1:1: error: metadata: is missing; it must be a group with the keys generation, name, uid",
-            "c.yaml:1:1: error: spec: is missing; it must be a group with the keys auth, backup, hooks, hosts, instance, limits, log, maintenance, network, policy, server, ssh, storage, supervisor, tls, tuning"
+            "c.yaml:1:1: error: spec: is missing; it must be a group with the keys auth, backup, hooks, hosts, instance, limits, log, "
+                + "maintenance, network, policy, server, ssh, storage, supervisor, tls, tuning"
         ),
         Case("a: [1\nb", "c.yaml:3:1: error: did not find expected ',' or ']'"),
         Case("- a", "c.yaml:1:1: error: a list is not a group with the keys apiVersion, kind, metadata, spec"),
@@ -40,7 +41,8 @@ import Testing
             "c.yaml:7:13: error: spec.network.zzz: there is no such key; allowed: client, listen, metrics, peer"),
         Case(
             threeHosts("tls: {clientPassword: x}"),
-            "c.yaml:7:9: error: spec.tls.clientPassword: there is no such key, and an inventory holds no secrets; allowed: clientCA, leaf, minVersion, peerCA, renewal"
+            "c.yaml:7:9: error: spec.tls.clientPassword: there is no such key, and an inventory holds no secrets; allowed: clientCA, "
+                + "leaf, minVersion, peerCA, renewal"
         ),
         Case(
             threeHosts("network: {client: 1, client: 2}"),
@@ -75,24 +77,29 @@ import Testing
             "c.yaml:7:21: error: spec.tls.minVersion: \"TLS1.1\" is not a valid choice; allowed: one of: TLS1.2, TLS1.3"),
         Case(
             threeHosts("storage: {dataDir: /a/../b}"),
-            "c.yaml:7:22: error: spec.storage.dataDir: \"/a/../b\" is not a path; allowed: an absolute path below / of letters, digits and ._-+@:=,~ without . and .. parts"
+            "c.yaml:7:22: error: spec.storage.dataDir: \"/a/../b\" is not a path; allowed: an absolute path below / of letters, "
+                + "digits and ._-+@:=,~ without . and .. parts"
         ),
         Case(
             threeHosts("server: {version: AGE-SECRET-KEY-1QQ}"),
-            "c.yaml:7:21: error: spec.server.version: appears to contain a secret; an inventory is meant to be shared and must not contain secrets"
+            "c.yaml:7:21: error: spec.server.version: appears to contain a secret; "
+                + "an inventory is meant to be shared and must not contain secrets"
         ),
         // Hosts.
         Case(
             "metadata: {name: Main}\nspec: {hosts: {kv1: 10.0.0.1}}",
-            "c.yaml:1:18: error: metadata.name: \"Main\" is not a name; allowed: lower-case letters, digits and dashes, a letter first, at most 40 characters"
+            "c.yaml:1:18: error: metadata.name: \"Main\" is not a name; allowed: lower-case letters, digits and dashes, a letter first, "
+                + "at most 40 characters"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 10.0.0.300}}",
-            "c.yaml:2:21: error: spec.hosts.kv1.address: \"10.0.0.300\" is not an address; allowed: an IP address or a DNS name, without a port"
+            "c.yaml:2:21: error: spec.hosts.kv1.address: \"10.0.0.300\" is not an address; allowed: an IP address or a DNS name, "
+                + "without a port"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 'kv1:2379'}}",
-            "c.yaml:2:21: error: spec.hosts.kv1.address: \"kv1:2379\" is not an address; allowed: an IP address or a DNS name, without a port"
+            "c.yaml:2:21: error: spec.hosts.kv1.address: \"kv1:2379\" is not an address; allowed: an IP address or a DNS name, "
+                + "without a port"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: {zone: a}}}",
@@ -103,26 +110,33 @@ import Testing
         Case(
             "metadata: {name: main}\nspec:\n  hosts:\n    kv1: 10.0.0.1\n    kv2: 10.0.0.2\n    kv3: 10.0.0.1\n",
             "c.yaml:6:10: error: spec.hosts.kv3.address: 10.0.0.1 is also the address of kv1; each host needs a unique address",
-            "c.yaml:6:10: error: spec.hosts.kv3.client: port 2379 on 10.0.0.1 is also the client port of kv1; client, peer and metrics ports must be unique per address",
-            "c.yaml:6:10: error: spec.hosts.kv3.peer: port 2380 on 10.0.0.1 is also the peer port of kv1; client, peer and metrics ports must be unique per address",
-            "c.yaml:6:10: error: spec.hosts.kv3.metrics: port 2381 on 10.0.0.1 is also the metrics port of kv1; client, peer and metrics ports must be unique per address"
+            "c.yaml:6:10: error: spec.hosts.kv3.client: port 2379 on 10.0.0.1 is also the client port of kv1; client, "
+                + "peer and metrics ports must be unique per address",
+            "c.yaml:6:10: error: spec.hosts.kv3.peer: port 2380 on 10.0.0.1 is also the peer port of kv1; client, "
+                + "peer and metrics ports must be unique per address",
+            "c.yaml:6:10: error: spec.hosts.kv3.metrics: port 2381 on 10.0.0.1 is also the metrics port of kv1; client, "
+                + "peer and metrics ports must be unique per address"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: {address: 10.0.0.1, peer: 2379}}}",
-            "c.yaml:2:47: error: spec.hosts.kv1.peer: port 2379 on 10.0.0.1 is also the client port of kv1; client, peer and metrics ports must be unique per address"
+            "c.yaml:2:47: error: spec.hosts.kv1.peer: port 2379 on 10.0.0.1 is also the client port of kv1; client, "
+                + "peer and metrics ports must be unique per address"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 0.0.0.0}}",
-            "c.yaml:2:21: error: spec.hosts.kv1.address: 0.0.0.0 is a wildcard address that other hosts cannot connect to; use the host's own address, and spec.network.listen for the listen address"
+            "c.yaml:2:21: error: spec.hosts.kv1.address: 0.0.0.0 is a wildcard address that other hosts cannot connect to; "
+                + "use the host's own address, and spec.network.listen for the listen address"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 127.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}}",
-            "c.yaml:2:21: error: spec.hosts.kv1.address: 127.0.0.1 cannot be reached from other hosts; for a cluster on one machine set spec.supervisor: processes"
+            "c.yaml:2:21: error: spec.hosts.kv1.address: 127.0.0.1 cannot be reached from other hosts; "
+                + "for a cluster on one machine set spec.supervisor: processes"
         ),
         // Numbers of voters.
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2}}",
-            "c.yaml:2:15: warning: spec.hosts: 2 voters tolerate 0 failures, no more than 1 would; use an odd number, make one a spare, or accept it with spec.policy.evenVoters: true"
+            "c.yaml:2:15: warning: spec.hosts: 2 voters tolerate 0 failures, no more than 1 would; use an odd number, make one a spare, "
+                + "or accept it with spec.policy.evenVoters: true"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: {address: 10.0.0.1, role: spare}}}",
@@ -136,7 +150,8 @@ import Testing
             "c.yaml:7:56: error: spec.tuning.autoCompaction.retention: is not a duration, which mode periodic needs; for example 1h"),
         Case(
             threeHosts("tuning: {autoCompaction: {mode: revision}}"),
-            "c.yaml:7:28: error: spec.tuning.autoCompaction.retention: is not a number of revisions, which mode revision needs; for example 10000"
+            "c.yaml:7:28: error: spec.tuning.autoCompaction.retention: is not a number of revisions, which mode revision needs; "
+                + "for example 10000"
         ),
         Case(
             threeHosts("tls: {leaf: {lifetime: 90d}, clientCA: {lifetime: 100d}}"),
@@ -146,11 +161,13 @@ import Testing
             "c.yaml:7:33: error: spec.tls.leaf.extraSANs.kv9: there is no host kv9; hosts: kv1, kv2, kv3"),
         Case(
             "metadata: {name: main}\nspec: {supervisor: processes, hosts: {m1: 127.0.0.1}, storage: {dataDir: /x}}",
-            "c.yaml:2:74: error: spec.storage.dataDir: cannot be used with supervisor processes; leave it out, and use `covey up --state-dir`"
+            "c.yaml:2:74: error: spec.storage.dataDir: cannot be used with supervisor processes; leave it out, "
+                + "and use `covey up --state-dir`"
         ),
         Case(
             threeHosts("server: {artifact: {file: /x, keys: {release: 'ed25519:AAAA'}}}"),
-            "c.yaml:7:49: error: spec.server.artifact.keys.release: \"ed25519:AAAA\" is not a key; allowed: ed25519: and 32 bytes in base64, as `covey artifact key` prints it"
+            "c.yaml:7:49: error: spec.server.artifact.keys.release: \"ed25519:AAAA\" is not a key; allowed: ed25519: "
+                + "and 32 bytes in base64, as `covey release key` prints it"
         ),
         Case(
             "metadata: {name: versions}\nspec: {hosts: {kv1: 10.0.0.1}}",
@@ -158,35 +175,44 @@ import Testing
         // Warnings: the inventory is still valid.
         Case(
             threeHosts("server: {artifact: {signer: release}}"),
-            "c.yaml:7:31: warning: spec.server.artifact.signer: has no effect without file: hosts run their installed package; give spec.server.artifact.file, or leave it out"
+            "c.yaml:7:31: warning: spec.server.artifact.signer: has no effect without file: hosts run their installed package; "
+                + "give spec.server.artifact.file, or leave it out"
         ),
         Case(
             threeHosts("tls: {peerCA: {mode: none}, clientCA: {mode: none}}"),
-            "c.yaml:7:8: warning: spec.tls: traffic is not encrypted, and anyone who can reach the ports can connect (spec.tls: mode none); keep the ports on an isolated network: docs/how-to/ports-and-firewall.md",
+            "c.yaml:7:8: warning: spec.tls: traffic is not encrypted, and anyone who can reach the ports can connect (spec.tls: "
+                + "mode none); keep the ports on an isolated network: docs/how-to/ports-and-firewall.md",
         ),
         Case(
             threeHosts("tls: {peerCA: {key: {issuers: [kv1]}}}"),
-            "c.yaml:7:24: error: spec.tls.peerCA.key.issuers: is no longer supported: each member's host renews its own certificates; remove it, and see spec.tls.renewal"
+            "c.yaml:7:24: error: spec.tls.peerCA.key.issuers: is no longer supported: each member's host renews its own certificates; "
+                + "remove it, and see spec.tls.renewal"
         ),
         Case(
             threeHosts("auth: {enabled: true}\n  tls: {clientCA: {mode: external, directory: /x}}"),
-            "c.yaml:7:19: error: spec.auth.enabled: needs client certificates that Covey issues; set spec.tls.clientCA.mode to managed or files"
+            "c.yaml:7:19: error: spec.auth.enabled: needs client certificates that Covey issues; "
+                + "set spec.tls.clientCA.mode to managed or files"
         ),
         Case(
             threeHosts("server: {artifact: {file: /x, allowUnsigned: true}}"),
-            "c.yaml:7:48: warning: spec.server.artifact.allowUnsigned: allows unsigned releases to run; sign them: covey artifact sign BINARY --key KEY"
+            "c.yaml:7:48: warning: spec.server.artifact.allowUnsigned: allows unsigned releases to run; sign them: "
+                + "covey release sign BINARY --key KEY"
         ),
         Case(
             threeHosts("server: {engine: etcd, version: 3.5.1}"),
-            "c.yaml:7:35: warning: spec.server.version: has no effect: with engine etcd and no file, hosts run their installed etcd; give spec.server.artifact.file, or leave it out"
+            "c.yaml:7:35: warning: spec.server.version: has no effect: with engine etcd and no file, hosts run their installed etcd; "
+                + "give spec.server.artifact.file, or leave it out"
         ),
         Case(
-            "metadata: {name: main}\nspec:\n  hosts:\n    kv1: {address: 10.0.0.1, zone: a}\n    kv2: {address: 10.0.0.2, zone: a}\n    kv3: {address: 10.0.0.3, zone: b}\n",
-            "c.yaml:4:5: warning: spec.hosts: zone a has 2 of 3 voters: losing the zone loses quorum; spread voters so that no zone has more than 1"
+            "metadata: {name: main}\nspec:\n  hosts:\n    kv1: {address: 10.0.0.1, zone: a}\n    kv2: {address: 10.0.0.2, zone: "
+                + "a}\n    kv3: {address: 10.0.0.3, zone: b}\n",
+            "c.yaml:4:5: warning: spec.hosts: zone a has 2 of 3 voters: losing the zone loses quorum; "
+                + "spread voters so that no zone has more than 1"
         ),
         Case(
             threeHosts("storage: {quota: 16GiB}"),
-            "c.yaml:7:20: warning: spec.storage.quota: 16GiB is more than 8GiB: adding or restoring a member will be slow; split the data across clusters, or ignore this warning"
+            "c.yaml:7:20: warning: spec.storage.quota: 16GiB is more than 8GiB: adding or restoring a member will be slow; "
+                + "split the data across clusters, or ignore this warning"
         ),
         Case(
             threeHosts("policy: {finalize: manual}"),
@@ -196,7 +222,8 @@ import Testing
             "c.yaml:7:22: warning: spec.backup.schedule: has no effect: there is no target; add one: spec.backup.targets"),
         Case(
             threeHosts("backup: {targets: {near: /srv/backup}}"),
-            "c.yaml:7:21: warning: spec.backup.targets: backups are not encrypted: anybody who can read a target can read the cluster; add public keys: spec.backup.encryptTo"
+            "c.yaml:7:21: warning: spec.backup.targets: backups are not encrypted: anybody who can read a target can read the cluster; "
+                + "add public keys: spec.backup.encryptTo"
         ),
     ]
 

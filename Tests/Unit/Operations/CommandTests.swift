@@ -25,11 +25,12 @@ import Testing
         Case(words: ["restore", "--dry-run", "--yes"], complaint: "--yes has no effect with --dry-run"),
         Case(words: ["decommission", "kv1"], complaint: "this command takes no arguments: kv1"),
         Case(words: ["apply", "--reason", "x"], complaint: "--reason has no effect without --override"),
-        Case(words: ["pause", "--reason", "x"]), Case(words: ["apply", "a.yaml"]),
+        Case(words: ["op", "pause", "--reason", "x"]), Case(words: ["apply", "a.yaml"]),
         Case(words: ["apply", "a.yaml", "b.yaml"], complaint: "this command takes only [INVENTORY]: b.yaml"),
         Case(words: ["restart", "kv1", "kv2"], complaint: "this command takes only [HOST]: kv2"),
-        Case(words: ["enroll", "--ttl", "1m"], complaint: "--ttl has no effect without --token"),
-        Case(words: ["schema", "now"], complaint: "this command takes no arguments: now"), Case(words: ["certs", "renew", "a", "b", "c"]),
+        Case(words: ["host", "enroll", "--ttl", "1m"], complaint: "--ttl has no effect without --token"),
+        Case(words: ["inventory", "schema", "now"], complaint: "this command takes no arguments: now"),
+        Case(words: ["certs", "renew", "a", "b", "c"]),
     ]) func `options that would have no effect are rejected`(_ example: Case) throws {
         guard case .run(let command) = try CommandLineParser(Self.tree.command, prefixMatching: false).parse(example.words) else {
             Issue.record("\(example.words) is help")
@@ -41,7 +42,8 @@ import Testing
     @Test(arguments: [
         ("backup create", "now"), ("backup list", "ls"), ("backup -- create", "now"), ("help backup create", "now"), ("aply", "apply"),
         ("sever", "server"), ("member ad kv4", "add"), ("agent jion", "join"), ("kubeadm restor", "restore"), ("op xyzzy", "resume"),
-        ("quota sett /a 1MB", "set"), ("ctl putt a b", "put"), ("ctl member lsit", "list"), ("ctl help lease grnat", "grant"),
+        ("ctl quota sett /a 1MB", "set"), ("enroll kv1", "host enroll"), ("ctl putt a b", "put"), ("ctl member lsit", "list"),
+        ("ctl help lease grnat", "grant"),
         ("util snapshot restor2", "restore"), ("server gatway start", "gateway"), ("server grpc-proxy strat", "start"),
     ]) func `a mistyped subcommand exits with 2 and suggests the right one`(line: String, suggestion: String) {
         let run = Subprocess.run(ExternalTools.covey, line.split(separator: " ").map(String.init))
@@ -69,7 +71,7 @@ import Testing
 
     /// The commands without JSON output, each with the reason.
     private static let withoutJSONOutput = [
-        "agent": "a daemon, which logs to the journal", "schema": "prints a JSON Schema, and nothing else",
+        "agent": "a daemon, which logs to the journal", "inventory schema": "prints a JSON Schema, and nothing else",
     ]
 
     /// All commands that can be run, except hidden ones.

@@ -261,7 +261,10 @@ import Testing
         #expect(try drift(["m1": "1.0-a", "m2": "1.0-a", "m3": ""]).isEmpty)
         #expect(
             try drift(["m1": "1.0-a", "m2": "1.1-b", "m3": "1.0-a"])
-                == ["members run different releases (m1, m3 1.0-a; m2 1.1-b): finish with covey upgrade, or revert with covey rollback"])
+                == [
+                    "members run different releases (m1, m3 1.0-a; m2 1.1-b): finish with covey upgrade, "
+                        + "or revert with covey release rollback"
+                ])
     }
 
     @Test func `quorum loss names the members that can restore it`() throws {

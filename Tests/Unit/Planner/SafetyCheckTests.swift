@@ -128,7 +128,7 @@ import Testing
         let verdict = try #require(try context().verdicts(facts).first { $0.check == .certificates })
         #expect(!verdict.passes)
         #expect(verdict.evidence.hasSuffix("kv6 does not reach kv4 port 2378: refused; and 3 more"), "\(verdict.evidence)")
-        #expect(verdict.next.hasSuffix("covey preflight"))
+        #expect(verdict.next.hasSuffix("covey host preflight"))
         facts.connectivity.failures = []
         let good = try #require(try context().verdicts(facts).first { $0.check == .certificates })
         #expect(good.passes && good.evidence == "valid for 30 d or more, 40 connections between hosts verified")
@@ -137,7 +137,8 @@ import Testing
     @Test func `two missed backups fail the BACKUP check, and one does not`() throws {
         var context = try context()
         context.inventory = try inventory(
-            "metadata: {name: main}\nspec:\n  backup: {targets: {near: /srv/backup}}\n  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}\n"
+            "metadata: {name: main}\nspec:\n  backup: {targets: {near: /srv/backup}}\n  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, "
+                + "kv3: 10.0.0.3}\n"
         )
         let (schedule, start) = (try BackupSchedule("hourly"), BackupTimestamp(seconds: 1_797_595_200))
         func passes(minutes: Int64) -> Bool? {

@@ -216,6 +216,6 @@ final class AgentMetrics: Sendable {
             $0.operation?.state == "failed" || $0.operation?.state == "aborted" ? 1 : 0
         }
         each("covey_operation_epoch", "Fencing epoch of the last operation. Increases monotonically.") { Double($0.operation?.epoch ?? 0) }
-        each("covey_cluster_paused", "1 while operations are paused (`covey pause`).") { $0.isPaused ? 1 : 0 }
+        each("covey_cluster_paused", "1 while operations are paused (`covey op pause`).") { $0.isPaused ? 1 : 0 }
     }
 }

@@ -15,7 +15,7 @@ package enum AgentSubcommands {
             Subcommand(
                 Command(
                     "agent", "", "run the per-host daemon that manages members and executes operations",
-                    description: "To give a host its agent's identity, run `covey enroll` on the operator's machine.",
+                    description: "To give a host its agent's identity, run `covey host enroll` on the operator's machine.",
                     options: [
                         root, instance,
                         Option(
@@ -85,7 +85,7 @@ package enum AgentSubcommands {
         Command(
             "install", "", "install this binary and its systemd units on this host (as root)",
             description: """
-                `covey apply` and `covey enroll` run this over SSH. It creates the user covey and its directories, and starts nothing.
+                `covey apply` and `covey host enroll` run this over SSH. It creates the user covey and its directories, and starts nothing.
                 It also replaces an earlier installation and restarts its agent; members keep running their release.
                 """,
             options: [Option("dry-run", .bool, "List the files that would be written, and change nothing.")])
@@ -112,7 +112,7 @@ package enum AgentSubcommands {
 
     private static let join = Subcommand(
         Command(
-            "join", "", "enroll this host's agent, using the command that `covey enroll --token` printed",
+            "join", "", "enroll this host's agent, using the command that `covey host enroll --token` printed",
             options: [
                 Option("server", .text, "ADDRESS:PORT of the operator's machine.", required: true),
                 Option("host", .text, "The name of this host in the inventory.", required: true),
@@ -151,7 +151,7 @@ package enum AgentSubcommands {
         return withAgent(typed) { TrustAnchorPin($0).release() }
     }
 
-    /// The internal commands that `covey enroll` and `covey adopt` run over ssh. Nil for any other command line.
+    /// The internal commands that `covey host enroll` and `covey adopt` run over ssh. Nil for any other command line.
     package static func runInternalCommand(_ line: [String]) -> Int32? {
         // The option comes first, so that a release without instances refuses the command instead of ignoring the option.
         let instance = AgentInstance.all.first { $0.arguments == Array(line.dropFirst().prefix(1)) } ?? .first

@@ -1,4 +1,5 @@
-// `covey agent join` gives an agent its identity. `covey enroll` runs it twice over ssh: `request` generates a key, which never leaves the
+// `covey agent join` gives an agent its identity. `covey host enroll` runs it twice over ssh: `request` generates a key, which never leaves
+// the
 // host, and `install` delivers the certificate. The input is JSON on standard input, because other users can see a command line.
 
 import Advice
@@ -23,7 +24,7 @@ struct JoinCommand {
             switch phase {
             case "request": TerminalOutput.data(try request(input).text() + "\n")
             case "install": TerminalOutput.data(try install(input).text() + "\n")
-            default: throw Refusal(description: "`covey agent join` is used internally by `covey enroll`; expected request or install")
+            default: throw Refusal(description: "`covey agent join` is used internally by `covey host enroll`; expected request or install")
             }
             return 0
         } catch {
@@ -36,7 +37,7 @@ struct JoinCommand {
     private var pendingHost: String { directories.identity + "/host.json.pending" }
 
     private func request(_ input: JSONValue) throws -> JSONValue {
-        // `covey enroll --reclaim` asks this first if its inventory has no UID.
+        // `covey host enroll --reclaim` asks this first if its inventory has no UID.
         if input["identify"]?.bool == true { return try EnrolledHost(directories)?.machine.host.json ?? .null }
         guard let host = HostRecord(input) else { throw Refusal(description: "the request has no valid host record") }
         // `install` repeats this check. Here it refuses before anything is created on either machine.

@@ -58,7 +58,7 @@ struct TokenJoinCommand: Sendable {
         } catch let error as ClientError {
             guard [.deadlineExceeded, .unavailable].contains(error.code) else { return error.message }
             let state = FileSystem.mayExist(directories.hostFile) ? " This host is already enrolled, and was not changed." : ""
-            return "\(server) does not respond (\(error.message)). Check that `covey enroll --token` still runs there.\(state)"
+            return "\(server) does not respond (\(error.message)). Check that `covey host enroll --token` still runs there.\(state)"
         } catch { return "\(error)" }
     }
 
@@ -71,7 +71,7 @@ struct TokenJoinCommand: Sendable {
             throw JoinCommand.Refusal(
                 description:
                     "the CA of \(server) has fingerprint \(CAFingerprint.of(ca)), which does not match --ca-pin; the "
-                    + "token was not sent. Compare your command with the one that `covey enroll --token` printed")
+                    + "token was not sent. Compare your command with the one that `covey host enroll --token` printed")
         }
         return ca
     }

@@ -1,4 +1,4 @@
-// Sets or removes the link to the release that `covey rollback` returns to. A release without a link is deleted later.
+// Sets or removes the link to the release that `covey release rollback` returns to. A release without a link is deleted later.
 
 import AgentCore
 import AgentProtocol

@@ -172,7 +172,8 @@ private struct CARotationSteps: Sendable {
         } catch { return error.text }
     }
 
-    /// When the operator issues the leaves, a host gets all of them at once. So after `covey enroll --reclaim`, the other member CA must
+    /// When the operator issues the leaves, a host gets all of them at once. So after `covey host enroll --reclaim`, the other member CA
+    /// must
     /// also be replaced by one that has a key.
     func prerequisites() throws -> [CARotationSteps] {
         guard role != .agent, !inventory.renewsOnHosts else { return [] }
@@ -388,7 +389,7 @@ extension OperatorCertificateGrant {
     package static let missingCAKeysFailure = OperationError(
         .refused,
         text:
-            "this command needs the CA keys; run it on the machine where `covey enroll` was first run, "
+            "this command needs the CA keys; run it on the machine where `covey host enroll` was first run, "
             + "or restore them here: \(Remedy.importRecoveryKit())"
     )
 }

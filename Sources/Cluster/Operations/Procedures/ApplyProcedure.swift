@@ -215,7 +215,7 @@ package final class ApplyProcedure: Procedure {
             try await operation.commit { $0.drained.removeAll { members[$0]?.isHealthy != false } }
         }
         guard operation.inventory.maintenance.replacesMembers else { return }
-        // A host that an operator has removed is trusted again only by `covey ca distribute`.
+        // A host that an operator has removed is trusted again only by `covey certs distribute-cas`.
         for host in operation.inventory.hosts
         where host.role == .spare && !operation.record.revoked.contains(where: { $0.owner == host.name }) {
             do throws(OperationError) { try await CertificateProvisioner(operation).installIntermediates([host.name]) } catch {

@@ -154,7 +154,7 @@ package struct EngineMigration: Procedure {
         }
         try await hosts.render([name])
         try await ReleaseDistributor(operation).activate(release, on: name)
-        // The previous release belongs to the other engine, so `covey rollback` must not start it on this data.
+        // The previous release belongs to the other engine, so `covey release rollback` must not start it on this data.
         try await ReleaseDistributor(operation).setRollbackTarget(nil, on: name)
         try await hosts.start([name])
         try await restarter.waitUntilRejoined(name, after: 0)

@@ -155,7 +155,8 @@ package struct CertificateRenewal: Procedure {
     }
 }
 
-/// `covey ca distribute`: gives every host of the inventory, including the spares, its intermediate CAs, so that agents can bootstrap the
+/// `covey certs distribute-cas`: gives every host of the inventory, including the spares, its intermediate CAs, so that agents can
+/// bootstrap the
 /// cluster and add members without an operator.
 package struct CADistribution: Procedure {
     package static let kind = "ca"

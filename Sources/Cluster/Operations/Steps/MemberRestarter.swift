@@ -22,7 +22,7 @@ package struct MemberRestarter: Sendable {
     /// What to restore if a member does badly with its new release.
     private struct Rollback {
         var release: String
-        /// The release that `covey rollback` led to before; empty if there was none.
+        /// The release that `covey release rollback` led to before; empty if there was none.
         var before = ""
     }
 

@@ -44,7 +44,7 @@ final class QuotaService {
             throw GRPCStatus(
                 .failedPrecondition,
                 "covey: quota exceeded: keys below \(AccessLogKeyEscaping.text(full.prefix)) take \(full.used) of \(full.limit) bytes; "
-                    + "delete some, or see: covey quota set")
+                    + "delete some, or see: covey ctl quota set")
         }
         member.applier.quotas.reserve(growth)
         return .intercepted(QuotaReservation(member.applier.quotas, growth, reply))

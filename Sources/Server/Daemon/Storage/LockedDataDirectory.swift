@@ -77,7 +77,7 @@ final class LockedDataDirectory: ReplicaDisk, @unchecked Sendable {
             warn("\(kept.count) files could not be evicted from the page cache, for example \(first)")
         }
         try LMDBStore.removeUnfinishedCopy(directory.store)
-        // After `covey finalize` has raised the format of an older directory, its store is copied once to add checksums.
+        // After `covey release finalize` has raised the format of an older directory, its store is copied once to add checksums.
         guard format >= .checksums, hasStore, LMDBStore.lacksChecksums(directory.store) else { return }
         do {
             try FileSystem.removeFlatDirectory(newStore)

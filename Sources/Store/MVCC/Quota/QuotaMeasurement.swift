@@ -26,7 +26,7 @@ struct QuotaMeasurement {
         }
     }
 
-    /// Parses a quota's limit: a decimal number of bytes, as `covey quota set` writes it.
+    /// Parses a quota's limit: a decimal number of bytes, as `covey ctl quota set` writes it.
     private static func limit(_ value: RawSpan) -> Int? {
         guard value.byteCount <= 18 else { return nil }
         return Int(String(decoding: Bytes(value), as: UTF8.self)).flatMap { $0 >= 0 ? $0 : nil }

@@ -14,7 +14,7 @@ extension Subcommand {
             "apply", CommonOptions.inventory, "create the cluster, or change it to match the inventory",
             description: """
                 Hosts without an agent are first installed and enrolled over SSH (spec.ssh), and a new cluster's hosts must pass
-                `covey preflight`. The command can be run again after any failure.
+                `covey host preflight`. The command can be run again after any failure.
                 Shows the plan, locks the cluster, and executes the plan step by step. Anything that already matches is left alone.
                 A plan that removes a member, stops the quorum or quarantines data needs confirmation, or --yes.
                 Members whose settings have changed are restarted one by one, the leader last. Manual changes on a host are shown and
@@ -24,7 +24,7 @@ extension Subcommand {
                 """,
             options: CommonOptions.standard + CommonOptions.membership + [
                 CommonOptions.soak, Option("detailed-exitcode", .bool, "With --dry-run: exit code 10 when there is something to do."),
-                HostInstaller.option, Option("skip-preflight", .bool, "Create the cluster even if its hosts fail `covey preflight`."),
+                HostInstaller.option, Option("skip-preflight", .bool, "Create the cluster even if its hosts fail `covey host preflight`."),
             ])
     ) { $0.apply() }
 }

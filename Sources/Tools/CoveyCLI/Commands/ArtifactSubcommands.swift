@@ -1,4 +1,4 @@
-// `covey artifact`: manages signing keys and the signatures of binaries, and lists the releases on each host.
+// `covey release`: manages signing keys and the signatures of binaries, and lists the releases on each host.
 
 import CLI
 import ClusterIO
@@ -20,7 +20,7 @@ extension Subcommand {
         Command(
             "sign", "BINARY", "write BINARY.manifest, which describes the binary, and its signature BINARY.manifest.sig",
             description: "Runs BINARY --version to determine its engine and version.",
-            options: [Option("key", .text, "The key that `covey artifact key` generated.", required: true)])
+            options: [Option("key", .text, "The key that `covey release key` generated.", required: true)])
     ) { words, values throws(ReleaseError) in try ArtifactSubcommands.sign(words, values) }
 
     static let verifyBinary = standalone(

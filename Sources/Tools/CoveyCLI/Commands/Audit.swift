@@ -1,4 +1,4 @@
-// `covey audit`: shows the audit logs of the hosts side by side. With --verify it checks their hash chains on this machine and
+// `covey op audit`: shows the audit logs of the hosts side by side. With --verify it checks their hash chains on this machine and
 // compares them with the last verification. It also reads a directory of logs, on a host or copied from one.
 //
 // Exit codes: 0 all logs are intact, 1 a log is not intact or a host is unreachable.
@@ -64,7 +64,7 @@ private struct AuditCommand {
     func run(directory: String) -> Int32 {
         do throws(SystemError) {
             guard try !AuditLogReader(directory).segments().isEmpty else {
-                TerminalOutput.problem("\(directory) contains no audit log (audit-*.log)", of: "audit")
+                TerminalOutput.problem("\(directory) contains no audit log (audit-*.log)", of: "op audit")
                 return 1
             }
             if !verifies {
@@ -73,7 +73,7 @@ private struct AuditCommand {
             }
             return printResults([HostResult(host: directory, chain: try AuditLogReader(directory).check(nil))])
         } catch {
-            TerminalOutput.problem("\(error)", of: "audit")
+            TerminalOutput.problem("\(error)", of: "op audit")
             return 1
         }
     }
@@ -103,7 +103,7 @@ private struct AuditCommand {
             case .success(let response): read.append((name, response.data))
             case .failure(let error):
                 isComplete = false
-                TerminalOutput.problem("\(error)", of: "audit")
+                TerminalOutput.problem("\(error)", of: "op audit")
             }
         }
         show(read)
@@ -117,7 +117,8 @@ private struct AuditCommand {
             for line in bytes.split(separator: 0x0a) {
                 // A line that does not match its hash is reported by --verify.
                 guard let json = AuditChain.read(line)?.json else {
-                    TerminalOutput.problem("\(host): a record does not match its hash; see: \(Remedy.show(.auditIntegrity))", of: "audit")
+                    TerminalOutput.problem(
+                        "\(host): a record does not match its hash; see: \(Remedy.show(.auditIntegrity))", of: "op audit")
                     continue
                 }
                 guard operation.isEmpty || json["op"]?.string == operation else { continue }
@@ -163,7 +164,7 @@ private struct AuditCommand {
         guard let directory = session.identity.directory else { unreachable("only operators verify audit logs") }
         let memory: AuditCheckpoints
         do { memory = try AuditCheckpoints(directory) } catch {
-            TerminalOutput.problem("cannot read the last verified audit records: \(error)", of: "audit")
+            TerminalOutput.problem("cannot read the last verified audit records: \(error)", of: "op audit")
             return 1
         }
         var found: [HostResult] = []

@@ -14,7 +14,7 @@ extension Subcommand {
             "decommission", "", "shut down the whole cluster for good. Data is quarantined, not deleted",
             description: """
                 To remove one host, use `covey member remove`. To bring the data back, use `covey quarantine restore`, after
-                `covey enroll` if the hosts were uninstalled. --uninstall can be repeated, also for hosts that were unreachable.
+                `covey host enroll` if the hosts were uninstalled. --uninstall can be repeated, also for hosts that were unreachable.
                 """,
             options: CommonOptions.standard + [
                 CommonOptions.yes, Option("uninstall", .bool, "Then remove Covey and its keys from the hosts, over SSH. The data stays."),

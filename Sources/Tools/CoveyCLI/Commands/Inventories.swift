@@ -1,4 +1,4 @@
-// `covey validate`, `covey schema` and `covey init`: commands that only work with the text of inventories.
+// `covey inventory validate`, `covey inventory schema` and `covey init`: commands that only work with the text of inventories.
 
 import CLI
 import ClusterIO

@@ -1,4 +1,4 @@
-// `covey ca ls` and `covey ca distribute`: list the cluster's CAs, and give the hosts their intermediate CAs.
+// `covey certs cas` and `covey certs distribute-cas`: list the cluster's CAs, and give the hosts their intermediate CAs.
 
 import Advice
 import AgentAPI
@@ -16,7 +16,7 @@ import Protobuf
 extension Subcommand {
     static let listCAs = Subcommand.onCluster(
         Command(
-            "ls", CommonOptions.inventory, "list the cluster's CAs and the hosts that hold intermediate CAs",
+            "cas", CommonOptions.inventory, "list the cluster's CAs and the hosts that hold intermediate CAs",
             options: CommonOptions.standard)
     ) { command, session in
         let caSet = CAListing(inventory: command.inventory).table(session, await session.reader.observe(.hosts))
@@ -26,7 +26,7 @@ extension Subcommand {
 
     static let distributeCAs = Subcommand.onCluster(
         Command(
-            "distribute", CommonOptions.inventory,
+            "distribute-cas", CommonOptions.inventory,
             "install intermediate CAs on all hosts of the inventory, including the spares",
             description: """
                 Each host generates its own key, and the root CA signs it. The root CA keys never leave this machine.

@@ -1,4 +1,4 @@
-// `covey pause` and `covey resume`: refuse or allow operations, through the cluster record.
+// `covey op pause` and `covey op unpause`: refuse or allow operations, through the cluster record.
 
 import Advice
 import AgentAPI
@@ -11,7 +11,7 @@ import Planner
 extension Subcommand {
     static let pause = Subcommand.onCluster(
         Command(
-            "pause", CommonOptions.inventory, "refuse all operations until `covey resume`",
+            "pause", CommonOptions.inventory, "refuse all operations until `covey op unpause`",
             options: CommonOptions.standard + [Option("reason", .text, "The reason that is shown when an operation is refused.")])
     ) { command, session throws(OperationError) in
         let given = command.values.text("reason")
@@ -24,8 +24,8 @@ extension Subcommand {
         return 0
     }
 
-    static let resume = Subcommand.onCluster(
-        Command("resume", CommonOptions.inventory, "allow operations again", options: CommonOptions.standard)
+    static let unpause = Subcommand.onCluster(
+        Command("unpause", CommonOptions.inventory, "allow operations again", options: CommonOptions.standard)
     ) {
         _, session throws(OperationError) in
         try await session.coordinator.run(RecordUpdate(["resume"]) { $0.pauseReason = "" })

@@ -1,4 +1,4 @@
-// `covey plan`: shows what `covey apply` would do, or explains a setting and where its value comes from.
+// `covey inventory plan`: shows what `covey apply` would do, or explains a setting and where its value comes from.
 
 import CLI
 import ClusterIO

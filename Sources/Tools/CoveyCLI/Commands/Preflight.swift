@@ -1,4 +1,4 @@
-// `covey preflight`: checks whether the hosts can run members. `covey doctor` includes these checks.
+// `covey host preflight`: checks whether the hosts can run members. `covey doctor` includes these checks.
 
 import Advice
 import AgentAPI

@@ -1,4 +1,4 @@
-// `covey pull`: replaces an outdated inventory file with the inventory that is in effect.
+// `covey inventory pull`: replaces an outdated inventory file with the inventory that is in effect.
 
 import CLI
 import ClusterIO

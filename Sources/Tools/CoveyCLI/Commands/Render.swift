@@ -1,4 +1,5 @@
-// `covey render`: prints the files of every host, or writes them into one directory per host. It can also render the shared units.
+// `covey inventory render`: prints the files of every host, or writes them into one directory per host. It can also render the shared
+// units.
 
 import CLI
 import ClusterIO
@@ -58,7 +59,7 @@ private struct RenderCommand {
             if directory.isEmpty && !TerminalOutput.isJSONMode.isSet { TerminalOutput.data("# \(label)\(file.path)\n\(file.text)\n") }
             let path = host.isEmpty ? directory + file.path : "\(directory)/\(host)\(file.path)"
             do throws(PKIError) { if !directory.isEmpty { try write(file.text, to: path) } } catch {
-                TerminalOutput.problem("\(error)", of: "render")
+                TerminalOutput.problem("\(error)", of: "inventory render")
                 return 1
             }
             facts.append(

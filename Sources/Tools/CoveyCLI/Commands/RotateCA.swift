@@ -45,7 +45,7 @@ extension Subcommand {
             "clients", CommonOptions.inventory, "show which clients use certificates from which CA",
             description: "Exit codes: 0 all members responded, 1 at least one did not. For Prometheus: covey_client_certificates.",
             options: CommonOptions.standard + [
-                Option("ca", .text, "Only clients with certificates from this CA, named as in `covey ca ls`.")
+                Option("ca", .text, "Only clients with certificates from this CA, named as in `covey certs cas`.")
             ])
     ) { command, session throws(OperationError) in
         try await ClientListing(wantedCA: command.values.text("ca")).show(session, asJSON: command.values.asJSON)

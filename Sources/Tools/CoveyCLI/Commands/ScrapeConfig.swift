@@ -1,4 +1,4 @@
-// `covey scrape-config`: prints the Prometheus job that the rules in Templates/covey-alerts.yaml expect.
+// `covey inventory scrape-config`: prints the Prometheus job that the rules in Templates/covey-alerts.yaml expect.
 
 import CLI
 import ClusterIO

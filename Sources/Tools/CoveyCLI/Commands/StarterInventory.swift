@@ -32,7 +32,7 @@ struct StarterInventory {
     }
 
     var text: String {
-        var out = "# `covey schema` prints all keys; `covey plan --explain KEY` describes one.\n"
+        var out = "# `covey inventory schema` prints all keys; `covey inventory plan --explain KEY` describes one.\n"
         out += "metadata: {name: \(Self.quoted(name)), uid: '\(uid)'}\nspec:\n"
         guard addresses.isEmpty else {
             return out + sshLine + "  hosts:\n" + addresses.enumerated().map { "    kv\($0 + 1): \(Self.quoted($1))\n" }.joined()

@@ -1,4 +1,5 @@
-// `covey upgrade`, `covey rollback` and `covey finalize`. `UpgradeProcedure`, `RollbackProcedure` and `UpgradeFinalization` do the work.
+// `covey upgrade`, `covey release rollback` and `covey release finalize`. `UpgradeProcedure`, `RollbackProcedure` and `UpgradeFinalization`
+// do the work.
 
 import Advice
 import AgentAPI
@@ -35,7 +36,8 @@ extension Subcommand {
         Command(
             "rollback", CommonOptions.inventory, "roll every member back to the release it ran before `covey upgrade`",
             description:
-                "Possible until `covey finalize`. The inventory is not changed: if it specifies the new binary, change it back yourself.",
+                "Possible until `covey release finalize`. The inventory is not changed: if it specifies the new binary, "
+                + "change it back yourself.",
             options: CommonOptions.standard + [CommonOptions.soak, CommonOptions.yes])
     ) { command, session throws(OperationError) in
         try await session.coordinator.run(RollbackProcedure(planningWith: session.coordinator))

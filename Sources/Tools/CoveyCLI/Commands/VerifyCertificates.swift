@@ -23,7 +23,7 @@ private struct HandshakeMatrix {
     /// Connects from this machine to the client ports, and from every host to all ports.
     private func handshakes(_ hosts: [Inventory.Host], _ prober: ConnectivityProber) async -> [ConnectivityProber.Result] {
         let targets = hosts.flatMap { prober.ports(of: $0) }
-        // After `covey enroll --reclaim`, this machine has no client certificate until the client CA has been rotated.
+        // After `covey host enroll --reclaim`, this machine has no client certificate until the client CA has been rotated.
         let hasCertificate = session.identity.certificates.contains { $0.name == "client" }
         let direct = hasCertificate ? targets.filter { $0.role == CARole.client.rawValue } : []
         let credentials = session.identity.toMembers

@@ -1,4 +1,5 @@
-// `covey enroll --reclaim`: takes over a running cluster whose CAs were lost. Root on the hosts is the proof of ownership. The agents get
+// `covey host enroll --reclaim`: takes over a running cluster whose CAs were lost. Root on the hosts is the proof of ownership. The agents
+// get
 // a new CA, and the members are not touched. The UID, the members' CA certificates and the cluster record are each accepted only from a
 // majority of the voters' hosts. The command can be repeated after an interruption, and for hosts that were unreachable.
 

@@ -1,4 +1,4 @@
-// `covey enroll HOST`: gives the agent on a host its identity. ssh, or the command given with `--remote-shell`, authenticates the host
+// `covey host enroll HOST`: gives the agent on a host its identity. ssh, or the command given with `--remote-shell`, authenticates the host
 // and the operator.
 //
 // It runs `covey agent join` there twice: the first call generates a key and returns a signing request, and the second installs the

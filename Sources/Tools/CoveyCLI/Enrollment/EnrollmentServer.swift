@@ -1,4 +1,4 @@
-// `covey enroll --token`: prints a join command for each host, and serves the hosts until all have joined or the tokens have expired.
+// `covey host enroll --token`: prints a join command for each host, and serves the hosts until all have joined or the tokens have expired.
 //
 // The server presents a certificate from the agent CA. A host first fetches that CA without trusting anything, and compares it with the
 // pin in its command. It sends the token only to a server with a certificate from that CA.

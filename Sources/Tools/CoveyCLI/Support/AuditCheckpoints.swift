@@ -53,7 +53,7 @@ struct AuditCheckpoints {
     /// For enrollment, which has already succeeded and must not fail because of this file.
     static func markReenrolled(_ host: String, in directory: StateDirectory) {
         do { try AuditCheckpoints(directory).markReenrolled(host) } catch {
-            TerminalOutput.problem("cannot read the last verified audit records: \(error)", of: "audit")
+            TerminalOutput.problem("cannot read the last verified audit records: \(error)", of: "op audit")
         }
     }
 
@@ -64,7 +64,7 @@ struct AuditCheckpoints {
                 return .init(host, .object([.init("record", .number(anchor.record)), .init("hash", .string(anchor.hash))] + again))
             })
         do throws(SystemError) { try FileSystem.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600) } catch {
-            TerminalOutput.problem("cannot save the last verified audit records: \(error)", of: "audit")
+            TerminalOutput.problem("cannot save the last verified audit records: \(error)", of: "op audit")
         }
     }
 }

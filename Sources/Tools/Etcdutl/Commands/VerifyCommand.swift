@@ -78,7 +78,7 @@ enum VerifyCommand {
         if findings.hasChecksums {
             console.line("\(directory.data.store): all checksums are correct")
         } else {
-            console.line("\(directory.data.store): its records have no checksums yet; covey finalize adds them")
+            console.line("\(directory.data.store): its records have no checksums yet; covey release finalize adds them")
         }
         let store = try directory.store()
         let view = store.view()
