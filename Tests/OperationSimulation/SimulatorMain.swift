@@ -79,7 +79,7 @@ import Planner
     }
 
     private static func isComplete(_ statistics: [String: Int]) -> Bool {
-        let procedures = ProcedureRegistry.ofOperator.flatMap { $0.kinds } + [RecordUpdate.kind, BackupRequest.kind]
+        let procedures = ProcedureRegistry.all.flatMap { $0.kinds } + [RecordUpdate.kind, BackupRequest.kind]
         let missing = (HostAgent.stepMethods + procedures.map { "procedure \($0)" }).filter { statistics[$0] == nil }
         print(missing.isEmpty ? "every step and every procedure has succeeded" : "NEVER SUCCEEDED: \(missing.joined(separator: ", "))")
         return missing.isEmpty

@@ -393,8 +393,3 @@ extension OperatorCertificateGrant {
             + "or restore them here: \(Remedy.importRecoveryKit())"
     )
 }
-
-extension ProcedureRegistry {
-    /// Also those that need the CAs on this machine.
-    package static let ofOperator = all + [CARotationProcedure.self]
-}

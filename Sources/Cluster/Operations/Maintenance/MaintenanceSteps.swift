@@ -120,7 +120,7 @@ package struct MaintenanceSteps: Sendable {
         let ordered = healthy.filter { $0 != view.leader } + healthy.filter { $0 == view.leader }
         let first = ordered.first ?? ""
         let compaction = Phase("compact", "the history is discarded") {
-            try await members.call(.compact, "compact", on: first, seconds: timeoutSeconds)
+            try await HostSteps(operation).changeCluster(.compact, "compact", on: first, seconds: timeoutSeconds)
         }
 
         var phases = inventory.compaction == .off ? [] : [compaction]
@@ -132,7 +132,10 @@ package struct MaintenanceSteps: Sendable {
             phases += [defragmentation(of: first), .unlisted { try await waitUntilDataFits([first]) }]
             phases += ordered.dropFirst().map(defragmentation)
         }
-        phases.append(Phase("clear the alarm", "writes are accepted") { try await members.call(.clearNoSpace, "alarm-disarm", on: first) })
+        phases.append(
+            Phase("clear the alarm", "writes are accepted") {
+                try await HostSteps(operation).changeCluster(.clearNoSpace, "alarm-disarm", on: first)
+            })
         return phases
     }
 
@@ -157,7 +160,7 @@ package struct MaintenanceSteps: Sendable {
     private func defragmentation(of host: String) -> Phase {
         Phase("defragment \(host)", "its free space is returned") {
             if inventory.engine != .covey { try await MemberRestarter(operation).prepareToStop(host) }
-            try await members.call(.defragment, "defragment", on: host, seconds: timeoutSeconds)
+            try await HostSteps(operation).changeCluster(.defragment, "defragment", on: host, seconds: timeoutSeconds)
             try await HostSteps(operation).waitUntilHealthy(host)
         }
     }

@@ -276,7 +276,7 @@ package final class ApplyProcedure: Procedure {
             let repairs = Phase("repair \(name)", repair.summary) {
                 if repair.certificates { try await certificates.provision([name], isForced: true) }
                 if repair.unit {
-                    try await hosts.prepareToStart(name)
+                    try await MemberRestarter(operation).prepareToStart(name)
                     try await hosts.start([name])
                 }
                 if repair.certificates { try await certificates.verifyServedCertificates(name) }

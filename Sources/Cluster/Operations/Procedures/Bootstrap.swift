@@ -109,7 +109,7 @@ struct Bootstrap: Sendable {
             var failure: OperationError?
             for _ in 0..<10 {
                 do throws(OperationError) {
-                    try await MembershipChanger(operation).call(.testWrite, "test-write", on: name)
+                    try await HostSteps(operation).changeCluster(.testWrite, "test-write", on: name)
                     failure = nil
                     break
                 } catch {

@@ -283,7 +283,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             operation.console.log("created a new \(role.rawValue) CA. To distrust the lost one: \(Remedy.rotateCA(role: role.rawValue))")
         }
         for role in CARole.allCases { try await CertificateProvisioner(operation).recordRotation(role) }
-        try await hosts.prepareToStart(name)
+        try await MemberRestarter(operation).prepareToStart(name)
         try await hosts.start(operation.voters)
         try await hosts.waitUntilHealthy(name, seconds: 3_600)
         let facts = await operation.probeMembers().members[name]?.facts

@@ -144,7 +144,7 @@ package struct UpgradeFinalization: Procedure {
         return [disabling]
             + voters.map { name in
                 Phase("storage format of \(name)", "\(newest)") {
-                    try await MembershipChanger(operation).call(.raiseStorageFormat, "storage-format", on: name, format: newest)
+                    try await HostSteps(operation).changeCluster(.raiseStorageFormat, "storage-format", on: name, format: newest)
                 }
             }
     }

@@ -106,17 +106,16 @@ package struct HostSteps: Sendable {
         return hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true && !others.contains($0) }
     }
 
-    /// Gives a member with data what its host lacks to start it, as the first member of a recovered timeline may.
-    func prepareToStart(_ name: String) async throws(OperationError) {
-        let report = try await operation.agents.observe(name, policy: .repeatable)
-        let isRecovering = operation.record.membership?.isClosed == true
-        if isRecovering || report.certificates.isEmpty { try await CertificateProvisioner(operation).provision([name]) }
-        // An interrupted migration may have left a release of Covey active on a host that recovers with etcd.
-        let mayHaveWrongRelease = report.activeRelease.isEmpty || operation.inventory.engine.binary != nil
-        if isRecovering ? mayHaveWrongRelease : report.activeRelease.isEmpty && operation.inventory.installedBinary == nil {
-            try await ReleaseDistributor(operation).stageAndActivate([name])
+    /// Makes a call through the member on `host`.
+    func changeCluster(
+        _ action: AgentPB.ChangeClusterRequest.Action, _ step: String, on host: String, id: UInt64 = 0, url: String = "", format: Int64 = 0,
+        seconds: Int = 20
+    ) async throws(OperationError) {
+        try await operation.step(
+            step, on: host, RPC.Agent.changeCluster, seconds: seconds, policy: .once, changesHost: action != .testWrite
+        ) {
+            AgentPB.ChangeClusterRequest(header: $0, action: action, memberId: id, peerUrl: url, storageFormat: format)
         }
-        if isRecovering || report.inventoryDigest.isEmpty { try await render([name]) }
     }
 
     func waitUntilHealthy(_ host: String, seconds: Int = 120) async throws(OperationError) {

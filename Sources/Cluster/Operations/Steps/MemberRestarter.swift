@@ -127,6 +127,19 @@ package struct MemberRestarter: Sendable {
         try await waitUntilRejoined(name, after: before)
     }
 
+    /// Gives a member with data what its host lacks to start it, as the first member of a recovered timeline may.
+    func prepareToStart(_ name: String) async throws(OperationError) {
+        let report = try await operation.agents.observe(name, policy: .repeatable)
+        let isRecovering = operation.record.membership?.isClosed == true
+        if isRecovering || report.certificates.isEmpty { try await CertificateProvisioner(operation).provision([name]) }
+        // An interrupted migration may have left a release of Covey active on a host that recovers with etcd.
+        let mayHaveWrongRelease = report.activeRelease.isEmpty || operation.inventory.engine.binary != nil
+        if isRecovering ? mayHaveWrongRelease : report.activeRelease.isEmpty && operation.inventory.installedBinary == nil {
+            try await ReleaseDistributor(operation).stageAndActivate([name])
+        }
+        if isRecovering || report.inventoryDigest.isEmpty { try await HostSteps(operation).render([name]) }
+    }
+
     /// Makes sure that the other voters are as fault tolerant as the plan said, and that one of them leads.
     func prepareToStop(_ name: String) async throws(OperationError) {
         let voters = operation.record.membership?.voters ?? []

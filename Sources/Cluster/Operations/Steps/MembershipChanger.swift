@@ -14,18 +14,6 @@ package struct MembershipChanger: Sendable {
 
     package init(_ operation: OpenOperation) { self.operation = operation }
 
-    /// Makes a call through the member on `host`.
-    func call(
-        _ action: AgentPB.ChangeClusterRequest.Action, _ step: String, on host: String, id: UInt64 = 0, url: String = "", format: Int64 = 0,
-        seconds: Int = 20
-    ) async throws(OperationError) {
-        try await operation.step(
-            step, on: host, RPC.Agent.changeCluster, seconds: seconds, policy: .once, changesHost: action != .testWrite
-        ) {
-            AgentPB.ChangeClusterRequest(header: $0, action: action, memberId: id, peerUrl: url, storageFormat: format)
-        }
-    }
-
     /// Throws if the lock was lost. One host may lie about that, so a commit decides.
     private func confirmLock(_ step: String) async throws(OperationError) {
         try await operation.pass("\(step) \(operation.runtime.monotonic)")
@@ -60,7 +48,7 @@ package struct MembershipChanger: Sendable {
                 let candidates = healthy.filter { $0 == view.leader } + healthy.filter { $0 != view.leader }
                 guard !candidates.isEmpty else { break }
                 do throws(OperationError) {
-                    try await call(
+                    try await hosts.changeCluster(
                         action, step, on: candidates[failures % 2 == 0 ? 0 : (failures / 2 + 1) % candidates.count], id: id, url: url)
                 } catch {
                     if error.cause == .fenced { try await confirmLock(step) }
@@ -250,7 +238,7 @@ package struct MembershipChanger: Sendable {
             try await CertificateProvisioner(operation).provision([name], isForced: true)
             try await MemberRestarter(operation).prepareToStop(name)
             try await operation.commit { record in record.membership?.update(name) { $0.peerURL = url } }
-            try await hosts.prepareToStart(name)
+            try await MemberRestarter(operation).prepareToStart(name)
             try await hosts.render([name])
             try await hosts.control([name], [.unmask, .enable, .restart])
         }
@@ -284,34 +272,5 @@ package struct MembershipChanger: Sendable {
         guard let voters = view.agreedMembers?.filter({ !$0.isLearner }) else { return "too few voters report the membership" }
         let tolerance = view.tolerance(of: voters.map(\.id))
         return "voters \(voters.count), " + (tolerance < 0 ? "NO QUORUM among the connected voters" : "can lose \(tolerance)")
-    }
-}
-
-/// Moves the leadership. Success is judged by who leads afterwards, not by the response.
-package struct LeadershipTransfer: Sendable {
-    private let operation: OpenOperation
-
-    package init(_ operation: OpenOperation) { self.operation = operation }
-
-    /// If `name` leads, hands over to the healthy candidate with the most data, preferring those that stay in the inventory.
-    func moveAway(from name: String, to candidates: [String]) async throws(OperationError) {
-        let view = await operation.probeMembers()
-        guard view.leader == name, view.members[name]?.isHealthy == true else { return }
-        func rank(_ host: String) -> (Int, UInt64) {
-            (operation.inventory.voters.contains { $0.name == host } ? 1 : 0, view.members[host]?.facts?.appliedIndex ?? 0)
-        }
-        guard let target = candidates.filter({ view.members[$0]?.isHealthy == true }).max(by: { rank($0) < rank($1) }) else {
-            throw OperationError(.stopped, text: "\(name) is the leader, and there is no other healthy voter to transfer leadership to")
-        }
-        try await transfer(from: name, to: target, "leadership has not moved away from \(name)") { $0 != nil && $0 != name }
-    }
-
-    func transfer(from leader: String, to target: String, _ what: String, until isDone: (String?) -> Bool) async throws(OperationError) {
-        guard let id = operation.record.membership?.member(named: target)?.memberID else { return }
-        do throws(OperationError) { try await MembershipChanger(operation).call(.moveLeader, "move-leader", on: leader, id: id) } catch {
-            // After a timeout, the transfer may still happen.
-            if error.cause == .fenced || error.cause == .stepRefused { throw error }
-        }
-        try await operation.wait(seconds: 15, what) { isDone(await operation.probeMembers().leader) }
     }
 }

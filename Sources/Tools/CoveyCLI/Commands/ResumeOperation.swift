@@ -13,7 +13,7 @@ extension Subcommand {
                 CommonOptions.catchUpTimeout, CommonOptions.soak, CommonOptions.yes,
             ])
     ) { command, session throws(OperationError) in
-        try await session.coordinator.resume(command.words.first, overrides: try command.overrides(), among: ProcedureRegistry.ofOperator)
+        try await session.coordinator.resume(command.words.first, overrides: try command.overrides(), among: ProcedureRegistry.all)
         command.writeKitIfCreated(session)
         EvictionChecklist(session).printAfterResume()
         return 0
@@ -24,7 +24,7 @@ extension Subcommand {
             "abort", "[ID]", "abort an operation, and roll back what can be rolled back",
             options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
-        try await session.coordinator.abort(command.words.first, among: ProcedureRegistry.ofOperator)
+        try await session.coordinator.abort(command.words.first, among: ProcedureRegistry.all)
         return 0
     }
 }

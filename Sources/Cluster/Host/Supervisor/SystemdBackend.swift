@@ -1,0 +1,168 @@
+// Runs the member under systemd, through D-Bus.
+
+import AgentProtocol
+import Crypto
+import Glibc
+import Inventory
+import Linux
+import Systemd
+
+package final class SystemdBackend: ServiceBackend {
+    package let name = "systemd"
+    private var bus: SystemdDBusClient?
+
+    private let foreign: AdoptedUnitRegistry
+
+    package init(_ foreign: AdoptedUnitRegistry) { self.foreign = foreign }
+
+    private func adoptedUnit(_ cluster: String) throws(SupervisorError) -> String? {
+        do throws(SystemError) { return try foreign.name(cluster) } catch { throw SupervisorError(description: "\(error)") }
+    }
+
+    private func unit(_ cluster: String) throws(SupervisorError) -> String { try adoptedUnit(cluster) ?? "covey-server@\(cluster).service" }
+
+    /// A broken connection (the bus was restarted) is opened again once.
+    private func withBus<Value>(_ body: (SystemdDBusClient) throws(DBusError) -> Value) throws(SupervisorError) -> Value {
+        for isLast in [false, true] {
+            do throws(DBusError) {
+                let bus: SystemdDBusClient
+                if let open = self.bus { bus = open } else { bus = try SystemdDBusClient() }
+                self.bus = bus
+                return try body(bus)
+            } catch {
+                self.bus = nil
+                if isLast || !error.name.isEmpty { throw SupervisorError(description: error.description) }
+            }
+        }
+        throw SupervisorError(description: "the system bus is not available")
+    }
+
+    package func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState {
+        let unit = try unit(cluster)
+        let isFenced: Bool
+        do throws(SystemError) { isFenced = try foreign.isFenced(unit) } catch { throw SupervisorError(description: "\(error)") }
+        let status = try withBus { bus throws(DBusError) in try bus.status(unit) }
+        return AgentPB.UnitState(
+            active: status.activeState, sub: status.subState, status: status.statusText,
+            mainProcess: status.mainProcess,
+            restarts: status.restarts, exitStatus: status.exitStatus, isEnabled: status.isEnabled,
+            isMasked: status.isMasked || isFenced)
+    }
+
+    package func needsReload(_ cluster: String) throws(SupervisorError) -> Bool {
+        // An adopted unit is reloaded by its administrator.
+        if try adoptedUnit(cluster) != nil { return false }
+        let unit = try unit(cluster)
+        // systemd always reports a masked unit with drop-ins as outdated. Unmasking reloads it anyway.
+        return try withBus { bus throws(DBusError) in
+            guard try bus.needsReload(unit) else { return false }
+            return try bus.status(unit).loadState != "masked"
+        }
+    }
+
+    package func reload() throws(SupervisorError) { try withBus { bus throws(DBusError) in try bus.reload() } }
+
+    /// To stop the kubelet would stop more than a member.
+    private func requireDedicatedUnit(_ cluster: String) throws(SupervisorError) {
+        guard let unit = try adoptedUnit(cluster), Inventory.Host.sharedUnits.contains(unit) else { return }
+        throw SupervisorError(
+            description: "the member runs under \(unit), which also runs other workloads: Covey monitors it but never starts or stops it")
+    }
+
+    package func start(_ cluster: String) throws(SupervisorError) {
+        try requireDedicatedUnit(cluster)
+        let unit = try unit(cluster)
+        try withBus { bus throws(DBusError) in
+            try bus.resetFailed(unit)
+            try bus.start(unit)
+        }
+    }
+
+    package func stop(_ cluster: String) throws(SupervisorError) {
+        try requireDedicatedUnit(cluster)
+        let unit = try unit(cluster)
+        try withBus { bus throws(DBusError) in try bus.stop(unit) }
+    }
+
+    package func restart(_ cluster: String) throws(SupervisorError) {
+        try requireDedicatedUnit(cluster)
+        let unit = try unit(cluster)
+        try withBus { bus throws(DBusError) in try bus.restart(unit) }
+    }
+
+    package func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        try setStartsAtBoot(cluster, on)
+        try setHealthTimerEnabled(cluster, on)
+    }
+
+    package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        try requireDedicatedUnit(cluster)
+        let unit = try unit(cluster)
+        try withBus { bus throws(DBusError) in if on { try bus.enable(unit) } else { try bus.disable(unit) } }
+    }
+
+    package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        let (server, timer) = (try unit(cluster), "covey-health@\(cluster).timer")
+        try withBus { bus throws(DBusError) in
+            let wasEnabled = try bus.status(timer).isEnabled
+            if on { try bus.enable(timer) } else { try bus.disable(timer) }
+            // A reload can take seconds, and blocks the agent. It also refreshes systemd's cached state of the server's unit.
+            let isServerEnabled = try bus.status(server).isEnabled
+            if wasEnabled != on || isServerEnabled != on { try bus.reload() }
+            if on {
+                try bus.start(timer)
+            } else {
+                try bus.stop(timer)
+                // A failure of the last check would otherwise stay in `systemctl --failed` forever.
+                try stopAndResetFailed("covey-health@\(cluster).service", bus)
+            }
+        }
+    }
+
+    /// Stops a unit and clears its failure. Stopping is asynchronous, so this waits for a failure that occurs on the way.
+    private func stopAndResetFailed(_ unit: String, _ bus: SystemdDBusClient) throws(DBusError) {
+        try bus.stop(unit)
+        let end = Clock.monotonic() + Self.stopTimeMax
+        while Clock.monotonic() < end, !["inactive", "failed"].contains(try bus.status(unit).activeState) { usleep(20_000) }
+        try bus.resetFailed(unit)
+    }
+
+    private static let stopTimeMax: UInt64 = 10_000_000_000
+
+    package func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        try requireDedicatedUnit(cluster)
+        if let unit = try adoptedUnit(cluster) {
+            do throws(SystemError) { try foreign.setFenced(unit, cluster, on) } catch { throw SupervisorError(description: "\(error)") }
+            return try reload()
+        }
+        let unit = try unit(cluster)
+        try withBus { bus throws(DBusError) in
+            if on { try bus.mask(unit) } else { try bus.unmask(unit) }
+            let status = try bus.status(unit)
+            if (status.loadState == "masked") != on || status.isMasked != on { try bus.reload() }
+            if on { try bus.resetFailed(unit) }
+        }
+    }
+
+    package func lastErrorMessage(_ cluster: String) -> String {
+        do throws(SupervisorError) { return JournalReader.lastMessage(of: try unit(cluster)) } catch { return error.description }
+    }
+
+    package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool {
+        let status = try withBus { bus throws(DBusError) in try bus.status("covey-backup@\(cluster).service") }
+        return ["active", "activating"].contains(status.activeState)
+    }
+
+    package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {
+        try withBus { bus throws(DBusError) in
+            let unit = "covey-backup@\(cluster).service"
+            if on { try bus.start(unit) } else { try bus.stop(unit) }
+        }
+    }
+
+    package func reboot() throws(SupervisorError) {
+        try withBus { bus throws(DBusError) in if try !bus.isPreparingForShutdown() { try bus.reboot() } }
+    }
+
+    package func tick() {}
+}
