@@ -21,6 +21,37 @@ func module(
     .target(name: name, dependencies: dependencies, path: path, exclude: exclude, resources: resources, swiftSettings: everywhere)
 }
 
+/// The subjects in Sources/Cluster, with their subdirectories (docs/adr/0048-layout-by-subject.md).
+let subjects: KeyValuePairs = [
+    "Adoption": ["Rules", "Operations", "Host", "Agent"],
+    "Applications": ["Operations", "Agent"],
+    "Backup": ["Archive", "Model", "Targets", "Rules", "Operations", "Host", "Agent"],
+    "Certificates": ["Rules", "Operations", "IO", "Host", "Agent"],
+    "Common": ["Rules", "IO"],
+    "Daemon": ["Host", "Agent"],
+    "Engine": ["Rules", "Operations", "Host", "Agent"],
+    "Enrollment": ["IO", "Agent"],
+    "Health": ["Rules", "Host", "Agent"],
+    "Linux": ["IO", "Host", "Agent"],
+    "Maintenance": ["Rules", "Operations", "Agent"],
+    "Member": ["Operations", "IO", "Host", "Agent"],
+    "Membership": ["Rules", "Operations", "Agent"],
+    "Metrics": ["Rules", "IO", "Agent"],
+    "Network": ["IO"],
+    "Operator": ["IO"],
+    "Record": ["Rules", "Operations", "IO", "Host", "Agent"],
+    "Recovery": ["Model", "Rules", "Operations", "IO", "Agent"],
+    "Releases": ["Rules", "Operations", "IO", "Host", "Agent"],
+    "Safety": ["Rules", "Operations", "IO", "Host", "Agent"],
+    "Terminal": ["IO"],
+]
+
+/// A module that consists of the directory with its name in each subject.
+func layer(_ name: String, _ dependencies: [Target.Dependency]) -> Target {
+    let others = subjects.flatMap { subject, directories in directories.filter { $0 != name }.map { "\(subject)/\($0)" } }
+    return module(name, "Sources/Cluster", dependencies, exclude: others + ["Advice", "AgentProtocol", "Console", "Inventory"])
+}
+
 /// An executable.
 func tool(_ name: String, _ path: String, _ dependencies: [Target.Dependency]) -> Target {
     .executableTarget(name: name, dependencies: dependencies, path: path, swiftSettings: everywhere)
@@ -138,23 +169,9 @@ let package = Package(
         // Cluster
         module("Advice", "Sources/Cluster/Advice", []),
         module("AgentProtocol", "Sources/Cluster/AgentProtocol", ["Primitives", "Protobuf"], exclude: ["agent.proto"]),
-        module("AgentCore", "Sources/Cluster/AgentCore", ["AgentProtocol", "Formats", "Inventory", "Planner", "Primitives", "Protobuf"]),
-        module(
-            "ClusterIO", "Sources/Cluster/ClusterIO",
-            [
-                "Advice", "AgentAPI", "AgentProtocol", "BackupModel", "CLI", "CLinux", "Certificates", "Compatibility", "CoveyClient",
-                "Crypto", "Formats", "GRPC", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf",
-                "TLS", "Telemetry", "Transport",
-            ]),
         module(
             "Inventory", "Sources/Cluster/Inventory", ["Advice", "BackupModel", "CLI", "Digest", "Formats", "JSON", "Primitives", "YAML"]),
-        module(
-            "Planner", "Sources/Cluster/Planner",
-            [
-                "Advice", "AgentProtocol", "BackupModel", "CLI", "Compatibility", "Digest", "Formats", "Inventory", "JSON", "Primitives",
-                "Protobuf",
-            ]),
-        module("Recovery", "Sources/Cluster/Recovery", ["JSON", "Primitives"]),
+        module("RecoveryModel", "Sources/Cluster/Recovery/Model", ["JSON", "Primitives"]),
         module("BackupModel", "Sources/Cluster/Backup/Model", ["JSON", "Primitives", "Protobuf"]),
         module(
             "BackupTargets", "Sources/Cluster/Backup/Targets",
@@ -165,43 +182,43 @@ let package = Package(
                 "Advice", "BackupModel", "BackupTargets", "CoveyClient", "Crypto", "Digest", "Formats", "Inventory", "JSON", "LMDB",
                 "Linux", "MVCC", "Primitives", "Protobuf", "WAL", "Zstandard",
             ]),
-        module(
-            "Certificates", "Sources/Cluster/Certificates",
+        layer(
+            "Rules",
             [
-                "Advice", "AgentProtocol", "CLI", "CLinux", "Crypto", "Digest", "Formats", "Inventory", "JSON", "Linux", "Planner",
-                "Primitives", "Protobuf",
+                "Advice", "AgentProtocol", "BackupModel", "CLI", "Compatibility", "Digest", "Formats", "Inventory", "JSON", "Primitives",
+                "Protobuf",
             ]),
-        module(
-            "AgentAPI", "Sources/Cluster/AgentAPI",
+        layer(
+            "Operations",
             [
-                "Advice", "AgentProtocol", "Certificates", "CoveyClient", "Crypto", "Inventory", "Linux", "Operations", "Planner",
-                "Primitives", "Protobuf", "Transport",
+                "Advice", "AgentProtocol", "BackupModel", "Formats", "Inventory", "JSON", "Primitives", "Protobuf", "RecoveryModel",
+                "Rules", "StateMachine",
             ]),
-        module(
-            "Operations", "Sources/Cluster/Operations",
+        layer(
+            "IO",
             [
-                "Advice", "AgentProtocol", "BackupModel", "Formats", "Inventory", "JSON", "Planner", "Primitives", "Protobuf", "Recovery",
-                "StateMachine",
+                "Advice", "AgentProtocol", "BackupModel", "CLI", "CLinux", "Compatibility", "CoveyClient", "Crypto", "Digest", "Formats",
+                "GRPC", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "Rules", "TLS", "Telemetry",
+                "Transport",
             ]),
-        module(
-            "Host", "Sources/Cluster/Host",
+        layer(
+            "Host",
             [
-                "Advice", "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "BackupModel", "CLI", "Certificates", "ClusterIO",
-                "Compatibility", "Console", "Crypto", "Digest", "Formats", "Inventory", "JSON", "Linux", "Operations", "Planner",
-                "Primitives", "Recovery", "Systemd", "YAML",
+                "Advice", "AgentProtocol", "Backup", "BackupModel", "CLI", "Compatibility", "Console", "Crypto", "Digest", "Formats", "IO",
+                "Inventory", "JSON", "Linux", "Operations", "Primitives", "RecoveryModel", "Rules", "Systemd", "YAML",
             ]),
-        module(
-            "Agent", "Sources/Cluster/Agent",
+        layer(
+            "Agent",
             [
-                "Advice", "AgentAPI", "AgentCore", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates",
-                "ClusterIO", "Compatibility", "Console", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "Host", "Inventory", "JSON",
-                "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "Systemd", "TLS", "Telemetry", "Transport", "YAML",
+                "Advice", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Compatibility", "Console", "CoveyClient",
+                "Crypto", "Formats", "GRPC", "HTTP1", "Host", "IO", "Inventory", "JSON", "Linux", "Operations", "Primitives", "Protobuf",
+                "RecoveryModel", "Rules", "Systemd", "TLS", "Telemetry", "Transport", "YAML",
             ]),
         module(
             "Console", "Sources/Cluster/Console",
             [
-                "Advice", "AgentProtocol", "ClusterIO", "Crypto", "Digest", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner",
-                "Primitives", "Protobuf", "TLS", "Transport",
+                "Advice", "AgentProtocol", "Crypto", "Digest", "HTTP1", "IO", "Inventory", "JSON", "Linux", "Operations", "Primitives",
+                "Protobuf", "Rules", "TLS", "Transport",
             ],
             resources: ["page.html", "page.css", "elements.js", "charts.js", "queries.js", "page.js"].map { .embedInCode("Page/" + $0) }),
 
@@ -219,14 +236,14 @@ let package = Package(
             "Etcdutl", "Sources/Tools/Etcdutl",
             [
                 "CLI", "CLinux", "Compatibility", "Crypto", "Digest", "EtcdToolSupport", "Formats", "JSON", "LMDB", "Linux", "MVCC",
-                "Primitives", "Protobuf", "Recovery", "StateMachine", "Telemetry", "WAL",
+                "Primitives", "Protobuf", "RecoveryModel", "StateMachine", "Telemetry", "WAL",
             ]),
         module(
             "CoveyCLI", "Sources/Tools/CoveyCLI",
             [
-                "Advice", "AgentAPI", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Certificates", "ClusterIO",
-                "Compatibility", "Console", "CoveyClient", "Crypto", "Digest", "Formats", "GRPC", "Inventory", "JSON", "Linux",
-                "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "TLS", "Telemetry", "Transport",
+                "Advice", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Compatibility", "Console", "CoveyClient",
+                "Crypto", "Digest", "Formats", "GRPC", "IO", "Inventory", "JSON", "Linux", "Operations", "Primitives", "Protobuf",
+                "RecoveryModel", "Rules", "TLS", "Telemetry", "Transport",
             ]),
         module(
             "Proxies", "Sources/Tools/Proxies",
@@ -237,7 +254,7 @@ let package = Package(
         tool(
             "covey", "Sources/Tools/covey",
             [
-                "Agent", "CLI", "ClusterIO", "Compatibility", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "Linux", "Operations",
+                "Agent", "CLI", "Compatibility", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "IO", "Linux", "Operations",
                 "Primitives", "Proxies",
             ]),
         tool("protogen", "Sources/Tools/protogen", ["Primitives"]),
@@ -264,9 +281,8 @@ let package = Package(
         simulator(
             "covey-opsim", "Tests/OperationSimulation",
             [
-                "Advice", "Agent", "AgentAPI", "AgentCore", "AgentProtocol", "COpenSSL", "Certificates", "ClusterIO", "CoveyClient",
-                "Crypto", "Digest", "Formats", "HTTP1", "Host", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives",
-                "Protobuf", "Recovery", "StateMachine", "Transport",
+                "Advice", "Agent", "AgentProtocol", "COpenSSL", "CoveyClient", "Crypto", "Digest", "Formats", "HTTP1", "Host", "IO",
+                "Inventory", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "RecoveryModel", "Rules", "StateMachine", "Transport",
             ]),
         tool("covey-fuzz", "Tests/Fuzz/Generator", ["JSON", "Primitives", "Protobuf", "Raft", "RaftWire", "TestSupport"]),
 
@@ -287,13 +303,13 @@ let package = Package(
             "InventoryTests", "Tests/Unit/Inventory",
             ["CLI", "Inventory", "InventorySupport", "JSON", "Linux", "Primitives", "TestSupport"]),
         tests(
-            "PlannerTests", "Tests/Unit/Planner",
+            "RulesTests", "Tests/Unit/Rules",
             [
-                "Advice", "AgentCore", "AgentProtocol", "BackupModel", "Formats", "Inventory", "InventorySupport", "JSON", "Planner",
-                "Primitives", "Protobuf", "TestSupport",
+                "Advice", "AgentProtocol", "BackupModel", "Formats", "Inventory", "InventorySupport", "JSON", "Primitives", "Protobuf",
+                "Rules", "TestSupport",
             ],
             data: true),
-        tests("RecoveryTests", "Tests/Unit/Recovery", ["JSON", "Primitives", "Recovery"]),
+        tests("RecoveryTests", "Tests/Unit/Recovery", ["JSON", "Primitives", "RecoveryModel"]),
         tests(
             "StorageTests", "Tests/Unit/Storage",
             ["Digest", "Formats", "LMDB", "Linux", "MVCC", "Primitives", "TestSupport", "WAL", "covey-crash"]),
@@ -309,9 +325,8 @@ let package = Package(
             "ServerTests", "Tests/Unit/Server",
             [
                 "API", "CLI", "CoveyClient", "Crypto", "Daemon", "Formats", "GRPC", "HTTP1", "HTTP2", "HTTPAPI", "JSON", "Linux", "MVCC",
-                "Planner",
-                "Primitives", "Protobuf", "Proxies", "Raft", "RaftTransport", "Replica", "StateMachine", "Telemetry", "TestSupport",
-                "Transport",
+                "Primitives", "Protobuf", "Proxies", "Raft", "RaftTransport", "Replica", "Rules", "StateMachine", "Telemetry",
+                "TestSupport", "Transport",
             ], data: true),
         tests(
             "RaftTransportTests", "Tests/Unit/RaftTransport",
@@ -328,16 +343,15 @@ let package = Package(
         tests(
             "HostTests", "Tests/Unit/Host",
             [
-                "Agent", "AgentCore", "AgentProtocol", "BackupModel", "CLI", "Certificates", "ClusterIO", "Crypto", "Daemon", "Digest",
-                "Formats", "Host", "Inventory", "InventorySupport", "JSON", "Linux", "Planner", "Primitives", "Recovery", "Telemetry",
-                "TestSupport",
+                "Agent", "AgentProtocol", "BackupModel", "CLI", "Crypto", "Daemon", "Digest", "Formats", "Host", "IO", "Inventory",
+                "InventorySupport", "JSON", "Linux", "Primitives", "RecoveryModel", "Rules", "Telemetry", "TestSupport",
             ], data: true),
         tests(
             "OperationsTests", "Tests/Unit/Operations",
             [
-                "Agent", "AgentAPI", "AgentProtocol", "BackupModel", "CLI", "Certificates", "ClusterIO", "Console", "CoveyCLI", "Crypto",
-                "Digest", "GRPC", "HTTP1", "Host", "Inventory", "InventorySupport", "JSON", "Linux", "Operations", "Planner", "Primitives",
-                "Protobuf", "TestSupport", "Transport", "covey",
+                "Agent", "AgentProtocol", "BackupModel", "CLI", "Console", "CoveyCLI", "Crypto", "Digest", "GRPC", "HTTP1", "Host", "IO",
+                "Inventory", "InventorySupport", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "Rules", "TestSupport",
+                "Transport", "covey",
             ]),
         tests(
             "BackupTests", "Tests/Unit/Backup",
@@ -353,9 +367,8 @@ let package = Package(
 
 // Code outside the request path is optimized for size, which also compiles faster (docs/adr/0029-build-time.md).
 let optimizedForSize = [
-    "Advice", "AgentProtocol", "AgentCore", "ClusterIO",
-    "CLI", "Inventory", "Planner", "Recovery", "BackupModel", "BackupTargets", "Certificates", "AgentAPI", "Operations", "Host", "Agent",
-    "Console", "EtcdToolSupport", "Etcdctl", "CoveyCLI",
+    "CLI", "Advice", "AgentProtocol", "Inventory", "RecoveryModel", "BackupModel", "BackupTargets", "Rules", "Operations", "IO", "Host",
+    "Agent", "Console", "EtcdToolSupport", "Etcdctl", "CoveyCLI",
 ]
 for target in package.targets where optimizedForSize.contains(target.name) {
     target.swiftSettings?.append(.unsafeFlags(["-Osize"], .when(configuration: .release)))

@@ -9,10 +9,10 @@
 // Even seeds have many faults at once, and odd ones have one at a time.
 
 import Agent
-import ClusterIO
 import Glibc
+import IO
 import Operations
-import Planner
+import Rules
 
 @main enum SimulatorMain {
     private static let arguments = CommandLine.arguments

@@ -2,8 +2,8 @@
 
 import JSON
 import Linux
-import Planner
 import Primitives
+import Rules
 
 package struct ConsoleHistory: Sendable, Equatable {
     /// By member, oldest first.

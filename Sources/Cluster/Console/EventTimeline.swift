@@ -2,8 +2,8 @@
 // observations, so a change that is undone between two of them is missed.
 
 import JSON
-import Planner
 import Primitives
+import Rules
 
 package struct EventTimeline: Sendable, Equatable {
     enum Severity: String { case info, good, warn, bad }

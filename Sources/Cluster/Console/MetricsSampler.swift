@@ -1,10 +1,10 @@
 // Samples the members' metrics: every twenty seconds for the plots, and more often while the status page is open.
 
-import ClusterIO
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
+import Rules
 
 package struct MetricsSampler: Sendable {
     private let directory: ConsoleHistoryDirectory

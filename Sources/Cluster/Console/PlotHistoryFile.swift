@@ -4,8 +4,8 @@
 import Crypto
 import Glibc
 import Linux
-import Planner
 import Primitives
+import Rules
 
 package struct PlotHistoryFile: Sendable {
     package static let interval: Int64 = 20

@@ -2,9 +2,9 @@
 
 import AgentProtocol
 import JSON
-import Planner
 import Primitives
 import Protobuf
+import Rules
 
 package struct StatusPageModel: Sendable, Equatable {
     package var report: ClusterReport

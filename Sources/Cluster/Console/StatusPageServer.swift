@@ -10,8 +10,8 @@ import Advice
 import HTTP1
 import JSON
 import Linux
-import Planner
 import Primitives
+import Rules
 import TLS
 import Transport
 

@@ -3,7 +3,7 @@
 // Exit codes: 0 done, 1 failed, 2 wrong usage, 3 refused without any change, 4 stopped midway (the output says how to continue), 5
 // another operation holds the cluster. `status` has its own codes, see ClusterReport.
 
-import ClusterIO
+import IO
 import Operations
 
 package enum OperatorCommands {

@@ -1,9 +1,9 @@
 // The cluster management commands, for both the operator's machine and the hosts, as one tree.
 
 import Agent
-import ClusterIO
 import CoveyCLI
 import Daemon
+import IO
 import Operations
 
 enum ClusterCommands {

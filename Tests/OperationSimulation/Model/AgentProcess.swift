@@ -2,19 +2,16 @@
 // effect: its calls fail, and its responses are dropped.
 
 import Agent
-import AgentAPI
-import AgentCore
 import AgentProtocol
-import Certificates
-import ClusterIO
 import Crypto
 import Glibc
 import HTTP1
 import Host
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
+import Rules
 import Transport
 
 final class AgentProcess: @unchecked Sendable {

@@ -1,13 +1,12 @@
 // A host with a hostile root. It alters any field of its responses, forges records and ballots, and sends requests of its own. Its member
 // follows Raft, because Raft trusts its members and Covey cannot change that.
 
-import AgentCore
 import AgentProtocol
 import Glibc
 import Inventory
 import Operations
-import Planner
 import Protobuf
+import Rules
 
 final class Liar {
     /// Stands for anything executable in an inventory.

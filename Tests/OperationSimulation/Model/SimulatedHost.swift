@@ -1,14 +1,14 @@
 // A host: its power, its files, its units, and the faults that strike between two of its agent's file operations.
 
 import AgentProtocol
-import Certificates
 import Crypto
 import Glibc
 import Host
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
+import Rules
 
 /// A fault that waits for a file operation of the agent.
 struct FileFault {

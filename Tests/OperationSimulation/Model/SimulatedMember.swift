@@ -1,15 +1,14 @@
 // What an agent can do with its member: call the running server, and run the offline tool on the data.
 
-import AgentAPI
 import AgentProtocol
-import ClusterIO
 import Crypto
+import IO
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
-import Recovery
+import RecoveryModel
+import Rules
 import StateMachine
 
 struct SimulatedMember: MemberAPI, @unchecked Sendable {

@@ -3,21 +3,18 @@
 
 import Advice
 import Agent
-import AgentAPI
-import AgentCore
 import AgentProtocol
-import Certificates
-import ClusterIO
 import CoveyClient
 import Digest
 import Glibc
 import Host
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 
 /// An operator's machine. All operators share one directory of CAs.
 final class Workstation {

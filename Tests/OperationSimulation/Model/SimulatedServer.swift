@@ -1,11 +1,11 @@
 // A member's server and its unit. The server starts from the files that the agent has written, and fails on them as the real one would.
 
 import AgentProtocol
-import ClusterIO
 import Formats
+import IO
 import Linux
-import Planner
 import Primitives
+import Rules
 
 /// A binary, whose file has what it prints for `--version`.
 struct Program {

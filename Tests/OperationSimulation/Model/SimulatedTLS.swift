@@ -2,7 +2,7 @@
 
 import AgentProtocol
 import Crypto
-import Planner
+import Rules
 
 final class PEMFile {
     let certificates: [Certificate]

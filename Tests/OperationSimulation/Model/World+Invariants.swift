@@ -1,7 +1,7 @@
 // The invariants that are checked whenever a host acts, and whenever a report is printed.
 
 import AgentProtocol
-import Planner
+import Rules
 
 extension World {
     /// Connects a ballot and an operation with what the process's operator has confirmed.

@@ -1,17 +1,16 @@
 // The state of one simulation, and the network between its processes.
 
 import Agent
-import AgentCore
 import AgentProtocol
-import Certificates
 import Crypto
 import Host
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 
 final class World: @unchecked Sendable {
     static let name = "main"

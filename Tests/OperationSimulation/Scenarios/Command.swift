@@ -2,13 +2,13 @@
 
 import Advice
 import AgentProtocol
-import ClusterIO
 import Digest
+import IO
 import Inventory
 import Operations
-import Planner
 import Primitives
-import Recovery
+import RecoveryModel
+import Rules
 
 /// Most commands are also remedies.
 enum Command {

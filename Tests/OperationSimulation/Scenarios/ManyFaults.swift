@@ -5,8 +5,8 @@ import Advice
 import AgentProtocol
 import Inventory
 import Operations
-import Planner
-import Recovery
+import RecoveryModel
+import Rules
 
 final class ManyFaults: @unchecked Sendable {
     private static let commandsMax = 60

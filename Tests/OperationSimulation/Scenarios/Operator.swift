@@ -3,7 +3,7 @@
 import Advice
 import Inventory
 import Operations
-import Planner
+import Rules
 
 struct Operator: @unchecked Sendable {
     let world: World

@@ -2,10 +2,10 @@
 // the first remedy that is printed, each time, and must reach a healthy cluster within five commands.
 
 import Advice
-import ClusterIO
+import IO
 import Inventory
 import Operations
-import Planner
+import Rules
 
 final class SingleFaults: @unchecked Sendable {
     private static let commandsMax = 5

@@ -6,7 +6,7 @@ import Agent
 import AgentProtocol
 import Inventory
 import Operations
-import Planner
+import Rules
 
 final class UnattendedYear: @unchecked Sendable {
     private static let graceSeconds = 120

@@ -1,16 +1,15 @@
 // Moving its manifest is enough to stop and start the API server on a host.
 
-import AgentCore
 import AgentProtocol
 import Crypto
 import Linux
-import Recovery
+import RecoveryModel
 import TestSupport
 import Testing
 
 @testable import Agent
 @testable import Host
-@testable import Planner
+@testable import Rules
 
 @Suite struct APIServerTests {
     private let host: ManagedHost

@@ -10,7 +10,7 @@ import Testing
 
 @testable import Agent
 @testable import Host
-@testable import Planner
+@testable import Rules
 
 @Suite struct AgentMetricsTests {
     private static let hosts =

@@ -1,17 +1,16 @@
 // What one host can make another do. No host runs a binary only because another host's agent names it, and a version probe never runs as
 // root.
 
-import AgentCore
 import AgentProtocol
-import ClusterIO
 import Glibc
+import IO
 import Linux
 import TestSupport
 import Testing
 
 @testable import Agent
 @testable import Host
-@testable import Planner
+@testable import Rules
 
 @Suite struct AgentProbeLimitsTests {
     private let directory = temporaryDirectory("acquaintance")

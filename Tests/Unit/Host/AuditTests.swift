@@ -1,11 +1,10 @@
 // The audit log as files (torn, changed, shortened, rotated), and as the agent writes it.
 
-import AgentCore
 import AgentProtocol
-import ClusterIO
 import Crypto
 import Digest
 import Glibc
+import IO
 import JSON
 import Linux
 import TestSupport
@@ -13,7 +12,7 @@ import Testing
 
 @testable import Agent
 @testable import Host
-@testable import Planner
+@testable import Rules
 
 @Suite struct AuditLogTests {
     private let directory = temporaryDirectory("audit") + "/log"

@@ -3,14 +3,14 @@
 
 import AgentProtocol
 import BackupModel
-import ClusterIO
+import IO
 import Linux
 import TestSupport
 import Testing
 
 @testable import Agent
 @testable import Host
-@testable import Planner
+@testable import Rules
 
 @Suite struct BackupHealthCheckTests {
     private static let text = """

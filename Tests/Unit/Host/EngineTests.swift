@@ -3,7 +3,7 @@
 import Inventory
 import Testing
 
-@testable import Planner
+@testable import Rules
 
 struct EngineTests {
     private static let start = "metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n"

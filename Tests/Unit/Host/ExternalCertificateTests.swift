@@ -1,13 +1,12 @@
 // Externally issued certificates are taken from a directory on the host when they are valid, and replaced when the files change. Covey
 // never renews them.
 
-import AgentCore
 import AgentProtocol
-import Certificates
-import ClusterIO
 import Crypto
 import Glibc
+import IO
 import Linux
+import Rules
 import TestSupport
 import Testing
 

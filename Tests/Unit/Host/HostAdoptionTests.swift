@@ -1,6 +1,5 @@
 // A member that was set up without Covey: which files the agent writes for it, and how it moves to Covey's unit and back.
 
-import AgentCore
 import AgentProtocol
 import JSON
 import Linux
@@ -9,7 +8,7 @@ import Testing
 
 @testable import Agent
 @testable import Host
-@testable import Planner
+@testable import Rules
 
 @Suite struct HostAdoptionTests {
     private static let text = """

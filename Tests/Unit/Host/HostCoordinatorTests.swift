@@ -1,9 +1,9 @@
 // A host lets another host's agent do only what the inventory file on this very host asks for.
 
-import AgentCore
 import AgentProtocol
 import Glibc
 import Linux
+import Rules
 import TestSupport
 import Testing
 

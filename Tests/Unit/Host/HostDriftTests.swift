@@ -1,7 +1,7 @@
-import AgentCore
 import AgentProtocol
 import Glibc
 import Linux
+import Rules
 import TestSupport
 import Testing
 

@@ -1,6 +1,5 @@
 // The common sequence of every step on a host, tested with steps that exist only here.
 
-import AgentCore
 import AgentProtocol
 import JSON
 import Linux
@@ -9,7 +8,7 @@ import Testing
 
 @testable import Agent
 @testable import Host
-@testable import Planner
+@testable import Rules
 
 /// Writes a word into a file of the cluster's records.
 private struct Remember: AgentCommand {

@@ -1,7 +1,7 @@
 // Who may enroll a host again: another CA needs a release token or a reclaim, and another cluster also needs an empty host.
 
-import Certificates
 import Crypto
+import IO
 import Linux
 import TestSupport
 import Testing
@@ -9,7 +9,7 @@ import Testing
 @testable import Agent
 @testable import Host
 @testable import Inventory
-@testable import Planner
+@testable import Rules
 
 @Suite struct JoinCommandTests {
     private let base = temporaryDirectory("join")

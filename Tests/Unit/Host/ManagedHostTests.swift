@@ -1,8 +1,7 @@
-import AgentCore
 import AgentProtocol
-import ClusterIO
 import Crypto
 import Glibc
+import IO
 import Linux
 import TestSupport
 import Testing
@@ -10,7 +9,7 @@ import Testing
 @testable import Agent
 @testable import Host
 @testable import Inventory
-@testable import Planner
+@testable import Rules
 
 /// A supervisor that only records its calls.
 final class RecordingBackend: ServiceBackend {

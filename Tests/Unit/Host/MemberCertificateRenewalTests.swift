@@ -1,9 +1,9 @@
 // A host issues and renews its certificates from its own intermediate CAs. The test sets the time.
 
 import AgentProtocol
-import Certificates
 import Crypto
 import Glibc
+import IO
 import Linux
 import Primitives
 import TestSupport
@@ -12,7 +12,7 @@ import Testing
 @testable import Agent
 @testable import Host
 @testable import Inventory
-@testable import Planner
+@testable import Rules
 
 @Suite struct MemberCertificateRenewalTests {
     private static let day: Int64 = 86_400

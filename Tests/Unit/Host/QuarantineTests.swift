@@ -5,13 +5,13 @@ import Formats
 import Glibc
 import Linux
 import Primitives
-import Recovery
+import RecoveryModel
 import TestSupport
 import Testing
 
 @testable import Agent
 @testable import Host
-@testable import Planner
+@testable import Rules
 
 @Suite struct QuarantineTests {
     private let backend = RecordingBackend()

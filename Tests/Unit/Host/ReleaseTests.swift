@@ -1,17 +1,16 @@
 // Installed releases: manifests and signatures, which binaries are accepted, and the state after a crash at every point.
 
-import AgentCore
 import AgentProtocol
-import ClusterIO
 import Crypto
 import Glibc
+import IO
 import Linux
 import TestSupport
 import Testing
 
 @testable import Agent
 @testable import Host
-@testable import Planner
+@testable import Rules
 
 /// Creates a binary that reports its version.
 private func binary(_ directory: String, _ version: String = "1.2.3", padding: String = "") throws -> String {

@@ -1,8 +1,8 @@
 // The configuration files, drop-ins and units that result from inventories.
 
 import CLI
-import ClusterIO
 import Daemon
+import IO
 import Telemetry
 import TestSupport
 import Testing

@@ -1,6 +1,5 @@
 // A host with real files, a supervisor that only records its calls, and helpers that play the coordinator.
 
-import AgentCore
 import AgentProtocol
 import Digest
 import Formats
@@ -12,7 +11,7 @@ import Testing
 @testable import Agent
 @testable import Host
 @testable import Inventory
-@testable import Planner
+@testable import Rules
 
 /// A signature is the signer's name and the message's digest.
 struct UnkeyedSignatures: SignatureScheme {

@@ -1,9 +1,8 @@
 // What the operator's machine remembers about the hosts' audit logs.
 
-import Certificates
-import ClusterIO
+import IO
 import JSON
-import Planner
+import Rules
 import TestSupport
 import Testing
 

@@ -1,10 +1,10 @@
-import Certificates
 import Crypto
 import Glibc
+import IO
 import JSON
 import Linux
-import Planner
 import Primitives
+import Rules
 import TestSupport
 import Testing
 

@@ -1,13 +1,12 @@
-import AgentAPI
 import AgentProtocol
-import Certificates
 import Crypto
+import IO
 import Inventory
 import InventorySupport
 import Linux
-import Planner
 import Primitives
 import Protobuf
+import Rules
 import TestSupport
 import Testing
 

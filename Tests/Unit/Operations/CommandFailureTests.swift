@@ -1,6 +1,6 @@
 // What a command says and returns when it fails.
 
-import ClusterIO
+import IO
 import Operations
 import Testing
 

@@ -1,7 +1,7 @@
 import CLI
-import ClusterIO
 import Crypto
 import Glibc
+import IO
 import JSON
 import Linux
 import TestSupport

@@ -1,6 +1,6 @@
 // When a handshake fails, the message says to which address the name resolves on that host.
 
-import ClusterIO
+import IO
 import Testing
 
 @Suite struct ConnectivityCheckTests {

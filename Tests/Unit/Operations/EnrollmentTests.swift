@@ -1,6 +1,5 @@
 // Enrollment with a one-time token: what a token allows. test_operations_trust.py tests the exchange itself.
 
-import ClusterIO
 import Crypto
 import Inventory
 import Linux
@@ -8,11 +7,11 @@ import TestSupport
 import Testing
 
 @testable import Agent
-@testable import Certificates
 @testable import CoveyCLI
 @testable import Host
+@testable import IO
 @testable import Operations
-@testable import Planner
+@testable import Rules
 
 @Suite struct EnrollmentTests {
     private func withTokens(_ body: (EnrollmentTokens) throws -> Void) throws {

@@ -1,11 +1,11 @@
 // Externally managed CAs: their files are read and checked, but never written.
 
-import Certificates
 import Crypto
+import IO
 import Inventory
 import InventorySupport
 import Linux
-import Planner
+import Rules
 import TestSupport
 import Testing
 

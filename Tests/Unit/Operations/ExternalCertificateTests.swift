@@ -2,7 +2,6 @@
 // never renews them.
 
 import AgentProtocol
-import ClusterIO
 import Crypto
 import Glibc
 import Inventory
@@ -13,10 +12,10 @@ import Protobuf
 import TestSupport
 import Testing
 
-@testable import Certificates
 @testable import CoveyCLI
+@testable import IO
 @testable import Operations
-@testable import Planner
+@testable import Rules
 
 /// A CA whose certificate the cluster knows, but not its key.
 private struct CorporateCA {

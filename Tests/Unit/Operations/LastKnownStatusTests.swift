@@ -2,7 +2,7 @@
 
 import AgentProtocol
 import InventorySupport
-import Planner
+import Rules
 import Testing
 
 @testable import CoveyCLI

@@ -1,8 +1,6 @@
 // Which machines have CAs, and how an operator gets access without them.
 
-import AgentAPI
 import AgentProtocol
-import ClusterIO
 import Crypto
 import GRPC
 import Glibc
@@ -13,10 +11,10 @@ import Protobuf
 import TestSupport
 import Testing
 
-@testable import Certificates
 @testable import CoveyCLI
+@testable import IO
 @testable import Operations
-@testable import Planner
+@testable import Rules
 
 @Suite struct OperatorAccessTests {
     private let base = temporaryDirectory("access")

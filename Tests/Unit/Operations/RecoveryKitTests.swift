@@ -1,8 +1,7 @@
 import BackupModel
-import Certificates
-import ClusterIO
 import Crypto
 import Glibc
+import IO
 import Inventory
 import InventorySupport
 import Linux

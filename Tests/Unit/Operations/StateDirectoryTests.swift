@@ -1,7 +1,6 @@
 import AgentProtocol
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import InventorySupport
 import Linux

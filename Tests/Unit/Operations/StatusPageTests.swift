@@ -1,9 +1,9 @@
 // The status page: who may see it, what a browser receives, and that the browser is notified of each change.
 
-import ClusterIO
 import Crypto
 import Digest
 import HTTP1
+import IO
 import InventorySupport
 import JSON
 import Linux
@@ -14,7 +14,7 @@ import Transport
 
 @testable import Console
 @testable import Operations
-@testable import Planner
+@testable import Rules
 
 @Suite struct StatusPageTests {
     // MARK: Access control

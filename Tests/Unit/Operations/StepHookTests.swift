@@ -1,4 +1,4 @@
-import ClusterIO
+import IO
 import Inventory
 import InventorySupport
 import JSON

@@ -3,7 +3,7 @@ import Protobuf
 import Testing
 
 @testable import Operations
-@testable import Planner
+@testable import Rules
 
 /// Commands say why they wait, and do not wait for what can no longer happen.
 @Suite struct WaitingTests {

@@ -1,7 +1,7 @@
 // Compares the sources of a recovery.
 
 import Primitives
-import Recovery
+import RecoveryModel
 import Testing
 
 @Suite struct RecoverySourceTests {

@@ -1,6 +1,6 @@
 // The instructions for restoring a control plane whose nodes have no agents.
 
-import Recovery
+import RecoveryModel
 import Testing
 
 @Suite struct StaticPodRestoreGuideTests {

@@ -2,7 +2,7 @@
 
 import JSON
 import Primitives
-import Recovery
+import RecoveryModel
 import Testing
 
 private let cluster = ClusterID(0xc1)

@@ -1,6 +1,6 @@
 import HTTP1
 import JSON
-import Planner
+import Rules
 import Testing
 import Transport
 

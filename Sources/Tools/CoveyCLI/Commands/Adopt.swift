@@ -7,18 +7,16 @@
 // Without --yes only the local inventory file is written. The command can be repeated at any time.
 
 import Advice
-import AgentAPI
 import CLI
-import Certificates
-import ClusterIO
 import CoveyClient
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 extension Subcommand {
     static let adopt = Subcommand(

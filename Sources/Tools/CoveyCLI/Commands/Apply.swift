@@ -1,12 +1,11 @@
 // `covey apply`: creates the cluster, or changes it to match the inventory.
 
-import AgentAPI
 import AgentProtocol
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let apply = Subcommand.onInventory(

@@ -1,13 +1,13 @@
 // `covey release`: manages signing keys and the signatures of binaries, and lists the releases on each host.
 
 import CLI
-import ClusterIO
 import Crypto
 import Glibc
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let makeSigningKey = standalone(

@@ -4,18 +4,17 @@
 // Exit codes: 0 all logs are intact, 1 a log is not intact or a host is unreachable.
 
 import Advice
-import AgentAPI
 import AgentProtocol
 import CLI
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 
 extension Subcommand {
     static let audit = Subcommand.onCluster(

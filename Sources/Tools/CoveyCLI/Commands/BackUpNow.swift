@@ -1,18 +1,16 @@
 // `covey backup now`: requests a full backup from the elected backup host, and waits until it is verified or has failed.
 
 import Advice
-import AgentAPI
 import BackupModel
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 extension Subcommand {
     static let backUpNow = Subcommand.onCluster(

@@ -5,9 +5,9 @@ import Backup
 import BackupModel
 import BackupTargets
 import CLI
-import ClusterIO
 import Crypto
 import Glibc
+import IO
 import Inventory
 import JSON
 import Linux

@@ -2,13 +2,12 @@
 
 import Advice
 import AgentProtocol
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import Operations
-import Planner
 import Protobuf
+import Rules
 
 struct CertificateChecks {
     let file: InventoryFile

@@ -1,16 +1,14 @@
 // `covey certs issue` and `revoke`: client certificates for applications.
 
 import Advice
-import AgentAPI
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let issueCertificate = Subcommand.onCluster(

@@ -1,15 +1,13 @@
 // How to connect to a cluster with etcdctl or `covey ctl`, as environment variables.
 
 import Advice
-import AgentAPI
-import Certificates
-import ClusterIO
 import Glibc
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Recovery
+import RecoveryModel
 
 package struct ClientEnvironment {
     private let cluster: String

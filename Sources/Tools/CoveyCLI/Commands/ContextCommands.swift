@@ -2,12 +2,11 @@
 
 import Advice
 import CLI
-import Certificates
-import ClusterIO
+import IO
 import JSON
 import Linux
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let context = group(

@@ -1,12 +1,11 @@
 // `covey decommission`: ends the cluster. Its data is quarantined, not deleted.
 
 import CLI
-import Certificates
-import ClusterIO
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let decommission = Subcommand.onInventory(

@@ -3,12 +3,12 @@
 import Advice
 import AgentProtocol
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
 import Protobuf
+import Rules
 
 extension Subcommand {
     static let doctor = Subcommand.onInventory(

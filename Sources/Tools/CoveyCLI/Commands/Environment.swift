@@ -1,7 +1,7 @@
 // `covey env`: prints environment variables for etcdctl.
 
 import CLI
-import ClusterIO
+import IO
 import Operations
 
 extension Subcommand {

@@ -2,21 +2,19 @@
 // become a snapshot file. Missing CAs are taken from the backup, and new hosts are enrolled. The rest is an ordinary restore.
 
 import Advice
-import AgentAPI
 import AgentProtocol
 import Backup
 import BackupModel
-import Certificates
-import ClusterIO
 import Crypto
 import Glibc
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 
 struct FetchedBackup: Sendable {
     /// A snapshot file beside the operator's identity. An operation that stopped midway continues with it.

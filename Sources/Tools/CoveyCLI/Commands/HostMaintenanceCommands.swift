@@ -3,9 +3,9 @@
 import Advice
 import AgentProtocol
 import CLI
-import ClusterIO
+import IO
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let drainHost = Subcommand.onCluster(

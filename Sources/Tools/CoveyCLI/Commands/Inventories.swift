@@ -1,7 +1,7 @@
 // `covey inventory validate`, `covey inventory schema` and `covey init`: commands that only work with the text of inventories.
 
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import Operations
 

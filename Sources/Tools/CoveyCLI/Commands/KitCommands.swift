@@ -2,14 +2,13 @@
 
 import Advice
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let exportKit = Subcommand.onInventory(

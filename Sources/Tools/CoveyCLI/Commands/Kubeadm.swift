@@ -2,9 +2,8 @@
 
 import Advice
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux

@@ -1,9 +1,8 @@
 // A cluster that stores one Kubernetes resource instead of the main cluster: an entry of --etcd-servers-overrides.
 
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import Linux
 import Operations

@@ -1,9 +1,9 @@
 // Runs kubeadm's checks of an external etcd in advance, with the same certificate: every endpoint must respond and have a version that
 // kubeadm accepts.
 
-import ClusterIO
 import Compatibility
 import CoveyClient
+import IO
 import Linux
 import Operations
 import Protobuf

@@ -1,15 +1,14 @@
 // `covey kubeadm restore`: like `covey restore`, but the Kubernetes API servers are stopped before and started afterwards. Where
 // members are static pods no agent can do this, so the command prints what to type on which node.
 
-import AgentAPI
 import CLI
-import ClusterIO
 import CoveyClient
 import Crypto
+import IO
 import Linux
 import Operations
 import Primitives
-import Recovery
+import RecoveryModel
 
 extension Subcommand {
     static let restoreControlPlane = Subcommand.restoring(

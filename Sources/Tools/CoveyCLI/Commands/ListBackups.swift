@@ -4,11 +4,11 @@ import Advice
 import Backup
 import BackupModel
 import CLI
-import ClusterIO
+import IO
 import JSON
 import Linux
-import Planner
 import Primitives
+import Rules
 
 extension Subcommand {
     static let listBackups = onTargets(

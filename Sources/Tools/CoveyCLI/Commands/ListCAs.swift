@@ -1,17 +1,15 @@
 // `covey certs cas` and `covey certs distribute-cas`: list the cluster's CAs, and give the hosts their intermediate CAs.
 
 import Advice
-import AgentAPI
 import AgentProtocol
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Operations
-import Planner
 import Protobuf
+import Rules
 
 extension Subcommand {
     static let listCAs = Subcommand.onCluster(

@@ -2,19 +2,17 @@
 // check-expiration`.
 
 import Advice
-import AgentAPI
 import AgentProtocol
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 
 extension Subcommand {
     static let listCertificates = Subcommand.onCluster(

@@ -1,8 +1,7 @@
 // `covey member ls`: lists the members of the cluster record.
 
-import AgentAPI
 import CLI
-import ClusterIO
+import IO
 import Operations
 
 extension Subcommand {

@@ -1,14 +1,13 @@
 // `covey op ls` and `covey op show`: show the operation in the verified cluster record, and its steps on each host.
 
 import Advice
-import AgentAPI
 import AgentProtocol
 import CLI
-import ClusterIO
+import IO
 import JSON
 import Operations
-import Planner
 import Protobuf
+import Rules
 
 extension Subcommand {
     static let listOperations = Subcommand.onCluster(

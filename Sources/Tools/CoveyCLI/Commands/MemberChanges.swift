@@ -1,11 +1,10 @@
 // `covey member add`, `remove`, `replace` and `rebuild`. They are `covey apply` with an edit, which is also made to the inventory file.
 
 import Advice
-import AgentAPI
 import CLI
-import ClusterIO
+import IO
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let addMembers = Subcommand.onInventory(

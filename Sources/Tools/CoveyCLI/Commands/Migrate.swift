@@ -1,12 +1,11 @@
 // `covey migrate`: changes a cluster from etcd to Covey, or back. `EngineMigration` does the work.
 
 import Advice
-import AgentAPI
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let migrate = Subcommand.onCluster(

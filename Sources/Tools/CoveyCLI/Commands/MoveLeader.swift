@@ -1,8 +1,7 @@
 // `covey member move-leader`.
 
-import AgentAPI
 import CLI
-import ClusterIO
+import IO
 import Operations
 
 extension Subcommand {

@@ -4,7 +4,7 @@ import Advice
 import AgentProtocol
 import Inventory
 import Operations
-import Planner
+import Rules
 
 struct NetworkChecks {
     let hosts: [String]

@@ -2,16 +2,15 @@
 
 import Advice
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
 import Digest
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 extension Subcommand {
     static let requestOperator = withOneArgument(

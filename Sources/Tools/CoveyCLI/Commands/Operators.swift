@@ -1,17 +1,15 @@
 // `covey operator ls` and `revoke`: list the operators who were granted access, and revoke their access.
 
 import Advice
-import AgentAPI
 import AgentProtocol
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Operations
-import Planner
 import Protobuf
+import Rules
 
 extension Subcommand {
     static let listOperators = Subcommand.onCluster(

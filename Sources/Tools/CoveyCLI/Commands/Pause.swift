@@ -1,12 +1,11 @@
 // `covey op pause` and `covey op unpause`: refuse or allow operations, through the cluster record.
 
 import Advice
-import AgentAPI
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let pause = Subcommand.onCluster(

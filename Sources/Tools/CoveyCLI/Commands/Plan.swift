@@ -1,7 +1,7 @@
 // `covey inventory plan`: shows what `covey apply` would do, or explains a setting and where its value comes from.
 
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import Operations
 

@@ -1,15 +1,14 @@
 // `covey host preflight`: checks whether the hosts can run members. `covey doctor` includes these checks.
 
 import Advice
-import AgentAPI
 import AgentProtocol
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import JSON
 import Operations
-import Planner
 import Protobuf
+import Rules
 
 extension Subcommand {
     static let preflight = Subcommand.onCluster(

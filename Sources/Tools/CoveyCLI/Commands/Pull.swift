@@ -1,7 +1,7 @@
 // `covey inventory pull`: replaces an outdated inventory file with the inventory that is in effect.
 
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import JSON
 import Linux

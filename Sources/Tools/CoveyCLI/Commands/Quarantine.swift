@@ -3,14 +3,14 @@
 import Advice
 import AgentProtocol
 import CLI
-import ClusterIO
 import Formats
+import IO
 import Inventory
 import JSON
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 
 extension Subcommand {
     static let listQuarantine = Subcommand.onCluster(

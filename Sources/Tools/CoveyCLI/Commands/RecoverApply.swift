@@ -1,18 +1,17 @@
 // `covey recover apply`: continues the cluster with the data that the plan names.
 
 import Advice
-import AgentAPI
 import Backup
 import BackupModel
 import CLI
-import ClusterIO
 import Crypto
+import IO
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
-import Recovery
+import RecoveryModel
+import Rules
 
 extension Subcommand {
     static let applyRecovery = Subcommand.onCluster(

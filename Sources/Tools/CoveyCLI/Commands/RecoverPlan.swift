@@ -2,17 +2,16 @@
 // lost by continuing with the best remaining data. It changes nothing.
 
 import Advice
-import AgentAPI
 import CLI
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
-import Recovery
+import RecoveryModel
+import Rules
 
 extension Subcommand {
     static let planRecovery = Subcommand.onCluster(

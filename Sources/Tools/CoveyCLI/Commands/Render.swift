@@ -2,8 +2,8 @@
 // units.
 
 import CLI
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Operations

@@ -2,11 +2,10 @@
 
 import AgentProtocol
 import CLI
-import Certificates
-import ClusterIO
+import IO
 import Inventory
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let renewCertificates = Subcommand.onCluster(

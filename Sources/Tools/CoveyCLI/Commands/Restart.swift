@@ -1,8 +1,7 @@
 // `covey restart`.
 
-import AgentAPI
 import CLI
-import ClusterIO
+import IO
 import Operations
 
 extension Subcommand {

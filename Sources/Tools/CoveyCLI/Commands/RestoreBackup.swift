@@ -1,19 +1,18 @@
 // `covey restore`: continues a cluster from a backup, on its old hosts or on new ones. Their old data is quarantined.
 
 import Advice
-import AgentAPI
 import BackupModel
 import CLI
-import ClusterIO
 import CoveyClient
 import Crypto
 import Formats
+import IO
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
-import Recovery
+import RecoveryModel
+import Rules
 
 extension CommonOptions {
     /// The options for restoring a whole cluster.

@@ -1,7 +1,7 @@
 // `covey op resume` and `covey op abort`: continue the open operation of the verified cluster record, or give it up.
 
 import CLI
-import ClusterIO
+import IO
 import Operations
 
 extension Subcommand {

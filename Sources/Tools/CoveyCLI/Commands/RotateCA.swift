@@ -1,15 +1,13 @@
 // `covey certs rotate-ca` and `covey certs clients`: replace a CA, and show which clients still need the old one.
 
 import Advice
-import AgentAPI
 import CLI
-import Certificates
-import ClusterIO
+import IO
 import Inventory
 import JSON
 import Operations
-import Planner
 import Primitives
+import Rules
 
 extension Subcommand {
     static let rotateCA = Subcommand.onCluster(

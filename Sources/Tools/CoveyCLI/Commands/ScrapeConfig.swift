@@ -1,10 +1,10 @@
 // `covey inventory scrape-config`: prints the Prometheus job that the rules in Templates/covey-alerts.yaml expect.
 
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import JSON
-import Planner
+import Rules
 
 extension Subcommand {
     static let scrapeConfig = Subcommand.onInventory(

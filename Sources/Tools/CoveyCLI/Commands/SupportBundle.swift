@@ -4,14 +4,14 @@
 import Advice
 import AgentProtocol
 import CLI
-import ClusterIO
 import Compatibility
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Protobuf
+import Rules
 
 extension Subcommand {
     static let supportBundle = Subcommand.onCluster(

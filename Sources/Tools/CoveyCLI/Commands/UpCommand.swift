@@ -1,18 +1,16 @@
 // `covey up`: runs a cluster on this machine until Ctrl-C. Each host is a directory with a real agent, so every other command works on it.
 
 import Advice
-import AgentAPI
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
 import Glibc
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 extension Subcommand {
     static let up = Subcommand(
@@ -187,7 +185,6 @@ private struct UpCommand {
                 \(Remedy.show(.status))
 
               Ctrl-C stops it; the same command starts it again with its data.
-
 
             """)
     }

@@ -2,11 +2,10 @@
 // do the work.
 
 import Advice
-import AgentAPI
 import CLI
-import ClusterIO
+import IO
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let upgrade = Subcommand.onCluster(

@@ -3,8 +3,8 @@
 import Backup
 import BackupModel
 import CLI
-import ClusterIO
 import Crypto
+import IO
 import JSON
 import Linux
 import Primitives

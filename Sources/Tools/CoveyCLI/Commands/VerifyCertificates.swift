@@ -1,13 +1,12 @@
 // `covey certs verify`: shows which certificates the members' ports present, as seen from every host.
 
-import AgentAPI
 import AgentProtocol
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import JSON
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let verifyCertificates = Subcommand.onCluster(

@@ -1,19 +1,18 @@
 // `covey who`: shows who last changed a key. The cluster has the revision of that change, and the access log of the member that served the
 // request has the rest. Agents search their hosts' logs; without agents, the files on this machine are read.
 
-import AgentAPI
 import AgentProtocol
 import CLI
-import ClusterIO
 import CoveyClient
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 import Telemetry
 
 extension Subcommand {

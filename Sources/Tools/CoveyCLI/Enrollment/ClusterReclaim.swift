@@ -6,14 +6,13 @@
 import Advice
 import AgentProtocol
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
+import Rules
 
 struct ClusterReclaim: Sendable {
     private let command: ClusterCommand

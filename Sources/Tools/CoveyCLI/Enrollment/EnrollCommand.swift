@@ -5,18 +5,16 @@
 // certificate. Names and addresses in the certificate come from the inventory.
 
 import Advice
-import AgentAPI
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
 import Glibc
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 extension Subcommand {
     static let enroll = Subcommand.onInventory(

@@ -5,18 +5,17 @@
 
 import Advice
 import AgentProtocol
-import Certificates
-import ClusterIO
 import Crypto
 import GRPC
 import Glibc
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 import TLS
 import Transport
 

@@ -1,9 +1,9 @@
 // Collects the end of a remote command's error output, in bounded memory, and reports that the command is still running.
 
-import ClusterIO
 import Glibc
+import IO
 import Linux
-import Planner
+import Rules
 
 final class ErrorOutput: Sendable {
     /// The descriptor for the command's stderr.

@@ -2,14 +2,14 @@
 // under a temporary name, and installs itself only once its checksum is right, so a host has either all of Covey or none of it.
 
 import CLI
-import ClusterIO
 import Digest
 import Glibc
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 struct HostInstaller: Sendable {
     let ssh: SSHTransport

@@ -1,13 +1,11 @@
 // What `covey apply` does before it plans: hosts that the inventory lists, and that have no agent yet, are installed and enrolled.
 
 import Advice
-import AgentAPI
-import Certificates
-import ClusterIO
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
+import Rules
 
 extension ClusterCommand {
     /// Returns whether a dry run has to stop because hosts are missing. `adding` are the spares that become members.

@@ -1,15 +1,13 @@
 // Runs commands as root on a host that may have no agent yet: through ssh, through another remote shell, or for `covey up` on this machine.
 
-import AgentAPI
-import Certificates
-import ClusterIO
 import Glibc
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
-import Recovery
+import RecoveryModel
+import Rules
 
 struct SSHTransport: Sendable {
     private enum Route {

@@ -1,13 +1,12 @@
 // Stands in for the hosts of a cluster of `covey up`: it enrolls each, and keeps its agent running. An agent ends with this process, and a
 // member with its agent.
 
-import Certificates
-import ClusterIO
 import Glibc
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
+import Rules
 
 /// For the main thread only, because the kernel ends a child when the thread that started it ends.
 final class LocalAgents {

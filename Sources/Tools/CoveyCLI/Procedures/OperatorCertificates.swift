@@ -1,9 +1,7 @@
 // Renews the operator's own certificates for read-only commands, and reports missing CA keys.
 
-import AgentAPI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import Linux
 import Operations

@@ -2,17 +2,15 @@
 // verified cluster record on an operator's machine, and from its copy on a host.
 
 import Advice
-import AgentAPI
 import AgentProtocol
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 import Transport
 
 struct ClusterObserver: Sendable {

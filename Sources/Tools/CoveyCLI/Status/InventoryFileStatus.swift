@@ -3,8 +3,8 @@
 import Crypto
 import JSON
 import Linux
-import Planner
 import Primitives
+import Rules
 
 enum InventoryFileStatus {
 

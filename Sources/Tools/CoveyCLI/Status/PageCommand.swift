@@ -1,16 +1,14 @@
 // `covey ui`: serves the status page of any cluster that this machine may see, for a browser on this machine. The data is fetched
 // with the operator's own certificates, so the hosts need not open a port for it.
 
-import AgentAPI
 import CLI
-import Certificates
-import ClusterIO
 import Console
 import CoveyClient
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let statusPage = Subcommand.local(

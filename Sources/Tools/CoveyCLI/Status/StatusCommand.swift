@@ -1,13 +1,11 @@
 // `covey status`: shows the health of a cluster and of each member. The exit code is the health level.
 
-import AgentAPI
 import CLI
-import Certificates
-import ClusterIO
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
+import Rules
 
 extension Subcommand {
     static let status = Subcommand.local(

@@ -1,18 +1,17 @@
 // Feeds the status page of `covey up` and `covey ui`: every second while the page is open, otherwise every twenty seconds for the plots.
 
-import AgentAPI
 import AgentProtocol
-import ClusterIO
 import Console
 import Crypto
 import Glibc
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 
 // Used on the loop's thread only, except by the task that waits for responses.
 final class StatusPageFeed: @unchecked Sendable {

@@ -1,13 +1,13 @@
 // Prints reports: once, repeatedly in the same place of a terminal, or, without a terminal, one line per change.
 
-import ClusterIO
 import Glibc
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 // Used on the loop's thread only.
 final class StatusScreen: @unchecked Sendable {

@@ -1,18 +1,16 @@
 // `covey top`: shows how busy the members are, live on a terminal, or once as plain text without one.
 
-import AgentAPI
 import CLI
-import Certificates
-import ClusterIO
 import Console
 import CoveyClient
 import Glibc
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 extension Subcommand {
     static let top = Subcommand.local(

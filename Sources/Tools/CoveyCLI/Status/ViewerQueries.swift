@@ -1,20 +1,19 @@
 // Responds to the console's queries with the credentials of the person who runs `covey ui`. Agents do not import this code.
 
-import AgentAPI
 import AgentProtocol
 import Backup
 import BackupModel
 import CLI
-import ClusterIO
 import Console
 import CoveyClient
 import Crypto
+import IO
 import Inventory
 import JSON
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 
 struct ViewerQueries: Sendable {
     private static let rowsMax = 50

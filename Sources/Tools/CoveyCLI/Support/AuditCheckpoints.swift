@@ -3,14 +3,13 @@
 // A reinstalled host starts a new log. Only this machine knows that the host was enrolled again, and reports the restart once instead of
 // reporting a broken log forever.
 
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
+import Rules
 
 struct AuditCheckpoints {
     private let path: String

@@ -1,19 +1,17 @@
 // Where a command finds backups: in the targets of an inventory, or at a location given on the command line.
 
 import Advice
-import AgentAPI
 import Backup
 import BackupModel
 import BackupTargets
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 struct BackupSource: Sendable {
     struct UsageError: Error, CustomStringConvertible { var description: String }

@@ -1,9 +1,9 @@
 // The remedies for the checks that agents run. They are chosen by the check's name, because no host may tell the operator what to run.
 
 import Advice
-import ClusterIO
+import IO
 import Inventory
-import Planner
+import Rules
 
 struct CheckRemedies {
     let file: InventoryFile

@@ -3,14 +3,13 @@
 
 import Advice
 import CLI
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 struct ClusterCommand: Sendable {
     let name: String

@@ -1,7 +1,7 @@
 // Options that several commands take.
 
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import Operations
 

@@ -3,11 +3,11 @@
 import AgentProtocol
 import BackupModel
 import BackupTargets
-import ClusterIO
+import IO
 import Operations
-import Planner
 import Primitives
 import Protobuf
+import Rules
 
 final class HostDirectoryTarget: PrunableTarget {
     private typealias Response = AgentPB.GetBackupFilesResponse

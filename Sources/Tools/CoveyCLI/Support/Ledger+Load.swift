@@ -5,7 +5,7 @@ import Inventory
 import JSON
 import Linux
 import Operations
-import Planner
+import Rules
 
 extension Ledger {
     /// Nil when the file is not a ledger.

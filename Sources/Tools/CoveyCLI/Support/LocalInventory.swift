@@ -1,7 +1,7 @@
 // Finds the inventory for commands that open no operator session.
 
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import Operations
 

@@ -1,12 +1,11 @@
 // An operator's connections to one cluster, for the duration of a command.
 
-import AgentAPI
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
+import Rules
 
 struct OperatorSession: Sendable {
     let coordinator: Coordinator

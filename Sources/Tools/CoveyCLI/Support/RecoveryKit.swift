@@ -7,14 +7,13 @@
 
 import Advice
 import BackupModel
-import Certificates
-import ClusterIO
 import Crypto
+import IO
 import Inventory
 import Linux
 import Operations
-import Planner
 import Primitives
+import Rules
 
 struct RecoveryKit {
     let uid: String

@@ -2,12 +2,12 @@
 
 import Backup
 import BackupModel
-import ClusterIO
 import Formats
+import IO
 import Operations
-import Planner
 import Primitives
-import Recovery
+import RecoveryModel
+import Rules
 
 struct RecoverySurvey: Sendable {
     private(set) var sources: [RecoverySource] = []

@@ -1,11 +1,10 @@
 // Matches inventory files with state directories by UID, because two clusters may have the same name.
 
 import Advice
-import Certificates
-import ClusterIO
+import IO
 import Inventory
 import Operations
-import Planner
+import Rules
 
 extension StateDirectory {
     init(_ base: String, of inventory: Inventory) throws(OperationError) {

@@ -1,11 +1,11 @@
 // Prints lists: a table for people, or with -o json the same facts under stable names, with times in seconds since 1970.
 
 import CLI
-import ClusterIO
+import IO
 import Inventory
 import JSON
 import Operations
-import Planner
+import Rules
 
 struct TableOutput {
     private var rows: [[String]]

@@ -8,7 +8,7 @@ import LMDB
 import Linux
 import MVCC
 import Primitives
-import Recovery
+import RecoveryModel
 import StateMachine
 import Telemetry
 import WAL

@@ -1,0 +1,186 @@
+// `covey migrate`: changes the members from etcd to Covey, or back, one by one. Each keeps its host, identity, log, addresses and
+// certificates; its data is converted in place while its unit is masked, and compared with the others' before the next one is touched.
+
+import Advice
+import AgentProtocol
+import Inventory
+import Protobuf
+import Rules
+
+package struct EngineMigration: Procedure {
+    package static let kind = "migrate"
+    package private(set) var options: OperationOptions
+    package var arguments: [String] { [engine] }
+    /// covey or etcd.
+    private let engine: String
+    private var otherEngine: String { engine == "covey" ? "etcd" : "covey" }
+
+    package init(to engine: String, _ overrides: SafetyCheckOverrides) {
+        (self.engine, options) = (engine, OperationOptions(overrides))
+        options.isInventoryEdited = true
+    }
+
+    package init(_ arguments: [String], _ options: OperationOptions) throws(OperationError) {
+        guard let engine = arguments.first else { throw OperationError(.refused, text: "the migration's record names no engine") }
+        (self.engine, self.options) = (engine, options)
+    }
+
+    /// The members that do not match the inventory, or were left halfway.
+    package static func pendingMembers(_ view: ClusterView, _ inventory: Inventory) -> Set<String> {
+        Set(
+            (view.ledger?.voters ?? []).map(\.name).filter { name in
+                guard let agent = view.agents[name] else { return true }
+                return agent.engine != inventory.engine.name || agent.inventoryDigest != inventory.digest.hex
+                    || agent.unit?.isMasked == true
+                    || view.members[name]?.isHealthy != true
+            })
+    }
+
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        let voters = try coordinator.checking { try view.activeMembership() }.voters.map(\.name)
+        try view.record?.inventory.inventory.refuseToStop(voters)
+        // The target of a stopped migration may have been switched back for one member's rollback.
+        let target =
+            isResuming
+            ? try coordinator.checking { try (view.record?.target ?? coordinator.document).withEngine(engine) }
+            : try coordinator.edited(view) { try $0.withEngine(engine) }
+        // With both engines in the cluster, the versions differ by intent.
+        let isMixed = isResuming || view.ledger?.isMigrating == true
+        let checks = SafetyCheck.change.filter { !isMixed || $0 != .version }
+        var proposal = Proposal(
+            impact: try await coordinator.checkRestart(
+                view, inventory: target.inventory, checks: checks, overrides: options.overrides, isResuming: isResuming), target: target)
+        // A migration that is resumed has had its losses confirmed, and its only member may be down.
+        if engine == "covey", !isResuming {
+            let check = EngineMigrationCheck.toCovey(await coordinator.agents.clusterVersion(voters))
+            if let obstacle = check.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
+            if check.isIrreversible { proposal.impact.losses.append(.leaveEtcd34) }
+        }
+        proposal.requiresAllHosts = true
+        return proposal
+    }
+
+    package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
+        try await migrating(among: Set(operation.voters), operation, mayRevert: true) + [
+            .unlisted { try await HostSteps(operation).publish() }
+        ]
+    }
+
+    /// Members that this operation has stopped or converted get their old engine back.
+    package func abort(_ operation: OpenOperation) async throws(OperationError) {
+        try await retarget(otherEngine, operation)
+        try await operation.run(try await migrating(among: Set(operation.hosts(past: "convert")), operation, mayRevert: false))
+        try await HostSteps(operation).endMigrationIfComplete()
+    }
+
+    private func retarget(_ engine: String, _ operation: OpenOperation) async throws(OperationError) {
+        let target = try operation.coordinator.checking { try operation.record.target.withEngine(engine) }
+        try await operation.commit { $0.target = target }
+    }
+
+    private func migrating(among names: Set<String>, _ operation: OpenOperation, mayRevert: Bool) async throws(OperationError) -> [Phase] {
+        let view = await operation.observe()
+        let (wanted, behind) = (operation.inventory.engine.name, Self.pendingMembers(view, operation.inventory).intersection(names))
+        guard !behind.isEmpty else { return [.unlisted { operation.console.log("all members already run \(wanted)") }] }
+        let releases = try await ReleaseDistributor(operation).stage(operation.voters)
+        let order = try MemberRestarter(operation).order(behind, view)
+        return order.flatMap { name -> [Phase] in
+            let what =
+                order.count == 1
+                ? "serves" : name == view.leader ? "leader, after transferring leadership" : "healthy, data matches the other members"
+            let previous = view.agents[name].flatMap { $0.activeRelease.isEmpty ? nil : $0.activeRelease }
+            let change = Phase("\(name) from \(wanted == "covey" ? "etcd" : "covey") to \(wanted)", what) {
+                do throws(OperationError) {
+                    try await convert(name, into: releases[name], operation)
+                    try await compareData(operation)
+                } catch {
+                    guard mayRevert, error.isMemberBroken || error.cause == .stepRefused else {
+                        throw OperationError(.stopped, text: error.text)
+                    }
+                    try await revert(name, into: previous, after: error, operation)
+                }
+            }
+            return [change]
+                + (name == order.last
+                    ? [] : [.unlisted { try await operation.runtime.pause(operation.environment.soak, before: "the next member") }])
+        }
+    }
+
+    /// Always throws, because the migration did not happen.
+    private func revert(_ name: String, into release: String?, after failure: OperationError, _ operation: OpenOperation)
+        async throws(OperationError)
+    {
+        operation.console.log(name, "\(failure.text); reverting to \(otherEngine)")
+        do throws(OperationError) {
+            try await retarget(otherEngine, operation)
+            try await convert(name, into: release, operation)
+        } catch {
+            throw OperationError(.stopped, text: "\(name) does not start with \(otherEngine), either: \(error.text)")
+        }
+        let (again, back) = (Remedy.migrate(engine: engine), Remedy.migrate(engine: otherEngine))
+        throw OperationError(
+            text:
+                "\(failure.text)\n\(name) runs \(otherEngine) again. Members that were already migrated stay migrated; "
+                + "the cluster is serving with both engines.\nTo continue: "
+                + "\(again.command(file: operation.coordinator.file))   |   to revert all members: "
+                + back.command(file: operation.coordinator.file), cause: .rolledBack)
+    }
+
+    private func convert(_ name: String, into release: String?, _ operation: OpenOperation) async throws(OperationError) {
+        let (hosts, restarter, engine) = (HostSteps(operation), MemberRestarter(operation), operation.inventory.engine.name)
+        try await restarter.prepareToStop(name)
+        try await operation.commit { $0.membership?.isMigrating = true }
+        try await operation.pass("convert \(name)")
+        try await hosts.stop([name])
+        // The conversion takes as long as reading the database. Repeating the request returns its result.
+        var reporter = WaitReporter(since: operation.runtime.monotonic)
+        let end = operation.runtime.deadline(.seconds(operation.storeTimeout(seconds: 6 * 3_600)))
+        while true {
+            do throws(OperationError) {
+                let response = try await operation.step("change-engine", on: name, RPC.Agent.changeEngine, seconds: 20) {
+                    AgentPB.ChangeEngineRequest(header: $0, engine: engine)
+                }
+                operation.console.log(name, response.evidence.reported)
+                break
+            } catch {
+                guard error.cause == .unreachable, operation.runtime.monotonic < end, await operation.unit(of: name) != nil else {
+                    throw error
+                }
+                if let line = reporter.line("\(name) is converting its data to \(engine) format", at: operation.runtime.monotonic) {
+                    operation.console.log(line)
+                }
+                try await operation.runtime.pause(.milliseconds(200), before: "converting the data of \(name) to \(engine) format")
+            }
+        }
+        try await hosts.render([name])
+        try await ReleaseDistributor(operation).activate(release, on: name)
+        // The previous release belongs to the other engine, so `covey release rollback` must not start it on this data.
+        try await ReleaseDistributor(operation).setRollbackTarget(nil, on: name)
+        try await hosts.start([name])
+        try await restarter.waitUntilRejoined(name, after: 0)
+    }
+
+    /// Hashes are inconclusive if a member has compacted further, or if nothing was written since a compaction, until the next write.
+    private func compareData(_ operation: OpenOperation) async throws(OperationError) {
+        let names = operation.voters
+        guard names.count > 1 else { return }
+        let end = operation.runtime.deadline(.seconds(120))
+        while operation.runtime.monotonic < end {
+            let (revision, hashes) = await SafetyChecker(operation).hashes(of: names)
+            if hashes.count == names.count {
+                if Set(hashes.values.map(\.value)).count == 1 { return }
+                let compacted = Set(hashes.values.map(\.compacted))
+                if compacted.count == 1, compacted.allSatisfy({ $0 < revision }) {
+                    let list = names.map { "\($0) \(hashes[$0]?.value ?? "")" }.joined(separator: ", ")
+                    throw OperationError(text: "the data differs at revision \(revision): \(list)", cause: .dataDiffers)
+                }
+            }
+            try await operation.runtime.pause(.seconds(1), before: "comparing the members' data")
+        }
+        throw OperationError(
+            .stopped,
+            text:
+                "could not compare the data of \(names.joined(separator: ", ")). Usually a member is unreachable, or nothing was "
+                + "written since the last compaction: write any key, then resume the operation")
+    }
+}

@@ -1,0 +1,393 @@
+// `covey certs rotate-ca`: replaces a CA while clients and members keep working. `CARotation` derives each step from the CAs on this
+// machine and from what the hosts report, so the rotation continues wherever it was interrupted.
+
+import Advice
+import AgentProtocol
+import CLI
+import Crypto
+import Inventory
+import JSON
+import Linux
+import Operations
+import Primitives
+import Protobuf
+import Rules
+
+package struct CARotationProcedure: Procedure {
+    package static let kind = "rotate-ca"
+
+    let role: CAKind
+    /// The CA to replace. A new one is created only while this one still issues certificates.
+    package let from: String
+    /// For how many seconds no client may have used a certificate of the old CA before it is distrusted.
+    let quietPeriod: Int64
+    /// Clients that may lose access, by name or address.
+    let waived: Set<String>
+    /// The old key may have been stolen, so it does not cross-sign the new CA, and no client is waited for.
+    let isCompromised: Bool
+    package var overrides = SafetyCheckOverrides()
+
+    /// Continues the rotation that is under way, or begins one. After a theft it does both, because every existing key is suspect.
+    package init(_ role: CAKind, in directory: StateDirectory, quietPeriod: Int64, waived: Set<String>, isCompromised: Bool)
+        throws(OperationError)
+    {
+        let names = try Self.store(role, in: directory).names
+        (self.role, from) = (role, (isCompromised ? names.next : names.previous) ?? names.current)
+        (self.quietPeriod, self.waived, self.isCompromised) = (quietPeriod, waived, isCompromised)
+    }
+
+    package var arguments: [String] { [role.rawValue] }
+
+    package var options: OperationOptions {
+        var options = OperationOptions(overrides)
+        options.rotation = .init(from: from, quietSeconds: quietPeriod, waived: waived.sorted(), isCompromised: isCompromised)
+        return options
+    }
+
+    package init(_ arguments: [String], _ options: OperationOptions) throws(OperationError) {
+        guard let role = arguments.first.flatMap({ CAKind(rawValue: $0) }), let rotation = options.rotation else {
+            throw OperationError(text: "the recorded arguments of the CA rotation are invalid")
+        }
+        (self.role, from, quietPeriod) = (role, rotation.from, rotation.quietSeconds)
+        (waived, isCompromised, overrides) = (Set(rotation.waived), rotation.isCompromised, options.overrides)
+    }
+
+    package static func store(_ role: CAKind, in directory: StateDirectory) throws(OperationError) -> CAStore {
+        do { return try CAStore(directory.pki, role, on: directory.disk) } catch { throw OperationError(error) }
+    }
+
+    /// Why Covey cannot rotate this CA; nil if it can.
+    package static func obstacle(_ role: CAKind, _ inventory: Inventory) -> String? {
+        guard let settings = CARole(rawValue: role.rawValue)?.settings(inventory) else { return nil }
+        if settings.isNone { return "spec.tls.\(role.rawValue)CA has mode none: there is no CA to rotate." }
+        guard settings.files != nil || settings.externalDirectory != nil else { return nil }
+        return "spec.tls.\(role.rawValue)CA has mode \(settings.externalDirectory == nil ? "files" : "external"): this CA is managed "
+            + "externally. To rotate it, put both CAs into the bundle, reissue the certificates, then remove the old "
+            + "CA from the bundle"
+    }
+
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        guard coordinator.environment.certificates != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        let membership = try coordinator.checking { try view.activeMembership() }
+        let inventory = view.record?.inventory.inventory ?? coordinator.inventory
+        // A host that does not learn of the new CA would reject all others.
+        let unreachable = (role == .agent ? coordinator.agents.hosts : membership.members.map(\.name)).filter { view.agents[$0] == nil }
+        guard unreachable.isEmpty else {
+            let members = unreachable.filter { membership.member(named: $0) != nil }
+            let removal =
+                members.isEmpty
+                ? "delete them from \(coordinator.file) and apply it" : Remedy.remove(hosts: members).command(file: coordinator.file)
+            throw OperationError(
+                .refused,
+                text: "the agents on \(unreachable.joined(separator: ", ")) are unreachable, but every host must receive the new CA. "
+                    + "Start the agents. If the hosts are lost: \(removal)")
+        }
+        try CertificateProvisioner.checkOwnClock(view, coordinator.environment)
+        if role != .agent {
+            try coordinator.checking { try view.checkEngine(of: inventory, on: membership.members.map(\.name)) }
+            _ = try CertificateProvisioner.issuer(for: "the rotation", inventory, view, coordinator.environment)
+            try CertificateProvisioner.checkCanProvision(membership.members.map(\.name), inventory, view, coordinator.environment)
+        }
+        let restartsMembers = role != .agent && inventory.engine.binary != nil
+        if restartsMembers { try inventory.refuseToStop(membership.voters.map(\.name)) }
+        var impact = Impact.restarting(among: membership.voters.count)
+        // Certificates can be replaced without a quorum, and a stolen key must not have to wait for one.
+        if isCompromised {
+            impact.tolerance = max(0, min(impact.tolerance ?? 0, view.tolerance(of: membership.voters.map(\.memberID))))
+        } else {
+            impact = try await coordinator.checkRestart(
+                view, checks: [.quorum, .members, .certificates, .clock], overrides: options.overrides, isResuming: isResuming)
+        }
+        if !restartsMembers { impact = Impact() }
+        if !isCompromised, try dropsUnknownClientCA(coordinator, view) { impact.losses.append(.distrustUnknownCA) }
+        var proposal = Proposal(impact: impact)
+        proposal.ignoresPause = isCompromised
+        return proposal
+    }
+
+    /// Another machine may have left a rotation unfinished, for clients that still have certificates from an older CA.
+    private func dropsUnknownClientCA(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> Bool {
+        guard role == .client, let issuer = coordinator.environment.certificates as? LocalCertificateIssuer else { return false }
+        let store = try Self.store(role, in: issuer.cas.directory)
+        return !store.inherited.isEmpty
+            || (view.ledger?.voters ?? []).isMajority { voter in
+                view.agents[voter.name]?.clientTrustDigests.contains { store.name(of: $0) == $0 } == true
+            }
+    }
+
+    package func phases(_ operation: OpenOperation) throws(OperationError) -> [Phase] {
+        let steps = try CARotationSteps(self, role, operation)
+        return [
+            Phase("trust", "every host trusts the new CA") {
+                try await steps.advance(through: .trust)
+                for other in try steps.prerequisites() { try await other.advance(through: .trust) }
+            },
+            Phase("issue", "every host has certificates from the new CA") { try await steps.advance(through: .issue) },
+            Phase("distrust", outcome: { steps.outcome }) {
+                try await steps.advance(through: .distrust)
+                if role == .peer { await waitForReconnection(operation) }
+            },
+        ]
+    }
+
+    /// Members end the connections that a distrusted CA had certified, and the next command would find them disconnected.
+    private func waitForReconnection(_ operation: OpenOperation) async {
+        let ids = operation.record.membership?.voters.map(\.memberID) ?? []
+        do throws(OperationError) {
+            try await operation.wait(seconds: 10, "not all members have reconnected to each other") {
+                let view = await operation.probeMembers(isDetailed: true)
+                return view.workingGroup(among: ids).count == operation.voters.count { view.members[$0]?.isReachable == true }
+            }
+        } catch {
+            // The rotation is complete, and the members may have been cut off before it began.
+            operation.console.log("! \(error.text); see: \(Remedy.show(.status))")
+        }
+    }
+}
+
+/// Carries out the steps of `CARotation` for one CA.
+private struct CARotationSteps: Sendable {
+    private let rotation: CARotationProcedure
+    private let role: CAKind
+    private let operation: OpenOperation
+    private let issuer: LocalCertificateIssuer
+
+    init(_ rotation: CARotationProcedure, _ role: CAKind, _ operation: OpenOperation) throws(OperationError) {
+        guard let issuer = operation.environment.certificates as? LocalCertificateIssuer else {
+            throw OperatorCertificateGrant.missingCAKeysFailure
+        }
+        (self.rotation, self.role, self.operation, self.issuer) = (rotation, role, operation, issuer)
+    }
+
+    private var inventory: Inventory { operation.inventory }
+    private var members: [String] { operation.record.membership?.members.map(\.name) ?? [] }
+    private func store() throws(OperationError) -> CAStore { try CARotationProcedure.store(role, in: issuer.cas.directory) }
+
+    var outcome: String {
+        do throws(OperationError) {
+            if let previous = try store().names.previous { return "POSTPONED: clients still need \(previous)" }
+            return "\(role == .agent ? "no agent" : "no member") accepts certificates from the old CA any more"
+        } catch { return error.text }
+    }
+
+    /// When the operator issues the leaves, a host gets all of them at once. So after `covey host enroll --reclaim`, the other member CA
+    /// must
+    /// also be replaced by one that has a key.
+    func prerequisites() throws -> [CARotationSteps] {
+        guard role != .agent, !inventory.renewsOnHosts else { return [] }
+        return try CARole.issuedByCovey(inventory).map { CAKind($0) }.filter { issuer.cas.localCA($0) == nil }.map {
+            try CARotationSteps(rotation, $0, operation)
+        }
+    }
+
+    func advance(through last: CARotation.Stage) async throws {
+        var previous: CARotation.Step?
+        while true {
+            var store = try store()
+            if let role = CARole(rawValue: role.rawValue) { try await CertificateProvisioner(operation).recordRotation(role) }
+            if role == .agent, store.previous != nil { try await recordBackupCAs(store) }
+            let hosts = try await trustedCAs()
+            let mayBegin = store.names.current == rotation.from || issuer.cas.localCA(role) == nil
+            guard CARotation.stage(store.names, hosts) ?? .trust <= last else { return }
+            var step = CARotation.next(store.names, hosts, mayBegin: mayBegin)
+            if case .trust(_, let caSet) = step, caSet == [store.names.current], !rotation.isCompromised {
+                step = CARotation.next(store.names, hosts, waiting: try await dependentClients(store), mayBegin: mayBegin)
+            }
+            guard step != previous else {
+                throw OperationError(
+                    .stopped,
+                    text: "the CA rotation is stuck: step \(step) ran, but the hosts report no change. Run: \(Remedy.show(.diagnosis))")
+            }
+            previous = step
+            try operation.runtime.checkInterruption(before: "the next step of the rotation")
+            switch step {
+            case .make: try await createCA(&store)
+            case .trust(let names, let caSet): try await trust(store.bundle(of: caSet), on: names)
+            case .activate: try await activate(&store)
+            case .reissue(let names): try await reissue(names)
+            case .wait(let clients): return show(clients, needing: store.names.previous ?? "")
+            case .retire:
+                let old = try operation.record.replacedCAs(role) + store.inherited + [store.previous].compactMap(\.self)
+                let fingerprints = Set(old.map { Hexadecimal.encode($0.fingerprint) })
+                try await operation.commit { $0.distrustedCAs += fingerprints.subtracting($0.distrustedCAs).sorted() }
+                try store.distrust(Array(fingerprints))
+                try reloadCredentials()
+            case .done:
+                // A spare's intermediate CA was installed together with a bundle that still had the old CA.
+                if last == .distrust, role != .agent { try await replaceIntermediatesOfSpares() }
+                return
+            }
+        }
+    }
+
+    // MARK: This machine
+
+    private func createCA(_ store: inout CAStore) async throws {
+        operation.noteChange()
+        try await operation.commit { $0.hasRecoveryKit = false }
+        let lifetime = CARole(rawValue: role.rawValue).map { $0.settings(inventory).lifetime / GoDuration.second } ?? 10 * 365 * 86_400
+        try store.createNext(now: operation.runtime.now, seconds: lifetime)
+        try reloadCredentials()
+        operation.console.log("created \(store.names.next ?? ""); it does not issue certificates yet")
+    }
+
+    private func activate(_ store: inout CAStore) async throws {
+        operation.noteChange()
+        try store.promoteNext(
+            isBridged: !rotation.isCompromised, operators: try operatorCertificates().map(\.serial), now: operation.runtime.now)
+        try reloadCredentials()
+        // This commits a record with the signature of the operator's new certificate. Every later step first sends it to its host, so no
+        // host distrusts the old agent CA while its record still depends on it.
+        try await operation.pass("activate-ca \(store.names.current)")
+        operation.console.log("every host trusts both CAs; \(store.names.current) now issues the certificates")
+    }
+
+    /// Hosts prune only the backups that they can verify.
+    private func recordBackupCAs(_ store: CAStore) async throws {
+        let earlier = try store.backupCAs()
+        guard try operation.record.backupCAs(before: [store.current]).map(\.pem) != earlier.map(\.pem) else { return }
+        try await operation.commit { $0.setBackupCAs(earlier, before: store.current) }
+    }
+
+    /// Loading the CAs also updates the operator's own certificates and CA bundles, which the next connections must use.
+    private func reloadCredentials() throws {
+        try issuer.reload()
+        if role == .agent { operation.environment.transport.close() }
+    }
+
+    // MARK: Hosts
+
+    private func trustedCAs() async throws(OperationError) -> [String: CARotation.Host] {
+        let names = role == .agent ? operation.agents.hosts : members
+        let reports = try await names.concurrently { name -> CARotation.Host in
+            let request = AgentPB.GetTrustedCAsRequest(role: role.rawValue)
+            let cas: AgentPB.TrustedCAs = try await operation.agents.call(name, RPC.Agent.getTrustedCAs, request)
+            return CARotation.Host(
+                trusts: cas.trusts.map { Set($0.names) }, accepts: cas.accepts.map { Set($0.names) }, issuers: Set(cas.issuers))
+        }
+        return Dictionary(zip(names, reports)) { first, _ in first }
+    }
+
+    /// Each host checks the new bundle on its own port, and restores the old one if that fails.
+    private func trust(_ bundle: [UInt8], on hosts: [String]) async throws(OperationError) {
+        for host in hosts {
+            let response = try await CertificateProvisioner(operation).trust(bundle, for: role, on: host)
+            operation.console.log(host, response.evidence.reported)
+        }
+        // etcd reads its CA bundles only when it starts.
+        if role != .agent, inventory.engine.binary != nil { try await MemberRestarter(operation).roll(Set(hosts), into: .unchanged) }
+    }
+
+    private func reissue(_ hosts: [String]) async throws {
+        guard role != .agent else {
+            for host in hosts { try await replaceAgentCertificate(of: host) }
+            return
+        }
+        let provisioner = CertificateProvisioner(operation)
+        try await replaceIntermediatesOfSpares()
+        if !inventory.renewsOnHosts { _ = try await removeIntermediates(from: hosts) }
+        for host in hosts {
+            try await provisioner.provision([host], isForced: true)
+            try await provisioner.verifyServedCertificates(host)
+            operation.console.log(host, "presents certificates from the new CA")
+        }
+    }
+
+    /// The old ones are revoked, so that a spare that is unreachable now cannot become a member until it has new ones.
+    private func replaceIntermediatesOfSpares() async throws(OperationError) {
+        let names = operation.record.hosts.map(\.name).filter { !members.contains($0) }
+        let old = operation.record.issued.filter { $0.ca == role.rawValue && names.contains($0.owner) }
+        // A former member has no valid ones to replace. A spare that gets none now gets them when it becomes a member.
+        let canIssue = operation.environment.certificates?.lostCAs.isEmpty == true
+        if !old.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(old, now: now) } }
+        let spares = try await removeIntermediates(from: names).filter { name in canIssue && old.contains { $0.owner == name } }
+        if !spares.isEmpty { try await CertificateProvisioner(operation).installIntermediates(spares) }
+    }
+
+    /// Returns the hosts that had an intermediate of this CA.
+    private func removeIntermediates(from hosts: [String]) async throws(OperationError) -> [String] {
+        guard !hosts.isEmpty else { return [] }
+        let view = await operation.observe(.hosts)
+        let holding = hosts.filter { view.agents[$0]?.intermediates.contains { $0.name == role.rawValue } == true }
+        for host in holding {
+            try await operation.step("install-ca", on: host, RPC.Agent.installCA) {
+                AgentPB.InstallCARequest(header: $0, role: role.rawValue)
+            }
+        }
+        return holding
+    }
+
+    private func replaceAgentCertificate(of name: String) async throws {
+        let host = try operation.coordinator.inventory.hosts.first { $0.name == name } ?? operation.host(name)
+        let response = try await operation.step(
+            "identity-key", on: name, RPC.Agent.requestCertificates, returning: AgentPB.RequestCertificatesResponse.self, changesHost: false
+        ) { AgentPB.RequestCertificatesRequest(header: $0, names: [AgentIdentity.name]) }
+        let leaf = try issuer.cas.issueAgent(host, response.requests.first?.pem ?? [])
+        let entry = AgentPB.IssuedCertificate(leaf, by: .agent, owner: name)
+        try await operation.commit { $0.issued.append(entry) }
+        let file = AgentPB.CertificateFile(name: AgentIdentity.name, pem: leaf.pem + issuer.cas.crossCertificate(.agent))
+        // Not repeatable, because the first call has already moved the key.
+        let result = try await operation.step("identity", on: name, RPC.Agent.installCertificates, policy: .once) {
+            AgentPB.InstallCertificatesRequest(header: $0, certificates: [file])
+        }
+        operation.console.log(name, "agent certificate renewed, \(result.evidence.reported)")
+    }
+
+    // MARK: Clients
+
+    /// The clients that would be rejected without the previous CA. A member that cannot report its clients counts as one.
+    private func dependentClients(_ store: CAStore) async throws -> [CARotation.Client] {
+        guard let previous = store.names.previous, role != .peer else { return [] }
+        if role == .agent {
+            let (valid, old) = (try operatorCertificates(), try store.previousOperatorSerials())
+            let late = Set(valid.filter { old.contains($0.serial) }.map(\.owner)).subtracting(
+                valid.filter { !old.contains($0.serial) }.map(\.owner))
+            let names = late.sorted().map { String($0.dropFirst(OperatorCertificateGrant.ownerPrefix.count)) }
+            return names.filter { !rotation.waived.contains($0) }.map { CARotation.Client(name: $0, address: "", age: 0) }
+        }
+        var clients: [CARotation.Client] = []
+        for (member, usage) in await operation.agents.clientCertificateUsage(of: members) {
+            if let usage {
+                clients += usage.clientsDependingOn(previous, of: member, quiet: rotation.quietPeriod, waived: rotation.waived)
+            } else if !rotation.waived.contains(member) {
+                clients.append(CARotation.Client(name: "(\(member) does not report its clients)", address: member, age: 0))
+            }
+        }
+        var seen: Set<String> = []
+        return clients.filter { seen.insert("\($0.name) \($0.address)").inserted }
+    }
+
+    /// The operators' certificates of this CA that are neither expired nor revoked.
+    private func operatorCertificates() throws(PKIError) -> [AgentPB.IssuedCertificate] {
+        let cas = issuer.cas
+        let revoked = Set(operation.record.revoked.map(\.serial))
+        return try cas.issuedIndex.all(now: cas.now).filter {
+            $0.ca == role.rawValue && $0.owner.hasPrefix(OperatorCertificateGrant.ownerPrefix) && !revoked.contains($0.serial)
+        }
+    }
+
+    private func show(_ clients: [CARotation.Client], needing ca: String) {
+        let rows = clients.map { [$0.name.reported, $0.address.reported, $0.age == 0 ? "now" : "\($0.age) s ago"] }
+        operation.console.show(TextTable.text([["STILL NEEDS \(ca.uppercased())", "ADDRESS", "SEEN"]] + rows))
+    }
+}
+
+extension AgentPool {
+    /// The usage is nil if the member does not respond, or runs etcd, which does not record its clients.
+    package func clientCertificateUsage(of members: [String]) async -> [(member: String, usage: ClientCertificateUsage?)] {
+        await members.sorted().concurrentMap { member in
+            // Callers treat a missing report as unknown, and never as "no clients".
+            let json = try? JSONValue(parsing: await self.memberPage("/covey/clients", of: member))
+            return (member, json.flatMap { ClientCertificateUsage($0) })
+        }
+    }
+}
+
+extension OperatorCertificateGrant {
+    package static let missingCAKeysFailure = OperationError(
+        .refused,
+        text:
+            "this command needs the CA keys; run it on the machine where `covey host enroll` was first run, "
+            + "or restore them here: \(Remedy.importRecoveryKit())"
+    )
+}

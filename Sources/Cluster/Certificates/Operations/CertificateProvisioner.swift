@@ -1,0 +1,273 @@
+// Gives hosts their certificates. By default each host gets intermediate CAs that are constrained to its own names, and then issues and
+// renews its certificates itself. Whatever is issued is committed to the record before a host receives it, so any operator can revoke it.
+
+import Advice
+import AgentProtocol
+import Inventory
+import Protobuf
+import Rules
+
+package struct CertificateProvisioner: Sendable {
+    private let operation: OpenOperation
+    private var inventory: Inventory { operation.inventory }
+
+    package init(_ operation: OpenOperation) { self.operation = operation }
+
+    /// Refuses in advance what `provision` would refuse in the middle of an operation.
+    package static func checkCanProvision(
+        _ hosts: [String], isForced: Bool = true, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment
+    ) throws(OperationError) {
+        guard !CARole.issuedByCovey(inventory).isEmpty else { return }
+        for host in hosts where inventory.renewsOnHosts && (isForced || !hasValidCertificates(host, view)) {
+            if let refusal = clockRefusal(of: host, view, environment) { throw refusal }
+        }
+        let revoked = (view.record?.revoked ?? []) + (try environment.certificates?.revoked() ?? [])
+        let missing = missingIntermediates(hosts, inventory, view, revoked: revoked, environment)
+        guard let host = inventory.renewsOnHosts ? missing.first?.host : hosts.first else { return }
+        _ = try issuer(for: host, inventory, view, environment)
+    }
+
+    /// Whether the host cannot get its certificates without the key of a CA.
+    static func needsIssuer(_ host: String, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment) -> Bool {
+        !inventory.renewsOnHosts || !missingIntermediates([host], inventory, view, revoked: view.record?.revoked ?? [], environment).isEmpty
+    }
+
+    private static func missingIntermediates(
+        _ hosts: [String], _ inventory: Inventory, _ view: ClusterView, revoked: [AgentPB.IssuedCertificate], _ environment: Environment
+    ) -> [(host: String, role: CARole)] {
+        let revoked = Set(revoked.map(\.serial))
+        return hosts.flatMap { host in CARole.issuedByCovey(inventory).map { (host, $0) } }.filter { host, role in
+            let held = view.agents[host]?.intermediates.first {
+                $0.name == role.rawValue && $0.problem.isEmpty && !revoked.contains($0.serial)
+            }
+            guard let held else { return true }
+            guard let issuer = environment.certificates else { return false }
+            return !issuer.isCurrent(held, role) || held.hasOutdatedConstraints && issuer.lostCAs.isEmpty
+        }
+    }
+
+    /// `isForced` replaces certificates that are still valid.
+    package func provision(_ hosts: [String], isForced: Bool = false) async throws(OperationError) {
+        guard !CARole.inUse(inventory).isEmpty else { return }
+        guard inventory.renewsOnHosts || CARole.issuedByCovey(inventory).isEmpty else { return try await issueLeaves(hosts) }
+        let renewed = try await installIntermediates(hosts)
+        let view = await operation.observe(.hosts)
+        let mayCallIssuer = CARole.issuedByCovey(inventory) != CARole.inUse(inventory)
+        try await hosts.concurrently { host in
+            if let refusal = Self.clockRefusal(of: host, view, operation.environment) {
+                guard !isForced, !renewed.contains(host), Self.hasValidCertificates(host, view) else { throw refusal }
+                return
+            }
+            try await operation.step("certificates", on: host, RPC.Agent.obtainCertificates, seconds: mayCallIssuer ? 120 : 30) {
+                AgentPB.ObtainCertificatesRequest(header: $0, isForced: isForced || renewed.contains(host))
+            }
+        }
+    }
+
+    @discardableResult
+    package func trust(_ bundle: [UInt8], for role: CAKind, on host: String) async throws(OperationError) -> AgentPB.StepResponse {
+        try await operation.step("trust", on: host, RPC.Agent.trustCAs, seconds: 30) {
+            AgentPB.TrustCAsRequest(header: $0, role: role.rawValue, bundle: bundle)
+        }
+    }
+
+    /// In mode `files` the user edits the bundle, which otherwise reaches a host only together with a new intermediate CA.
+    func updateOwnCABundles(on host: String) async throws(OperationError) {
+        guard inventory.renewsOnHosts, let issuer = operation.environment.certificates else { return }
+        for role in CARole.allCases where role.settings(inventory).files != nil {
+            try await trust(issuer.bundle(role), for: CAKind(role), on: host)
+            guard inventory.engine.binary != nil else { continue }
+            let restart = Remedy.restart(host: host).command(file: operation.coordinator.file)
+            operation.console.log(host, "etcd reads CAs only at its start. If you changed the \(role.rawValue) CA bundle, run: \(restart)")
+        }
+    }
+
+    /// Installs the intermediate CAs that are missing, revoked or outdated, and returns the hosts that got one.
+    @discardableResult
+    package func installIntermediates(_ hosts: [String]) async throws(OperationError) -> Set<String> {
+        guard inventory.renewsOnHosts else { return [] }
+        let view = await operation.observe(.hosts)
+        if let host = hosts.first(where: { view.agents[$0] == nil }) {
+            throw OperationError(text: view.unreachable[host] ?? "\(host) is unreachable", cause: .unreachable)
+        }
+        let missing = Self.missingIntermediates(hosts, inventory, view, revoked: operation.record.revoked, operation.environment)
+        guard let first = missing.first else { return [] }
+        let issuer = try Self.issuer(for: first.host, inventory, view, operation.environment)
+        let requests = try await missing.concurrently { host, role in
+            try await operation.step(
+                "ca-key", on: host, RPC.Agent.generateCAKey, returning: AgentPB.SigningRequestFile.self, changesHost: false
+            ) {
+                AgentPB.GenerateCAKeyRequest(header: $0, role: role.rawValue)
+            }.pem
+        }
+        var issued: [CertificateIssuer.Issued] = []
+        for ((host, role), request) in zip(missing, requests) {
+            issued.append(try issuer.issueIntermediate(role, to: try operation.host(host), inventory, request: request))
+        }
+        let entries = issued.map(\.entry)
+        try await operation.commit { $0.issued += entries }
+        try await Array(zip(missing, issued.map(\.pem))).concurrently { wanted, pem in
+            try await operation.step("install-ca", on: wanted.host, RPC.Agent.installCA) {
+                AgentPB.InstallCARequest(header: $0, role: wanted.role.rawValue, pem: pem, bundle: issuer.bundle(wanted.role))
+            }
+        }
+        return Set(missing.map(\.host))
+    }
+
+    /// Replaces the spares' intermediate CAs that have outdated constraints, so that no automatic replacement brings one into use.
+    func updateIntermediatesOfSpares() async throws(OperationError) {
+        guard operation.environment.certificates != nil else { return }
+        let view = await operation.observe(.hosts)
+        let spares = inventory.hosts.filter { $0.role == .spare }.map(\.name).filter { name in
+            // The record decides, because a host whose CAs were revoked must not get new ones by what it reports.
+            let isTrusted = operation.record.issued.contains { $0.owner == name && $0.ca == CARole.client.rawValue }
+            return isTrusted && view.agents[name]?.intermediates.contains(where: \.hasOutdatedConstraints) == true
+        }
+        if !spares.isEmpty { try await installIntermediates(spares) }
+    }
+
+    /// For CAs that allow no intermediates: the hosts generate the keys, and this machine issues the certificates.
+    private func issueLeaves(_ hosts: [String]) async throws(OperationError) {
+        let issuer = try Self.issuer(for: hosts.joined(separator: ", "), inventory, await operation.observe(.hosts), operation.environment)
+        let kinds = CARole.inUse(inventory).flatMap { $0 == .client ? ["server", "client"] : ["peer"] }
+        let bundles = CARole.issuedByCovey(inventory).map { AgentPB.CertificateFile(name: "\($0.rawValue)-ca", pem: issuer.bundle($0)) }
+        for host in hosts {
+            let response = try await operation.step(
+                "keys", on: host, RPC.Agent.requestCertificates, returning: AgentPB.RequestCertificatesResponse.self, changesHost: false
+            ) { AgentPB.RequestCertificatesRequest(header: $0, names: kinds) }
+            var files: [AgentPB.CertificateFile] = []
+            var entries: [AgentPB.IssuedCertificate] = []
+            for kind in kinds {
+                guard let request = response.requests.first(where: { $0.name == kind }) else { continue }
+                let issued = try issuer.issueLeaf(kind, to: try operation.host(host), inventory, request: request.pem)
+                files.append(AgentPB.CertificateFile(name: kind, pem: issued.pem))
+                entries.append(issued.entry)
+            }
+            try await operation.commit { [entries, now = operation.runtime.now] record in
+                record.issued += entries
+                record.revoke([], now: now)
+            }
+            // Not repeatable, because the first call has already moved the keys.
+            try await operation.step("certificates", on: host, RPC.Agent.installCertificates, policy: .once) {
+                AgentPB.InstallCertificatesRequest(header: $0, certificates: files, caBundles: bundles)
+            }
+        }
+    }
+
+    /// The hosts would reject what this machine issues as not yet valid, until its clock's time has come.
+    package static func checkOwnClock(_ view: ClusterView, _ environment: Environment) throws(OperationError) {
+        let ahead = view.agents.values.map { environment.runtime.now - $0.wallClock / 1_000_000_000 }
+            .filter { $0 > RenewalRules.clockOffsetMax }
+        guard ahead.count * 2 > view.agents.count, let offset = ahead.min() else { return }
+        throw OperationError(
+            .refused,
+            text: "CLOCK: this machine's clock is \(CertificateExpiryWarning.span(offset)) ahead of most hosts', so it cannot issue "
+                + "certificates. Synchronize the clocks: timedatectl set-ntp true")
+    }
+
+    private static func hasValidCertificates(_ host: String, _ view: ClusterView) -> Bool {
+        let held = view.agents[host]?.certificates ?? []
+        return !held.isEmpty && held.allSatisfy(\.problem.isEmpty)
+    }
+
+    /// Why a host must not issue its own certificates: the rule of automatic renewals, with this machine as one more witness.
+    private static func clockRefusal(of host: String, _ view: ClusterView, _ environment: Environment) -> OperationError? {
+        let clocks = view.agents.mapValues { $0.wallClock / 1_000_000_000 }
+        guard let own = clocks[host] else { return nil }
+        let others = clocks.filter { $0.key != host }.map(\.value) + [environment.runtime.now]
+        guard let problem = RenewalRules.clockProblem(others.map { own - $0 }) else { return nil }
+        let remedy = Remedy.synchronizeClock(host: host)
+        guard clocks.count > 1 else {
+            return OperationError(
+                .refused,
+                text:
+                    "CLOCK: the clocks of \(host) and of this machine differ by \(CertificateExpiryWarning.span(abs(own - others[0]))), so "
+                    + "no certificate can be issued. Synchronize the one that is wrong: timedatectl set-ntp true")
+        }
+        return OperationError(
+            .refused, text: "CLOCK: \(host) cannot issue certificates, because \(problem): \(remedy.command(file: ""))")
+    }
+
+    /// The CAs of this machine, provided that most members trust them. A host with certificates from other CAs would be isolated.
+    package static func issuer(for host: String, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment)
+        throws(OperationError) -> any CertificateIssuer
+    {
+        guard let issuer = environment.certificates else {
+            throw OperationError(
+                .refused,
+                text:
+                    "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Run the command on the machine "
+                    + "that has them, or restore them here: \(Remedy.importRecoveryKit())")
+        }
+        try checkOwnClock(view, environment)
+        // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.
+        if view.ledger?.isClosed == true, view.record?.openOperation?.kind == AgentPB.Operation.recoveryKind { return issuer }
+        let members = (view.record?.activeMembership?.voters ?? []).compactMap { view.agents[$0.name] }
+        for role in CARole.issuedByCovey(inventory) {
+            guard let own = issuer.fingerprint(role) else { continue }
+            let bundles = members.map { role == .client ? $0.clientTrustDigests : $0.peerTrustDigests }.filter { !$0.isEmpty }
+            let trusting = bundles.count { $0.contains(own) }
+            guard trusting * 2 < bundles.count else { continue }
+            throw OperationError(
+                .refused,
+                text:
+                    "CERT: the members of \(inventory.name) do not trust the \(role.rawValue) CA on this machine "
+                    + "(sha256:\(own.prefix(16))...): only \(trusting) of \(bundles.count) do. "
+                    + "Use the machine that has the cluster's current CAs.\n"
+                    + "If it is lost and no recovery kit has them, move the state directory aside and run: "
+                    + "\(Remedy.enroll(host: nil, .reclaiming))"
+            )
+        }
+        return issuer
+    }
+
+    /// Commits that this machine's new CA has taken over, before any host gets a certificate from it.
+    package func recordRotation(_ role: CARole) async throws(OperationError) {
+        guard let (old, new) = try operation.environment.certificates?.rotation(role),
+            operation.record.successor(of: old, role.rawValue) != new
+        else { return }
+        try await operation.commit { $0.replaceCA(role.rawValue, old, with: new) }
+    }
+
+    /// The serial numbers of the certificates that a host holds now.
+    func serials(of host: String) async throws(OperationError) -> Set<String> {
+        let report = try await operation.agents.observe(host, policy: .repeatable)
+        return Set((report.intermediates + report.certificates).map(\.serial))
+    }
+
+    /// Checks that a running member presents the certificates on its disk, and that it and another member accept each other's.
+    package func verifyServedCertificates(_ name: String) async throws(OperationError) {
+        let view = await operation.observe(.hosts)
+        guard let report = view.agents[name] else { throw OperationError(.stopped, text: "the agent on \(name) is unreachable") }
+        if let bad = report.certificates.first(where: { !$0.problem.isEmpty }) {
+            throw OperationError(.stopped, text: "\(name): certificate \(bad.name) \(bad.problem)")
+        }
+        guard report.unit?.active == "active" else {
+            return operation.console.log(
+                name, "the member is \(report.unit?.active ?? "not known"); it will use the new certificates when it starts")
+        }
+        let (prober, host) = (ConnectivityProber(operation.agents, inventory), try operation.host(name))
+        let wanted = CARole.inUse(inventory).map { role in
+            report.certificates.first { $0.name == (role == .client ? "server" : "peer") }?.serial
+        }
+        try await operation.wait(seconds: 30, "\(name) does not present its new certificate", every: .milliseconds(300)) {
+            await prober.probe(from: name, prober.ports(of: host, locally: true)).map(\.handshake.serial) == wanted
+        }
+        // A member with bad certificates cannot be a witness.
+        let witness = inventory.hosts.first { other in
+            guard other.name != name, operation.voters.contains(other.name), let agent = view.agents[other.name] else { return false }
+            return agent.unit?.active == "active" && agent.certificates.allSatisfy(\.problem.isEmpty)
+        }
+        guard let witness else { return }
+        let there = await prober.probe(from: witness.name, prober.ports(of: host))
+        if let failed = (there + (await prober.probe(from: name, prober.ports(of: witness)))).first(where: { !$0.handshake.failure.isEmpty }
+        ) {
+            throw OperationError(
+                .stopped,
+                text: "\(failed.from) and \(failed.target.host) do not accept each other's certificates: \(failed.handshake.failure)")
+        }
+        guard there.map(\.handshake.serial) == wanted else {
+            throw OperationError(.stopped, text: "the certificates that \(name) presents to \(witness.name) differ from those on its disk")
+        }
+    }
+}

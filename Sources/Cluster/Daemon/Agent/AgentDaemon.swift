@@ -1,0 +1,177 @@
+// `covey agent`, the daemon on each host. It serves requests on port 2378, runs the controllers, and reports to systemd.
+
+import Advice
+import Glibc
+import Host
+import IO
+import Inventory
+import Linux
+import Rules
+import Systemd
+import TLS
+import Transport
+
+final class AgentDaemon {
+    struct Settings: Sendable {
+        var directories: AgentPaths
+        /// Empty: systemd, if it runs this machine.
+        var supervisor: String
+        /// HOST:PORT; empty: the agent's address with the usual port; `off`: none.
+        var metrics = ""
+        /// HOST:PORT of the status page; empty: only this machine, at the usual port; `off`: none.
+        var page = ""
+        /// The inventory file to follow; empty: the usual path; `off`: none.
+        var inventory = ""
+        /// The pause after each member that is restarted.
+        var soak = Duration.seconds(30)
+        /// Why the server would refuse a configuration file.
+        var refusal: @Sendable ([UInt8]) -> String? = { _ in nil }
+
+        var inventoryPath: String? {
+            inventory == "off" ? nil : inventory.isEmpty ? directories.followedInventory : inventory
+        }
+    }
+
+    private let settings: Settings
+    private let paths: ClusterPaths
+    private let host: HostRecord
+    private let loop: EventLoop
+    private let agent: HostAgent
+    private let service: AgentService
+    private let tls: TLSContext
+    private let notifier = SystemdNotifier()
+    private let metrics: AgentMetrics
+    private let metricsServer: HTTPServer
+    private let webhookReceipts = WebhookReceiptPage()
+    /// Nil if the status page is off.
+    private let page: AgentStatusPage?
+    private let supervisor: String
+    private let signals: SignalHandler
+    private var metricsListener: Listener?
+    private var listener: Listener?
+
+    static func run(_ settings: Settings) -> Int32 {
+        FileSystem.distrustOtherUsers()
+        do {
+            let agent = try AgentDaemon(settings)
+            return try agent.serve()
+        } catch {
+            TerminalOutput.error("covey agent: \(error)\n")
+            return 1
+        }
+    }
+
+    private init(_ settings: Settings) throws {
+        let directories = settings.directories
+        guard let host = try HostRecord(in: directories, on: LinuxDisk()) else {
+            throw AgentError(
+                .failed,
+                "this host is not enrolled (\(directories.hostFile) does not exist); on the operator's machine, run: "
+                    + "\(Remedy.enroll(host: "HOST"))"
+            )
+        }
+        guard let binary = MemberProcess.ownBinary() else {
+            throw AgentError(.failed, "cannot find the covey binary through /proc/self/exe")
+        }
+        let usesSystemd = settings.supervisor.isEmpty ? SystemdDBusClient.isPresent : settings.supervisor == "systemd"
+        (self.settings, paths, self.host, supervisor) = (settings, directories[host.cluster], host, usesSystemd ? "systemd" : "processes")
+        let loop = try EventLoop()
+        self.loop = loop
+        // This must come before any thread is created, because threads inherit the blocked signals.
+        var loadedTLS: TLSContext?
+        signals = try SignalHandler(loop, reload: { loadedTLS?.reload() }, stop: { _ in loop.stop() })
+        var agentSettings = HostAgent.Settings()
+        agentSettings.inventoryPath = settings.inventoryPath
+        agentSettings.soak = settings.soak
+        agentSettings.validateConfiguration = settings.refusal
+        agent = try HostAgent(directories, host, agentSettings, .linux(usesSystemd: usesSystemd)) {
+            guard usesSystemd else { return try ProcessBackend(directories, binary: binary) }
+            return SystemdBackend(AdoptedUnitRegistry(directories, on: LinuxDisk()))
+        } connect: {
+            try ClusterAccess(directories, host)
+        }
+
+        var configuration = TLSConfiguration.server(certificate: directories.certificate, key: directories.key, trustedCA: directories.ca)
+        configuration.minimumVersion = .tls13
+        configuration.applicationProtocols = ["h2"]
+        configuration.revocationFile = directories.revokedIdentities
+        tls = try TLSContext(configuration) { TerminalOutput.error("covey agent: \($0)\n") }
+        loadedTLS = tls
+        service = AgentService(loop, agent, caFile: directories.ca)
+        metrics = AgentMetrics(host: host.name)
+        metricsServer = HTTPServer(loop: loop, router: GRPCRouter())
+        page = settings.page == "off" ? nil : AgentStatusPage(loop, directories, host)
+    }
+
+    private func serve() throws -> Int32 {
+
+        let addresses = try SocketAddress.resolve(host: host.address, port: String(host.port), passive: true)
+        guard let address = addresses.first else {
+            throw AgentError(.failed, "\(host.address) is not an address of this host")
+        }
+        do throws(SystemError) {
+            listener = try Listener(
+                address, loop: loop, freeDescriptor: { [service] in HTTPServer.evictConnections(in: [service.server], for: $0) }
+            ) {
+                [self] descriptor in
+                service.server.add(descriptor, tls: tls.makeServerSession(), grpcOnly: true)
+            }
+        } catch {
+            guard error.code == EADDRNOTAVAIL else { throw error }
+            throw AgentError(
+                .failed,
+                "this host was enrolled as \(host.name) at \(host.address), which is not one of its addresses. Was "
+                    + "\(paths.identity) copied from that host? To give this host its own identity, run on the operator's "
+                    + "machine: \(Remedy.enroll(host: "HOST"))")
+        }
+        try serveMetrics(host)
+        if let notice = try page?.listen(settings.page) { TerminalOutput.error("covey agent: \(notice)\n") }
+        startControllers()
+        JournalEventLog().record(.ready(address: "\(address)", supervisor: supervisor), on: host.name, of: "")
+        try notifier.ready(status: "\(host.name) ready")
+        loop.run()
+        // The agent exits whether or not systemd receives this.
+        try? notifier.stopping()
+        listener?.stop()
+        metricsListener?.stop()
+        page?.stop()
+        return 0
+    }
+
+    /// Served without TLS, as exporters do. The page contains no secrets, and requests can only read.
+    private func serveMetrics(_ host: HostRecord) throws {
+        guard settings.metrics != "off" else { return }
+        let usual = "\(AddressText.inURL(host.address)):\(paths.agent.instance.metricsPort)"
+        let wanted = settings.metrics.isEmpty ? usual : settings.metrics
+        guard let address = try SocketAddress.listening(at: wanted) else {
+            throw AgentError(.failed, "--metrics \(wanted): expected HOST:PORT or off")
+        }
+        let endpoint = MetricsEndpoint(loop, metricsServer, metrics, webhookReceipts)
+        metricsServer.router.http = { request, call, _ in endpoint.handle(call, method: request.method, target: request.target) }
+        metricsListener = try Listener(
+            address, loop: loop, freeDescriptor: { [metricsServer] in HTTPServer.evictConnections(in: [metricsServer], for: $0) }
+        ) {
+            [metricsServer] descriptor in
+            metricsServer.add(descriptor, httpOnly: true)
+        }
+    }
+
+    /// The controllers run until the process exits.
+    private func startControllers() {
+        let (actor, notifier) = (agent.actor, notifier)
+        var controllers: [any Controller] = [
+            ClusterMonitor(loop, actor, paths, metrics, page),
+            StatusReporter(agent: actor, metrics: metrics, http: MemberHTTPClient(lazilyOn: loop, .none), notifier: notifier),
+            WebhookNotifier(loop, actor, metrics, webhookReceipts, host: host.name, root: paths.root),
+        ]
+        if supervisor == "processes" {
+            controllers.append(HostController(agent: actor, interval: .milliseconds(200)) { $0.machine.backend.tick() })
+        }
+        // The heartbeat comes from the host's actor, so that an agent that hangs there is restarted. A lost one is followed by another.
+        if let interval = notifier.watchdogInterval {
+            controllers.append(HostController(agent: actor, interval: .nanoseconds(interval / 2)) { _ in try? notifier.watchdog() })
+        }
+        let inhibitor = supervisor == "systemd" ? LogindInhibitor(agent.maintenance, paths.agent.instance) : nil
+        Task { [agent, controllers] in await agent.runControllers(inhibitor: inhibitor, and: controllers) }
+    }
+}

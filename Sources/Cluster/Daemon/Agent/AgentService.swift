@@ -1,0 +1,89 @@
+// The agent's gRPC service. It authenticates the caller, and passes the request to the agent.
+
+import AgentProtocol
+import GRPC
+import Host
+import Linux
+import Protobuf
+import Rules
+import Transport
+
+/// Used only on the event loop's thread.
+final class AgentService {
+    let server: HTTPServer
+    private let mailbox: EventLoopMailbox
+    private let agent: HostAgent
+    private let caFile: String
+    private let pending = PendingAgentRequests()
+
+    init(_ loop: EventLoop, _ agent: HostAgent, caFile: String) {
+        (server, mailbox, self.agent, self.caFile) = (HTTPServer(loop: loop, router: GRPCRouter()), loop.mailbox, agent, caFile)
+        for method in agent.methods { route(method) }
+    }
+
+    private func route(_ method: String) {
+        let (server, mailbox, agent, caFile, pending) = (EventLoopBound(server), mailbox, agent, caFile, pending)
+        server.value.router.unary(method) { context, message in
+            let (call, name) = (context.call, context.peer.commonName ?? "")
+            guard let principal = Principal(commonName: name), !principal.isOperator || context.peer.isOperator(by: caFile) else {
+                return server.value.finish(
+                    call, AgentError(.denied, "\"\(name)\" is not authorized to make this request to an agent").status)
+            }
+            guard principal.isOperator || message.byteCount <= PendingAgentRequests.bytesMax else {
+                return server.value.finish(call, AgentError(.invalidRequest, "the request is too large").status)
+            }
+            let (caller, envelope): (Caller, AgentPB.Envelope)
+            do throws(WireError) {
+                (caller, envelope) = (Caller(principal, address: context.peer.address), try AgentPB.Envelope(decoding: message))
+            } catch {
+                return server.value.finish(call, AgentError(.invalidRequest, "\(error)").status)
+            }
+            guard pending.begin(principal) else {
+                return server.value.finish(call, AgentError(.unavailable, "\(principal) has too many requests in progress").status)
+            }
+            Task {
+                defer { pending.end(principal) }
+                do throws(AgentError) {
+                    let response = try await agent.respond(to: method, envelope, from: caller)
+                    mailbox.post { server.value.reply(call, response) }
+                } catch {
+                    mailbox.post { server.value.finish(call, error.status) }
+                }
+            }
+        }
+    }
+}
+
+/// Limits the requests of each other agent, so that a compromised one cannot keep an operator waiting for the host's actor.
+private final class PendingAgentRequests: Sendable {
+    /// A decoded request can take a hundred times its size in memory.
+    static let bytesMax = 256 << 10
+    private static let countMax = 8
+    private let counts = Mutex<[Principal: Int]>([:])
+
+    func begin(_ caller: Principal) -> Bool {
+        counts.withLock { counts in
+            guard caller.isOperator || counts[caller, default: 0] < Self.countMax else { return false }
+            counts[caller, default: 0] += 1
+            return true
+        }
+    }
+
+    func end(_ caller: Principal) { counts.withLock { $0[caller, default: 1] -= 1 } }
+}
+
+extension AgentError {
+    package var status: GRPCStatus {
+        let code: GRPCCode =
+            switch kind {
+            case .invalidRequest: .invalidArgument
+            case .denied: .permissionDenied
+            case .fenced: .aborted
+            case .refused: .failedPrecondition
+            case .releaseRejected: .unauthenticated
+            case .unavailable: .unavailable
+            case .failed: .internal
+            }
+        return GRPCStatus(code, message)
+    }
+}

@@ -1,0 +1,59 @@
+// The pages of the agent's unauthenticated port: its own metrics followed by its member's, and the webhook's receipts (ADR 34).
+
+import HTTP1
+import IO
+import Linux
+import Transport
+
+/// Used only on the loop's thread.
+final class MetricsEndpoint {
+    private let server: HTTPServer
+    private let metrics: AgentMetrics
+    private let receipts: WebhookReceiptPage
+    private let http: MemberHTTPClient
+    private let mailbox: EventLoopMailbox
+    /// These calls share one request to the member, so that callers cannot multiply its load.
+    private var waiting: [ServerCall] = []
+    private static let waitingMax = 32
+
+    init(_ loop: EventLoop, _ server: HTTPServer, _ metrics: AgentMetrics, _ receipts: WebhookReceiptPage) {
+        (self.server, self.metrics, self.receipts) = (server, metrics, receipts)
+        (http, mailbox) = (MemberHTTPClient(lazilyOn: loop, .none), loop.mailbox)
+    }
+
+    func handle(_ call: ServerCall, method: String, target: String) {
+        switch (method, target) {
+        case ("GET", AgentMetricsScraper.target): respond(call, Array(metrics.text.utf8))
+        case ("GET", _) where target.prefix { $0 != "?" } == "/metrics": scrape(call)
+        case ("GET", WebhookReceiptPage.path): respond(call, Array(receipts.text.utf8), type: "application/json")
+        default: respond(call, Array("see /metrics\n".utf8), status: 404)
+        }
+    }
+
+    private func scrape(_ call: ServerCall) {
+        guard let port = metrics.observation?.metricsPort else { return respond(call, Array(metrics.text.utf8)) }
+        guard waiting.count < Self.waitingMax else { return respond(call, Array("too many requests\n".utf8), status: 503) }
+        waiting.append(call)
+        guard waiting.count == 1 else { return }
+        Task { [http, mailbox, metrics, bound = EventLoopBound(self)] in
+            var member: [UInt8]?
+            if case .success(let page) = await http.send("127.0.0.1", port, "/metrics", isTLS: false, timeoutSeconds: 2), page.status == 200
+            {
+                member = PublicMemberMetrics.filter(page.body)
+            }
+            metrics.recordMemberScrape(succeeded: member != nil)
+            let body = Array(metrics.text.utf8) + (member ?? [])
+            mailbox.post { bound.value.finish(body) }
+        }
+    }
+
+    private func finish(_ body: [UInt8]) {
+        let calls = waiting
+        waiting = []
+        for call in calls { respond(call, body) }
+    }
+
+    private func respond(_ call: ServerCall, _ body: [UInt8], status: Int = 200, type: String = AgentMetrics.contentType) {
+        server.respond(call, status: status, headers: [("Content-Type", type)], body: body)
+    }
+}

@@ -1,0 +1,46 @@
+// Reports about the host.
+
+import AgentProtocol
+import Host
+import Protobuf
+import Rules
+
+enum DescribeQuery: AgentQuery {
+    static let method = RPC.Agent.describe
+    static let access = RequestAccess.hostsOfCluster
+
+    static func respond(_ request: AgentPB.DescribeRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+        -> AgentPB.DescribeResponse
+    {
+        try await agent.run { host throws(AgentError) in
+            try AgentProbeLimits(host.machine).check(request, by: caller.principal)
+            var response = try host.checks.describe(request)
+            if !request.cluster.isEmpty, let count = host.measurements.replacedLibraries {
+                response.checks.append(host.checks.libraries(count))
+            }
+            return response
+        }
+    }
+}
+
+enum ObserveQuery: AgentQuery {
+    static let method = RPC.Agent.observe
+    static let access = RequestAccess.hostsOfClusterIfKnown
+
+    static func respond(_ request: AgentPB.ObserveRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+        -> AgentPB.ObserveResponse
+    {
+        try await agent.run { host throws(AgentError) in try host.observe(against: request.inventory) }
+    }
+}
+
+enum QuarantineQuery: AgentQuery {
+    static let method = RPC.Agent.listQuarantine
+    static let access = RequestAccess.operators
+
+    static func respond(_ request: AgentPB.Empty, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+        -> AgentPB.ListQuarantineResponse
+    {
+        try await agent.run { host throws(AgentError) in AgentPB.ListQuarantineResponse(entries: try Quarantine(host.machine).entries()) }
+    }
+}

@@ -1,0 +1,116 @@
+// Checks the age of the last verified backup, and whether the targets accept uploads. Only the host that takes the backups reports this,
+// or the one whose worker has stopped reporting, because a target directory can be local to each host.
+
+import Advice
+import Backup
+import BackupModel
+import Inventory
+import Linux
+import Rules
+
+enum BackupHealthCheck: HostHealthCheck {
+    /// A report of this age means that the worker has stopped.
+    private static let staleReportSeconds: Int64 = 180
+
+    static func evaluate(_ member: HealthCheckContext, _ machine: Machine) throws(SystemError) -> HealthFinding? {
+        // There is no finding before the first report.
+        guard let backupSettings = member.inventory?.backup, let report = try machine.backupReport() else { return nil }
+        let now = BackupTimestamp(seconds: machine.now)
+
+        let reportAge = now.seconds - report.written.seconds
+        let isStale = reportAge > staleReportSeconds
+        guard isStale || report.isTaking else { return nil }
+        let level =
+            report.isTaking
+            ? report.health(backupSettings.schedule, now: now).level : .good
+        let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup has been verified yet"
+        let problem =
+            isStale
+            ? "the backup process on \(machine.name) has not reported for \(reportAge / 60) min; "
+                + "see journalctl -u covey-backup@\(machine.cluster)"
+            : report.targets.lazy.compactMap { $0.failure ?? $0.changesFailure }.first
+        switch level {
+        case .missedTwo: return HealthFinding(problem: .backups, evidence: last + (problem.map { "; \($0)" } ?? ""))
+        case .missedOne: return HealthFinding(problem: .backup, evidence: last + (problem.map { "; \($0)" } ?? ""))
+        case .good: break
+        }
+        if isStale { return HealthFinding(problem: .backup, evidence: problem ?? last) }
+        if let problem { return HealthFinding(problem: .backupTarget, evidence: problem) }
+        if let target = report.targets.first(where: { $0.damage != nil }), let damage = target.damage {
+            return HealthFinding(
+                problem: .backupDamage,
+                evidence: "\(target.name): \(damage). See \(Remedy.show(.backupIntegrity)), and then run: \(Remedy.backUpNow)")
+        }
+        if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
+            return HealthFinding(problem: .backupTarget, evidence: late)
+        }
+        let stored = try machine.disk.readIfExists(machine.paths.encryptedCAsVersion).map { String(decoding: $0, as: UTF8.self) }
+        let storedAt = try machine.disk.statusIfExists(machine.paths.encryptedCAsVersion)?.modified ?? .max
+        let areCurrent = stored == machine.knownRecord?.caVersion && report.verified?.taken.seconds ?? 0 >= storedAt
+        return HealthFinding(problem: .backupsAreGood, evidence: healthySummary(report, last, areCAKeysCurrent: areCurrent))
+    }
+
+    /// A target that hangs reports nothing, so it counts as failed after this long.
+    private static let lagSeconds: Int64 = 180
+
+    private static func laggingTarget(_ report: BackupReport, _ now: BackupTimestamp) -> String? {
+        report.targets.lazy.compactMap { target in
+            guard let last = target.changesMoment ?? target.verified?.taken, now.seconds - last.seconds > lagSeconds else { return nil }
+            return "no changes have been uploaded to \(target.name) since \(BackupTimestamp(seconds: last.seconds))"
+        }.first
+    }
+
+    /// `the last verified backup was taken at ..., revision 918204; changes are sent up to ...; NOT ENCRYPTED`
+    private static func healthySummary(_ report: BackupReport, _ last: String, areCAKeysCurrent: Bool) -> String {
+        var text = last + (report.verified.map { ", revision \($0.revision)" } ?? "")
+        // Only the state of the target that is furthest behind can be relied on.
+        if let until = report.targets.compactMap(\.changesMoment).min() {
+            text += "; point-in-time recovery up to \(BackupTimestamp(seconds: until.seconds))"
+        }
+        if report.isEncrypted, report.verified != nil {
+            let hasKeys = areCAKeysCurrent && report.targets.allSatisfy(\.hasCAKeys)
+            text += hasKeys ? "; with the CA keys" : "; WITHOUT the current CA keys (\(Remedy.backUpNow) adds them)"
+        }
+        if !report.isEncrypted { text += "; NOT ENCRYPTED" }
+        for target in report.targets where target.unauthenticatedFiles > 0 {
+            text += "; \(target.name): " + BackupReport.notice(unauthenticatedFiles: target.unauthenticatedFiles)
+        }
+        return text
+    }
+}
+
+/// The age of backups for Prometheus, even where no rule judges it any more.
+package struct BackupAge: Sendable, Equatable {
+    /// Seconds since the last verified backup was taken; without one, since backups were configured.
+    package var seconds: Int64
+    /// The time between two scheduled backups; nil when no more are scheduled.
+    package var interval: Int64?
+
+    init(_ report: BackupReport, _ schedule: BackupSchedule, now: Int64) {
+        seconds = now - (report.verified?.taken ?? report.since).seconds
+        if let last = schedule.last(until: now), let next = schedule.next(after: now) { interval = next - last }
+    }
+}
+
+extension Machine {
+    /// Nil when no backups are configured.
+    package func backupAge(_ inventory: Inventory) -> BackupAge? {
+        guard let backupSettings = inventory.backup, let report = fileErrors.reporting(else: nil, { try backupReport() }) else {
+            return nil
+        }
+        return BackupAge(report, backupSettings.schedule, now: now)
+    }
+
+    /// Like `backupReport`, but a worker that is not running does not count as taking backups. Its file outlives it, for example
+    /// after the member was replaced.
+    package func currentBackupReport() throws(AgentError) -> BackupReport? {
+        guard var report = try perform({ try backupReport() }) else { return nil }
+        if report.isTaking { report.isTaking = try perform { try backend.isBackupWorkerRunning(cluster) } }
+        return report
+    }
+
+    package func backupReport() throws(SystemError) -> BackupReport? {
+        // Without backups there is no file.
+        try disk.readIfExists(paths.backups + "/" + BackupRunner.reportName).flatMap { BackupReport($0) }
+    }
+}

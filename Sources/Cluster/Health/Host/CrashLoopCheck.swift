@@ -1,0 +1,15 @@
+// Detects a server that crashes again and again, whatever state its unit reports between two starts.
+
+import Rules
+
+enum CrashLoopCheck: HostHealthCheck {
+    static func evaluate(_ member: HealthCheckContext, _ machine: Machine) -> HealthFinding? {
+        let watch = member.crashLoopDetector
+        guard watch.isCrashLooping else { return nil }
+        return HealthFinding(
+            problem: .restarts,
+            evidence:
+                "the server was restarted \(watch.count) times in \(CrashLoopDetector.window / 60) minutes\(member.unit.lastLogSuffix)"
+                + "; see journalctl -u covey-server@\(machine.cluster)")
+    }
+}

@@ -1,0 +1,111 @@
+// The network as one host sees it: the ports of other hosts, and its own member.
+
+import AgentProtocol
+import Glibc
+import HTTP1
+import Inventory
+import Linux
+import Operations
+import Primitives
+import TLS
+import Transport
+
+/// The calls that an agent makes to its member. `MemberClient` documents them.
+package protocol MemberAPI: Sendable {
+    func probe(isDetailed: Bool) async -> AgentPB.MemberReport
+    func hash(revision: Int64) async throws(OperationError) -> AgentPB.HashMemberResponse
+    func page(_ path: String) async throws(OperationError) -> [UInt8]
+    func loopbackMetrics() async throws(OperationError) -> [UInt8]
+    func perform(_ request: AgentPB.ChangeClusterRequest) async throws(OperationError)
+    func close()
+}
+
+extension MemberClient: MemberAPI {}
+
+/// All functions but `member` block.
+package protocol HostNetwork: Sendable {
+    /// Makes a TLS handshake in which the server must prove `name`, and accept the probe's certificate.
+    func handshake(_ probe: HandshakeProbe, _ address: String, _ port: Int, name: String) throws(HandshakeProbe.Failure)
+        -> HandshakeProbe.PeerInfo
+    /// Why the port cannot be reached; nil if it can. A refused connection counts as reachable; a firewall or a missing route does not.
+    func routeProblem(to address: String, _ port: Int) -> String?
+    /// What a name resolves to on this host, for failure messages, because hosts may resolve it differently. Empty for an IP address.
+    func resolutionNote(_ address: String) -> String
+    /// Throws if a server could not listen there.
+    func checkCanListen(_ address: String, _ port: Int) throws(SystemError)
+    /// The status of the response to a GET request.
+    func httpStatus(_ origin: HTTPOrigin, _ path: String, trustedCA: String) -> Result<Int, HTTPClientError>
+    func member(_ host: Inventory.Host, at address: String, _ credentials: TLSCredentials, login: (user: String, password: String)?)
+        -> any MemberAPI
+}
+
+extension HostNetwork {
+    /// Tries one port. `probe` is nil if the target's role has no certificates.
+    package func reach(_ target: AgentPB.ProbeTarget, with probe: HandshakeProbe?) -> AgentPB.Handshake {
+        let (address, port) = (target.address, Int(clamping: target.port))
+        if target.role == ConnectivityProber.portRole {
+            return AgentPB.Handshake(failure: routeProblem(to: address, port).map { $0 + resolutionNote(address) } ?? "")
+        }
+        guard let probe else { return AgentPB.Handshake(failure: "unknown port role \"\(target.role)\"") }
+        do throws(HandshakeProbe.Failure) {
+            let shown = try handshake(probe, address, port, name: target.name.isEmpty ? address : target.name).certificate
+            return AgentPB.Handshake(serial: Hexadecimal.encode(shown.serial), notAfter: shown.notAfter)
+        } catch { return AgentPB.Handshake(failure: error.description + resolutionNote(address)) }
+    }
+}
+
+package struct LinuxNetwork: HostNetwork {
+    private static let connectSeconds = 2
+
+    package init() {}
+
+    package func handshake(_ probe: HandshakeProbe, _ address: String, _ port: Int, name: String) throws(HandshakeProbe.Failure)
+        -> HandshakeProbe.PeerInfo
+    {
+        try probe.inspectPeerWithRetries(address, port, name: name)
+    }
+
+    package func routeProblem(to address: String, _ port: Int) -> String? {
+        do throws(SystemError) {
+            guard let target = try SocketAddress.resolve(host: address, port: String(port)).first else { return "no such host" }
+            let descriptor = try Socket.connect(target)
+            defer { close(descriptor) }
+            var pollEntry = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
+            guard unsafe poll(&pollEntry, 1, Int32(Self.connectSeconds * 1_000)) == 1 else {
+                return "no response within \(Self.connectSeconds) s"
+            }
+            let code = Socket.pendingError(descriptor)
+            return code == 0 || code == ECONNREFUSED ? nil : SystemError("connect", address, code: code).reason
+        } catch { return error.code == ECONNREFUSED ? nil : error.reason }
+    }
+
+    package func resolutionNote(_ address: String) -> String {
+        guard !AddressText.isIP(address) else { return "" }
+        do throws(SystemError) {
+            var known: [String] = []
+            for found in try SocketAddress.resolve(host: address, port: "0").map(\.host) where !known.contains(found) {
+                known.append(found)
+            }
+            return " (\(address) resolves to \(known.joined(separator: ", ")) on that host)"
+        } catch { return " (\(address) cannot be resolved on that host: check DNS or /etc/hosts)" }
+    }
+
+    package func checkCanListen(_ address: String, _ port: Int) throws(SystemError) {
+        guard let place = try SocketAddress.resolve(host: address, port: String(port), passive: true).first else {
+            throw SystemError("resolve", address, code: EINVAL, detail: "it is not a valid address")
+        }
+        close(try Socket.listen(place))
+    }
+
+    package func httpStatus(_ origin: HTTPOrigin, _ path: String, trustedCA: String) -> Result<Int, HTTPClientError> {
+        do throws(TLSError) {
+            return try BlockingHTTPClient(origin, trustedCA: trustedCA, timeoutSeconds: 3).send("GET", path, HTTPFields(), []).map(\.status)
+        } catch { return .failure(.tls("\(error)")) }
+    }
+
+    package func member(
+        _ host: Inventory.Host, at address: String, _ credentials: TLSCredentials, login: (user: String, password: String)?
+    ) -> any MemberAPI {
+        MemberClient(host: host, address: address, credentials: credentials, login: login)
+    }
+}

@@ -1,0 +1,95 @@
+// Checks that the server's user can read its configuration and owns its data. Files that root copied back, or a `chmod -R`, would
+// otherwise go unnoticed until the next start fails.
+
+import Inventory
+import Linux
+import Rules
+
+package struct FilePermissionCheck {
+    private let machine: Machine
+
+    package init(_ machine: Machine) { self.machine = machine }
+
+    /// A data directory has few files. Any beyond this number most likely have the same owner as the others.
+    private static let entriesMax = 4096
+
+    /// What is wrong, a line each; nothing where everything belongs to one user.
+    func problems(_ files: [RenderedFile]) throws -> [String] {
+        // An adopted unit runs as another user.
+        guard let owner = machine.serverOwner, try AdoptedUnit(machine).name == nil else { return [] }
+        let closed = try readable(files).first { try !hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
+        let foreign = try dataDirectories().compactMap { try firstForeignOwnedPath(owner, $0) }.first
+        return [
+            closed.map { "the server cannot read \(machine.displayPath($0.path))" },
+            foreign.map { "\(machine.displayPath($0)) is not owned by the server's user" },
+        ].compactMap { $0 }
+    }
+
+    /// What was found is put right, and nothing else is touched.
+    package func repair(_ files: [RenderedFile]) throws(AgentError) -> [String] {
+        guard let owner = machine.serverOwner else { return [] }
+        var repaired: [String] = []
+        let closed = try machine.perform {
+            try readable(files).filter { try !hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
+        }
+        for place in closed {
+            try machine.perform { try machine.disk.setMode(place.path, place.isDirectory ? 0o755 : 0o644) }
+            repaired.append(place.path)
+        }
+        for directory in dataDirectories() {
+            let isChanged = try machine.perform {
+                try machine.disk.exists(directory) && machine.disk.setOwnerRecursively(directory, user: owner.user, group: owner.group)
+            }
+            if isChanged { repaired.append(directory) }
+        }
+        return repaired
+    }
+
+    /// Parents come first, because nothing below a closed directory can be read.
+    private func readable(_ files: [RenderedFile]) throws -> [(path: String, isDirectory: Bool)] {
+        let (own, tls) = (machine.paths.configuration, machine.paths.tls)
+        let rendered = files.map(\.path).filter { $0.hasPrefix(own + "/") }
+        // Keys are checked with their certificates.
+        let open = try [(own, ".crl"), (tls, ".crt")].flatMap { directory, ending in
+            try machine.disk.namesIfExists(in: directory).filter { $0.hasSuffix(ending) }.sorted().map { "\(directory)/\($0)" }
+        }
+        let closable = [machine.paths.configurations, own, tls].map { ($0, true) }
+        let all = closable + (rendered + open + [machine.paths.admission]).map { ($0, false) }
+        return try all.filter { try machine.disk.exists($0.0) }
+    }
+
+    private func dataDirectories() -> [String] {
+        let inventory = machine.renderedInventory
+        return [machine.paths.data(inventory) + "/member", inventory?.walDirectory.map { machine.paths.root + $0 }].compactMap { $0 }
+    }
+
+    private func firstForeignOwnedPath(_ owner: (user: UInt32, group: UInt32), _ directory: String) throws -> String? {
+        try pathsUnder(directory).first { try isForeign($0, owner.user) }
+    }
+
+    /// The directory and its contents. Links are not followed.
+    private func pathsUnder(_ directory: String) throws -> [String] {
+        var (all, next) = ([directory], 0)
+        while next < all.count, all.count < Self.entriesMax {
+            // On a dedicated file system, lost+found belongs to root.
+            if try machine.disk.statusIfExists(all[next], followingLinks: false)?.isDirectory == true {
+                all += try machine.disk.namesIfExists(in: all[next]).filter { $0 != "lost+found" }.map { "\(all[next])/\($0)" }
+            }
+            next += 1
+        }
+        return try all.filter(machine.disk.exists)
+    }
+
+    /// False for a file that the server has just deleted.
+    private func isForeign(_ path: String, _ user: UInt32) throws(SystemError) -> Bool {
+        try machine.disk.statusIfExists(path, followingLinks: false).map { $0.user != user } ?? false
+    }
+
+    /// As the system decides it: by the first of owner, group and others that fits.
+    func hasAccess(_ owner: (user: UInt32, group: UInt32), read path: String, isDirectory: Bool = false) throws(SystemError) -> Bool {
+        guard let status = try machine.disk.statusIfExists(path) else { return true }
+        let wanted: UInt32 = isDirectory ? 0o1 : 0o4
+        let shift: UInt32 = status.user == owner.user ? 6 : status.group == owner.group ? 3 : 0
+        return status.mode >> shift & wanted != 0
+    }
+}

@@ -1,0 +1,184 @@
+// Renders the files from which this host's member is started, from the inventory, the membership and the host's local settings.
+
+import Inventory
+import JSON
+import Linux
+import Rules
+import YAML
+
+package struct MemberFiles {
+    private let machine: Machine
+
+    private let server: ServerLifecycle
+
+    package init(_ machine: Machine, _ server: ServerLifecycle) { (self.machine, self.server) = (machine, server) }
+
+    /// Only the recorded membership decides whether a member creates a new cluster, never the responses of other members.
+    package func identity(_ ledger: Ledger) -> MemberIdentity {
+        MemberIdentity(
+            state: ledger.state == .pending ? .new : .existing, token: ledger.token, members: ledger.members.map { ($0.name, $0.peerURL) },
+            clusterID: ledger.clusterID, memberID: ledger.members.first { $0.name == machine.name }?.id ?? "")
+    }
+
+    /// The files from which this host's server is started; empty for a host that is not a member. `forNextStart`: they are about to be
+    /// written, and not only compared.
+    package func rendered(
+        _ inventory: Inventory, _ me: Inventory.Host, _ ledger: Ledger, forNextStart: Bool = false
+    ) throws(AgentError) -> [RenderedFile] {
+        guard ledger.members.contains(where: { $0.name == machine.name }), inventory.adoptedUnit(of: machine.name) == nil else { return [] }
+        let own = try machine.perform { () throws(LocalOverride.Refusal) in try localSettings() }
+        let names = try upstreamNames(inventory, forNextStart: forNextStart)
+        let admission = ledger.state == .pending || ledger.isClosed ? BootstrapAllowlistFile(machine).file(inventory) : nil
+        if machine.backend.name == "systemd" {
+            return HostFileRenderer.all(
+                inventory, me, identity(ledger), binary: unitBinaryPath(),
+                admission: admission,
+                hasRevocations: true, own: own, names: names
+            ).map { RenderedFile(path: machine.paths.root + $0.path, text: $0.text) }
+        }
+        let places = MemberPaths(
+            data: machine.paths.data(inventory), wal: inventory.walDirectory.map { machine.paths.root + $0 },
+            tls: machine.paths.tls, admission: admission,
+            revocations: machine.paths.configuration,
+            ackWatermark: machine.paths.ackWatermarkDirectory + "/watermark",
+            accessLog: machine.paths.ackWatermarkDirectory + "/access.log")
+        var settings = ServerSettings(inventory, me, identity(ledger), places, names: names)
+        settings.localOverrides = own
+        return [
+            RenderedFile(path: machine.paths.configuration + "/server.yaml", text: settings.configurationFile)
+        ]
+    }
+
+    /// etcd's setting names depend on the release that is started next. Finding that out runs the binary, so a comparison uses the
+    /// existing file instead: only later releases get `tls-min-version`.
+    private func upstreamNames(_ inventory: Inventory, forNextStart: Bool) throws(AgentError) -> EtcdFlagNaming {
+        guard inventory.engine.binary != nil else { return .experimental }
+        let version = forNextStart ? try nextVersion(inventory) : ""
+        guard version.isEmpty else { return EtcdUpgradeCheck.hasStableFlagNames(version) ? .stable : .experimental }
+        let settings = try machine.perform { try machine.disk.textOrEmpty(machine.paths.configuration + "/server.yaml") }
+        return settings.contains("\ntls-min-version:") ? .stable : .experimental
+    }
+
+    /// Empty if the binary does not report its version.
+    private func nextVersion(_ inventory: Inventory) throws(AgentError) -> String {
+        let release = try machine.perform {
+            try MemberReleaseSelector(machine).activeRelease().flatMap { try MemberReleaseSelector(machine).releases.release($0)?.manifest }
+        }
+        if let release, release.engine == "etcd" { return release.version }
+        return inventory.installedBinary.map(PreflightChecks(machine).engineVersion) ?? ""
+    }
+
+    package func writeIfChanged(_ file: RenderedFile) throws(AgentError) -> Bool {
+        // A file that cannot be read is replaced, which repairs it or reports the error.
+        if bestEffort({ try machine.disk.read(file.path) }) == Array(file.text.utf8) { return false }
+        try machine.perform { () throws(SystemError) in
+            if let slash = file.path.lastIndex(of: "/") {
+                try machine.disk.makeDirectories(String(file.path[..<slash]), mode: 0o755)
+            }
+            try machine.disk.write(Array(file.text.utf8), to: file.path, mode: 0o644)
+        }
+        return true
+    }
+
+    /// Directories that the unit does not create must exist and belong to the server before it starts.
+    package func createDataDirectories(_ inventory: Inventory) throws(AgentError) {
+        if let log = machine.paths.separateLog(inventory), inventory.adoptedUnit(of: machine.name) == nil { try checkCanMove(log) }
+        let data = machine.paths.data(inventory)
+        let isOwn = !machine.paths.hasDefaultData(inventory) || machine.backend.name == "processes"
+        let watermarkDirectories = machine.backend.name == "processes" ? [machine.paths.ackWatermarkDirectory] : []
+        let all = (isOwn ? [data] : []) + watermarkDirectories + (inventory.walDirectory.map { [machine.paths.root + $0] } ?? [])
+        for directory in all {
+            // An administrator may have created the directory, or mounted a new disk there.
+            let isEmpty = try machine.perform { try machine.disk.namesIfExists(in: directory).allSatisfy { $0 == "lost+found" } }
+            guard try !machine.exists(directory) || isEmpty && inventory.adoptedUnit(of: machine.name) == nil else { continue }
+            try machine.perform { () throws(SystemError) in try machine.disk.makeDirectories(directory, mode: 0o755) }
+            try machine.perform { try machine.disk.setMode(directory, 0o700) }
+            try machine.chownToServer(directory)
+            try machine.makeParentTraversable(of: directory)
+        }
+    }
+
+    /// The quarantine and recoveries rename the directory of a separate log.
+    private func checkCanMove(_ log: String) throws(AgentError) {
+        let isMountPoint = try machine.perform {
+            try machine.disk.exists(log) && machine.disk.status(log).device != machine.disk.status(FileSystem.parent(of: log)).device
+        }
+        guard isMountPoint else { return }
+        throw AgentError(.refused, "\(log) on \(machine.name) is a mount point; set spec.storage.walDir to a directory below it")
+    }
+
+    /// Written beside the rendered files, for `covey status` on the host.
+    package func writeReconcileStatus(_ path: String, _ status: ReconcileStatus) {
+        let json = JSONValue.object([
+            .init("file", .string(path)), .init("message", .string(status.message)),
+            .init("needsOperator", .bool(status.needsOperator)), .init("isCoordinating", .bool(status.isCoordinating)),
+            .init("isSettled", .bool(status.isSettled)),
+        ])
+        // Nothing depends on this file: the journal and STATUS= have the same text.
+        bestEffort {
+            try machine.makeConfigurationDirectory()
+            try machine.disk.write(Array(PrettyJSON.text(json).utf8), to: machine.paths.reconcileStatusFile, mode: 0o644)
+        }
+    }
+
+    /// In the order of the files' names; the last value counts.
+    func localSettings() throws(LocalOverride.Refusal) -> [LocalOverride] {
+        let directory = machine.paths.localSettingsDirectory
+        var all: [LocalOverride] = []
+        let names: [String]
+        do throws(SystemError) { names = try machine.disk.namesIfExists(in: directory) } catch {
+            throw LocalOverride.Refusal(description: "\(error)")
+        }
+        for name in names where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
+            let path = "\(directory)/\(name)"
+            let bytes: [UInt8]
+            do throws(SystemError) { bytes = try machine.disk.read(path) } catch { throw LocalOverride.Refusal(description: "\(error)") }
+            let root: YAMLNode?
+            do throws(YAMLError) { root = try YAMLNode.parse(bytes) } catch {
+                throw LocalOverride.Refusal(description: "\(path):\(error.line): \(error.problem)")
+            }
+            all += try LocalOverride.read(path, root.map { ParsedInventoryNode($0) })
+        }
+        return LocalOverride.merge(all)
+    }
+
+    /// A file that the server would refuse is not written, because the member would be gone after its next start.
+    package func checkSettings(_ inventory: Inventory, _ files: [RenderedFile]) throws(AgentError) {
+        guard inventory.engine.binary == nil, let file = files.first(where: { $0.path.hasSuffix("/server.yaml") }),
+            let reason = machine.validateConfiguration(Array(file.text.utf8))
+        else { return }
+        throw AgentError(
+            .refused,
+            "the server on \(machine.name) would not start with its settings: \(reason). Correct the files in "
+                + "\(machine.paths.localSettingsDirectory) on that host")
+    }
+
+    /// The files of this host, according to the inventory in effect.
+    package func desiredFiles(forNextStart: Bool = false) throws(AgentError) -> [RenderedFile] {
+        guard let inventory = machine.renderedInventory, let ledger = try machine.record()?.membership,
+            let me = inventory.hosts.first(where: { $0.name == machine.name })
+        else { return [] }
+        return try rendered(inventory, me, ledger, forNextStart: forNextStart)
+    }
+
+    /// Updates the files that depend on the active release: the unit's binary path, and etcd's setting names. Does nothing before the
+    /// first rendering.
+    package func renderForRelease() throws(AgentError) {
+        if machine.renderedInventory?.engine.binary != nil {
+            let files = try desiredFiles(forNextStart: true)
+            server.recordRunningSettings(try machine.unit(), files)
+            for file in files where file.path.hasSuffix("/server.yaml") && machine.disk.mayExist(file.path) { _ = try writeIfChanged(file) }
+        }
+        guard machine.backend.name == "systemd", let inventory = machine.renderedInventory else { return }
+        let file = HostFileRenderer.dropIn(inventory, binary: unitBinaryPath())
+        guard try machine.exists(machine.paths.root + file.path) else { return }
+        if try writeIfChanged(RenderedFile(path: machine.paths.root + file.path, text: file.text)) {
+            try machine.perform { () throws(SupervisorError) in try machine.backend.reload() }
+        }
+    }
+
+    /// The link for the unit, if it exists.
+    func unitBinaryPath() -> String? {
+        machine.linkTarget(machine.paths.binaryLink).isEmpty ? nil : "/etc/covey/\(machine.cluster)/program"
+    }
+}

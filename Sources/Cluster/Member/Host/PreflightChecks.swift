@@ -1,0 +1,260 @@
+// Checks whether this host can run a member. Each check has its evidence and its advice.
+
+import Advice
+import AgentProtocol
+import CLI
+import Compatibility
+import Formats
+import Glibc
+import IO
+import Linux
+import Rules
+
+package struct PreflightChecks {
+    private let machine: Machine
+
+    package init(_ machine: Machine) { self.machine = machine }
+
+    package func describe(_ request: AgentPB.DescribeRequest) throws(AgentError) -> AgentPB.DescribeResponse {
+        var response = AgentPB.DescribeResponse(
+            host: machine.name, version: ReleaseVersion.covey, machineId: firstLine("/etc/machine-id"), kernel: kernel,
+            supervisor: machine.backend.name, wallClock: Int64(clamping: machine.runtime.wall))
+        if !request.binary.isEmpty { response.engineVersion = engineVersion(request.binary) }
+        response.binaryDigest = machine.packageDigest
+        response.isClockSynchronized = isClockSynchronized
+        guard !request.cluster.isEmpty else { return response }
+        let parent = parentOfData(request)
+        var checks = [clock, swap, diskSpace(parent), fileSystem(parent)]
+        if let record = try machine.record(), record.membership != nil {
+            let foreign = MemberData(machine).ownershipProblem(record)
+            checks.append(
+                check("data.owner", foreign == nil ? .pass : .fail, foreign ?? "no data of another member", "see \(Remedy.show(.status))"))
+            if record.membership?.member(named: machine.name) == nil, try machine.unit().mainProcess == 0 {
+                checks += request.ports.map { port(Int($0), request.address) }
+            }
+        } else {
+            let path = machine.paths.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(machine.cluster)" : request.dataDirectory)
+            let isInUse = isInUse(path)
+            checks.append(emptyDataCheck(path, isInUse: isInUse))
+            // A member that runs has them.
+            if !isInUse { checks += request.ports.map { port(Int($0), request.address) } }
+        }
+        if request.measureDisk {
+            let (time, check) = diskSpeed(parent)
+            response.syncTime = time
+            checks.append(check)
+        }
+        // The check `disk.space` reports an error.
+        if let space = machine.disk.space(at: parent) { (response.diskFree, response.diskSize) = (space.freeBytes, space.sizeBytes) }
+        if machine.backend.name == "systemd" { checks.append(units) }
+        checks.append(executableMountCheck(parent))
+        if !request.binary.isEmpty {
+            let version = response.engineVersion
+            checks.append(
+                check(
+                    "engine.binary", version.isEmpty ? .fail : .pass,
+                    "\(request.binary): \(version.isEmpty ? "no working \(EtcdUpgradeCheck.known)" : version)",
+                    "apt install etcd-server, or set spec.server.binary to another binary"))
+        }
+        response.checks = checks
+        return response
+    }
+
+    private func check(
+        _ name: String, _ verdict: AgentPB.Check.Verdict, _ evidence: String, _ remedy: String = ""
+    ) -> AgentPB.Check {
+        AgentPB.Check(name: name, verdict: verdict, evidence: evidence, remedy: verdict == .pass ? "" : remedy)
+    }
+
+    /// A member that started before a library was upgraded still uses the old one.
+    package func libraries(_ replaced: Int) -> AgentPB.Check {
+        let evidence = "the member still uses \(replaced) shared libraries that have since been replaced on disk"
+        return check(
+            "member.libraries", replaced == 0 ? .pass : .warn, replaced == 0 ? "up to date" : evidence,
+            Remedy.restart(host: machine.name).description)
+    }
+
+    /// The nearest existing directory above the data.
+    private func parentOfData(_ request: AgentPB.DescribeRequest) -> String {
+        var path =
+            machine.paths.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(machine.cluster)" : request.dataDirectory)
+        while !machine.disk.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex {
+            path = String(path[..<slash])
+        }
+        return path
+    }
+
+    private var isClockSynchronized: Bool { machine.runtime.isClockSynchronized }
+
+    private var clock: AgentPB.Check {
+        check(
+            "clock.synchronized", isClockSynchronized ? .pass : .warn,
+            isClockSynchronized ? "synchronized" : "clock is not NTP-synchronized",
+            "run an NTP service (systemd-timesyncd, chrony)")
+    }
+
+    private var swap: AgentPB.Check {
+        let devices = lines("/proc/swaps").dropFirst().count
+        return check(
+            "os.swap", devices == 0 ? .pass : .warn, "\(devices) swap devices",
+            "swapping slows members down; disable swap")
+    }
+
+    private func diskSpace(_ path: String) -> AgentPB.Check {
+        let free: UInt64
+        do throws(SystemError) { free = try machine.disk.volume(of: path).freeBytes } catch {
+            return check("disk.space", .fail, "\(error)")
+        }
+        let text = "\(ByteSizeFormatter.format(free)) free in \(path)"
+        return check(
+            "disk.space", free < 256 << 20 ? .fail : free < 4 << 30 ? .warn : .pass, text,
+            "free some space or use another disk")
+    }
+
+    private func fileSystem(_ path: String) -> AgentPB.Check {
+        let kind: UInt32
+        do throws(SystemError) { kind = try machine.disk.volumeType(of: path) } catch { return check("disk.filesystem", .fail, "\(error)") }
+        let names: [UInt32: String] = [
+            0x6969: "nfs", 0x0102_1994: "tmpfs", 0x794c_7630: "overlay", 0x5346_544e: "ntfs",
+        ]
+        guard let name = names[kind] else {
+            return check("disk.filesystem", .pass, "type 0x\(String(kind, radix: 16))")
+        }
+        // NFS does not keep its promises about durability; the others are only for experiments.
+        return check(
+            "disk.filesystem", name == "nfs" ? .fail : .warn, name, "use a local file system for the data: ext4 or xfs")
+    }
+
+    /// The data directory is given to the server's user and closed to others, so it must not be shared.
+    private func foreignFilesCheck(_ path: String) -> AgentPB.Check {
+        let names: [String]
+        do throws(SystemError) { names = try machine.disk.namesIfExists(in: path) } catch { return check("data.empty", .fail, "\(error)") }
+        guard let foreign = names.first(where: { name in !["lost+found", "quarantine", "member.", "."].contains(where: name.hasPrefix) })
+        else { return check("data.empty", .pass, path) }
+        return check(
+            "data.empty", .fail, "\(path) contains other files, such as \(foreign)", "set spec.storage.dataDir to a directory of its own")
+    }
+
+    /// The advice never touches data that a server is using.
+    private func emptyDataCheck(_ path: String, isInUse: Bool) -> AgentPB.Check {
+        do {
+            if let conflict = try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(directories: [
+                String(machine.displayPath(path))
+            ]) {
+                return check("data.empty", .fail, conflict, "set spec.storage.dataDir to a directory of its own")
+            }
+        } catch { return check("data.empty", .fail, "\(error)") }
+        guard machine.disk.mayExist(path + "/member") else { return foreignFilesCheck(path) }
+        let owner: String
+        do throws(SystemError) {
+            owner = try WALMemberIdentity(log: path + "/member/wal", on: machine.disk).map { "the data of \($0)" } ?? "data"
+        } catch {
+            return check("data.empty", .fail, "\(error)")
+        }
+        if isInUse {
+            return check(
+                "data.empty", .fail, "a running member uses \(owner) in \(path), but the agent has no record of it",
+                "do not touch the data; \(Remedy.apply) restores the record from the other hosts")
+        }
+        return check(
+            "data.empty", .fail, "\(path) contains \(owner), but the agent has no record of it",
+            "if an etcd uses it: \(Remedy.adopt); if it is this cluster's, \(Remedy.apply) adds the record; if it is not needed: "
+                + "mv \(path) \(path).old")
+    }
+
+    /// Judged by the lock that each server holds on its directory, or by the supervisor, because etcd uses a different
+    /// lock.
+    private func isInUse(_ path: String) -> Bool {
+        if machine.fileErrors.reporting(else: true, { try machine.unit().mainProcess > 0 }) { return true }
+        // A lock that cannot be tested may be held.
+        do throws(SystemError) { return try machine.disk.isLocked(path + "/member/lock") } catch {
+            return error.code != ENOENT && error.code != ENOTDIR
+        }
+    }
+
+    private func port(_ port: Int, _ address: String) -> AgentPB.Check {
+        do {
+            if let conflict = try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(port: port) {
+                return check("port.\(port)", .fail, "\(address): \(conflict)", "choose another port in spec.network")
+            }
+        } catch { return check("port.\(port)", .fail, "\(address): \(error)") }
+        do throws(SystemError) {
+            try machine.environment.network.checkCanListen(address, port)
+            return check("port.\(port)", .pass, "free on \(address)")
+        } catch {
+            return check("port.\(port)", .fail, "\(address): \(error.reason)", "another process is using the port; find it with: ss -ltnp")
+        }
+    }
+
+    /// Writes a hundred records of the size of a log entry. Elections depend on the slowest of them.
+    private func diskSpeed(_ directory: String) -> (time: UInt64, AgentPB.Check) {
+        let path = "\(directory)/.covey-disk-check"
+        // The directory's owner might want root to write to another file, so an existing link is replaced and never followed.
+        var times: [UInt64] = []
+        do throws(SystemError) {
+            try machine.disk.write([], to: path, mode: 0o600)
+            defer { bestEffort { try machine.disk.remove(path) } }
+            let record = [UInt8](repeating: 0x5a, count: 2300)
+            for _ in 0..<100 {
+                let start = machine.runtime.monotonic
+                try machine.disk.apply(.append(path, record))
+                try machine.disk.apply(.sync(path))
+                times.append(machine.runtime.monotonic - start)
+            }
+        } catch { return (0, check("disk.fdatasync", .fail, "\(error)")) }
+        times.sort()
+        let p99 = times[98]
+        let text = "p99 \(p99 / 1_000_000).\(p99 / 100_000 % 10) ms, worst \(times[99] / 1_000_000) ms in \(directory)"
+        return (
+            p99,
+            check(
+                "disk.fdatasync", p99 > 25_000_000 ? .fail : p99 > 10_000_000 ? .warn : .pass, text,
+                "fsync p99 should be at most 10 ms: use a faster or dedicated disk")
+        )
+    }
+
+    /// Releases are run from /var/lib/covey/versions.
+    private func executableMountCheck(_ parent: String) -> AgentPB.Check {
+        var path = machine.paths.versions
+        while !machine.disk.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex { path = String(path[..<slash]) }
+        let isRefused: Bool
+        do throws(SystemError) { isRefused = try machine.disk.volume(of: path).isMountedNoexec } catch {
+            return check("releases.exec", .fail, "\(error)")
+        }
+        return check(
+            "releases.exec", isRefused ? .fail : .pass, isRefused ? "\(path) is on a file system mounted noexec" : path,
+            "mount \(machine.paths.versions) without noexec: server binaries are run from there")
+    }
+
+    private var units: AgentPB.Check {
+        do throws(SupervisorError) {
+            _ = try machine.backend.state("preflight")
+            return check("systemd.bus", .pass, "reachable")
+        } catch {
+            return check("systemd.bus", .fail, error.description, "the agent must reach systemd over the system bus")
+        }
+    }
+
+    private var kernel: String { firstLine("/proc/sys/kernel/osrelease") }
+
+    private func lines(_ path: String) -> [Substring] {
+        // These files are informational, and may not exist.
+        guard let bytes = bestEffort({ try machine.disk.read(path) }) else { return [] }
+        return String(decoding: bytes, as: UTF8.self).split(separator: "\n").map { $0 }
+    }
+
+    private func firstLine(_ path: String) -> String { lines(path).first.map(String.init) ?? "" }
+
+    package func checkEngine(_ binary: String) throws(AgentError) {
+        guard engineVersion(binary).isEmpty else { return }
+        throw AgentError(
+            .refused,
+            "\(binary) on \(machine.name) is not a working \(EtcdUpgradeCheck.known); install it (apt install etcd-server), or set "
+                + "spec.server.binary to another binary")
+    }
+
+    /// For example `3.5.1`; empty when the binary does not run or is not an etcd of these versions.
+    func engineVersion(_ binary: String) -> String {
+        EtcdUpgradeCheck.version(fromVersionLine: machine.environment.programs.firstLine(binary) ?? "")
+    }
+}

@@ -1,0 +1,328 @@
+// Creates a cluster, or changes it to match an inventory. `covey apply`, the commands for members, and the agents' reconciler all use it.
+// The plan is computed again under the lock, and may then lose nothing more than what was confirmed.
+
+import Advice
+import AgentProtocol
+import Formats
+import Inventory
+import Rules
+import Synchronization
+
+package final class ApplyProcedure: Procedure {
+    package static let kind = "apply"
+    package static let kinds = [kind, ReconcileOperationNames.kind]
+
+    package struct Options: Sendable {
+        package var overrides = SafetyCheckOverrides()
+        package var acceptsEvenCount = false
+        /// Hosts that become voters, and those that become spares. The inventory file is edited accordingly.
+        package var adding: [String] = []
+        package var removing: [String] = []
+        /// Hosts whose members are removed and added again.
+        package var rebuilding: [String] = []
+        /// Show the plan and change nothing.
+        package var isDryRun = false
+
+        package init() {}
+    }
+
+    package enum Outcome: Sendable {
+        case upToDate
+        /// Nothing can be done about the problems that the plan lists.
+        case cannotRepair
+        /// A dry run has found something to do.
+        case wouldChange
+        case changed
+    }
+
+    package let options: OperationOptions
+    /// Nil for the inventory of the open operation.
+    private let target: InventoryDocument?
+    /// The Raft term when the safety checks passed, so that an election in between is noticed.
+    private let checkedTerm = Mutex<UInt64?>(nil)
+
+    private init(_ options: OperationOptions, target: InventoryDocument?) { (self.options, self.target) = (options, target) }
+    package convenience init(_ arguments: [String], _ options: OperationOptions) { self.init(options, target: nil) }
+
+    package static func run(_ coordinator: Coordinator, _ options: Options = Options()) async throws(OperationError) -> Outcome {
+        var outcome = Outcome.upToDate
+        // A plan of kind `repair` starts stopped members, and the next one does the rest.
+        for isLast in [false, true] {
+            var view = await coordinator.reader.observe(.full, against: coordinator.document)
+            try coordinator.retireReplacedCAs(view.record?.content)
+            let target = try chooseTarget(coordinator, options, view)
+            if target != coordinator.document { view = await coordinator.reader.observe(.full, against: target) }
+            let rebuilds = try options.rebuilding.map { name throws(OperationError) in
+                guard let member = view.ledger?.member(named: name) else {
+                    throw OperationError(.refused, text: "\(name) is not a member, so it cannot be rebuilt")
+                }
+                return member.memberID
+            }
+            var recorded = OperationOptions(
+                isInventoryEdited: target != coordinator.document, rebuilds: rebuilds, acceptsEvenCount: options.acceptsEvenCount)
+            recorded.overrides = options.overrides
+            let procedure = ApplyProcedure(recorded, target: target)
+            // Looking is always allowed, and so is finding nothing to do in a paused cluster.
+            let obstacle = options.isDryRun ? nil : coordinator.obstacle(view)
+            if let obstacle, view.record?.openOperation != nil { throw obstacle }
+
+            let plan = try await procedure.planOnceStarted(coordinator, target, &view)
+            if plan.kind == .nothing, coordinator.operationToContinue(view) == nil {
+                coordinator.console.show(plan, target.inventory)
+                return plan.isUpToDate ? outcome : .cannotRepair
+            }
+            if let obstacle { throw obstacle }
+            if options.isDryRun {
+                _ = try await procedure.propose(coordinator, view, isResuming: false)
+                return .wouldChange
+            }
+            try await coordinator.run(procedure, view: view)
+            outcome = .changed
+            if !plan.unhealthyMembers.isEmpty, plan.joining.isEmpty, plan.leaving.isEmpty {
+                view = await coordinator.reader.observe(.full, against: target)
+                let after = try await procedure.planOnceStarted(coordinator, target, &view)
+                guard !after.unhealthyMembers.isEmpty else { break }
+                coordinator.console.show(after.unhealthyMembers.map { "  ! \($0.host): \($0.what)\n" }.joined())
+                coordinator.console.show("\(Remedy.apply) cannot repair the problems above. Run: \(Remedy.show(.status))\n")
+                return .cannotRepair
+            }
+            guard plan.kind == .repair else { break }
+            if isLast { throw OperationError(text: "members that were started have stopped again; see: \(Remedy.show(.status))") }
+        }
+        return outcome
+    }
+
+    private static func chooseTarget(_ coordinator: Coordinator, _ options: Options, _ view: ClusterView) throws(OperationError)
+        -> InventoryDocument
+    {
+        let named = options.adding + options.removing + options.rebuilding
+        guard !named.isEmpty else { return try withNextGeneration(coordinator, view) }
+        let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
+        let listed = coordinator.inventory.hosts.map(\.name)
+        if let unknown = named.first(where: { !listed.contains($0) && !(options.removing.contains($0) && members.contains($0)) }) {
+            try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
+            throw OperationError(.usage, text: "\(unknown) is not a host in \(coordinator.file)")
+        }
+        if !options.adding.isEmpty, options.adding.allSatisfy(members.contains), !options.removing.isEmpty,
+            !options.removing.contains(where: members.contains)
+        {
+            coordinator.console.log(
+                "! \(options.adding[0]) is already a member and \(options.removing[0]) is not; check the argument order")
+        }
+        let voters = Set(coordinator.inventory.voters.map(\.name) + options.adding).subtracting(options.removing)
+        guard !voters.isEmpty else {
+            throw OperationError(.refused, text: "COUNT: the change would leave no voters.\nTo end the cluster: \(Remedy.decommission)")
+        }
+        return try coordinator.edited(view) {
+            try $0.withVoters(voters).withoutAdoptedUnits(on: options.rebuilding + options.adding.filter { !members.contains($0) })
+        }
+    }
+
+    /// Once commands maintain the generation, a manual edit raises it too, so that older copies of the file are refused.
+    private static func withNextGeneration(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> InventoryDocument {
+        let own = coordinator.inventory
+        guard coordinator.environment.signatures.principal.isOperator, let record = view.record, record.isGenerationAutomatic,
+            record.inventory.inventory.generation == own.generation, record.inventory.inventory.digest != own.digest
+        else { return coordinator.document }
+        return try coordinator.checking { try coordinator.document.withGeneration(own.generation + 1) }
+    }
+
+    private func plan(_ coordinator: Coordinator, _ target: InventoryDocument, _ view: ClusterView) throws(OperationError) -> ChangePlan {
+        var desired = DesiredState(inventory: target.inventory)
+        desired.overrides = options.overrides
+        desired.rebuilds = Set(options.rebuilds)
+        desired.acceptsEvenCount = options.acceptsEvenCount || target.inventory.allowsEvenVoters
+        // Agents cannot upload a release, so members keep theirs.
+        if coordinator.environment.signatures.principal.isOperator, let release = try coordinator.release(of: target.inventory) {
+            desired.release = .init(
+                name: release.manifest.directoryName, sha256: release.manifest.sha256, isUnsigned: release.signature.isEmpty)
+        }
+        return try coordinator.checking { try ChangePlanner.plan(desired, view) }
+    }
+
+    /// A member that has just been started serves a moment later, which is waited for before it is reported as a problem.
+    private func planOnceStarted(_ coordinator: Coordinator, _ target: InventoryDocument, _ view: inout ClusterView)
+        async throws(OperationError)
+        -> ChangePlan
+    {
+        let runtime = coordinator.environment.runtime
+        let end = runtime.deadline(.seconds(15))
+        while true {
+            let plan = try plan(coordinator, target, view)
+            guard plan.kind == .nothing, plan.differences.isEmpty, !plan.unhealthyMembers.isEmpty,
+                plan.unhealthyMembers.allSatisfy(\.mayBeStarting), runtime.monotonic < end
+            else { return plan }
+            try await runtime.pause(.seconds(1), before: "planning")
+            view = await coordinator.reader.observe(.full, against: target)
+        }
+    }
+
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        let target = target ?? view.record?.target ?? coordinator.document
+        let plan = try plan(coordinator, target, view)
+        coordinator.console.show(plan, target.inventory)
+        // An unreachable host that will have no member would only cost timeouts.
+        coordinator.agents.exclude(view.unreachable.keys.filter { name in !target.inventory.voters.contains { $0.name == name } })
+        if plan.kind != .nothing, let release = try coordinator.release(of: target.inventory), release.signature.isEmpty {
+            coordinator.console.show(
+                "! \(release.manifest.directoryName) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
+        }
+        try CertificateProvisioner.checkCanProvision(plan.joining, target.inventory, view, coordinator.environment)
+        if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {
+            try target.inventory.refuseToStop(context.leaving)
+            let term = try await SafetyChecker(coordinator).run(context, options.overrides, view).term
+            // A resumed operation must not fail because its own members have come back since.
+            if !isResuming { checkedTerm.withLock { $0 = term } }
+        }
+        var proposal = Proposal(impact: plan.impact, target: target)
+        let isAgent = !coordinator.environment.signatures.principal.isOperator
+        proposal.plan = isAgent ? ReconcileRules.fileVersion(target.inventory) : plan.hash
+        (proposal.isImpactShown, proposal.requiresAllHosts) = (true, plan.kind == .bootstrap)
+        return proposal
+    }
+
+    package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
+        let view = await operation.observe(.full)
+        let plan = try plan(operation.coordinator, operation.record.target, view)
+        let confirmed = Int(clamping: operation.record.operation?.tolerance ?? 0)
+        guard plan.impact.losses.allSatisfy(operation.record.allows), plan.impact.tolerance ?? confirmed >= confirmed else {
+            throw OperationError(.refused, text: "the cluster has changed since the plan was computed; run the command again")
+        }
+        if var context = plan.safetyCheckContext(operation.inventory, isResuming: operation.isResumed) {
+            context.termBefore = checkedTerm.withLock { $0 }
+            try await SafetyChecker(operation).run(context, operation.overrides, view, isRecheck: true)
+        }
+        // A release that a host rejects must leave everything unchanged, so it is installed first.
+        var phases = plan.rolling.isEmpty ? [] : [Phase.unlisted { try await ReleaseDistributor(operation).stage(plan.rolling) }]
+        for (index, step) in plan.steps.enumerated() {
+            phases += Self.phases(step, plan, operation, mayRollBack: plan.steps[..<index].allSatisfy(\.losses.isEmpty))
+        }
+        if operation.environment.signatures.principal.isOperator {
+            phases.append(.unlisted { try await Self.resumeSelfHealing(operation) })
+        }
+        guard plan.kind == .repair, operation.isResumed else { return phases }
+        return phases + [
+            .unlisted {
+                throw OperationError(.stopped, text: "the stopped members were started, and the remaining steps can now be planned")
+            }
+        ]
+    }
+
+    /// Ends the drain of members that are back, and gives the spares what they need to join without an operator.
+    private static func resumeSelfHealing(_ operation: OpenOperation) async throws(OperationError) {
+        if !operation.record.drained.isEmpty {
+            let members = await operation.probeMembers().members
+            try await operation.commit { $0.drained.removeAll { members[$0]?.isHealthy != false } }
+        }
+        guard operation.inventory.maintenance.replacesMembers else { return }
+        // A host that an operator has removed is trusted again only by `covey certs distribute-cas`.
+        for host in operation.inventory.hosts
+        where host.role == .spare && !operation.record.revoked.contains(where: { $0.owner == host.name }) {
+            do throws(OperationError) { try await CertificateProvisioner(operation).installIntermediates([host.name]) } catch {
+                operation.console.log(host.name, "! it cannot replace a member yet: \(error.text). Later, run: \(Remedy.distributeCAs)")
+            }
+        }
+    }
+
+    private static func phases(_ step: ChangePlan.Step, _ plan: ChangePlan, _ operation: OpenOperation, mayRollBack: Bool) -> [Phase] {
+        let (hosts, members, certificates) = (HostSteps(operation), MembershipChanger(operation), CertificateProvisioner(operation))
+        let tolerance = operation.overrides.checks.contains(SafetyCheck.quorum.rawValue) ? 0 : step.tolerance
+        func phase(_ run: @escaping @Sendable () async throws -> Void) -> [Phase] {
+            [Phase(step.action.text, outcome: { operation.record.activeMembership == nil ? "done" : await members.summary() }, run)]
+        }
+        switch step.action {
+        case .bootstrap:
+            let isReplaced = plan.ledger.map { ledger in plan.steps.contains { $0.action == .endTimeline(ledger.timeline) } } == true
+            return Bootstrap(operation).phases(continuing: isReplaced ? nil : plan.ledger?.token)
+        case .endTimeline(let timeline):
+            return phase { try await operation.commit { $0.end(timeline) } }
+        case .clear(let name):
+            let isNeeded = operation.inventory.voters.contains { $0.name == name }
+            return phase { try await isNeeded ? hosts.clearForNewMember(name) : hosts.clearIfPossible(name, reason: "returned") }
+        case .prepare(let name):
+            return phase {
+                let reference = operation.voters.first { !plan.leaving.contains($0) && !plan.leftOut.contains($0) }
+                try await SafetyChecker(operation).compareHosts([name] + (reference.map { [$0] } ?? []), operation.inventory)
+                try await certificates.provision([name])
+                try await ReleaseDistributor(operation).stageAndActivate([name])
+            }
+        case .add(let name):
+            return phase {
+                do throws(OperationError) { try await members.add(name, tolerance: tolerance) } catch {
+                    guard error.cause == .catchUpFailed, mayRollBack, plan.joining.first == name else { throw error }
+                    do throws(OperationError) { try await members.removeLearner(name) } catch let second {
+                        throw OperationError(.stopped, text: "\(error.text); \(second.text)")
+                    }
+                    throw OperationError(text: error.text + "; the learner was removed, so membership is unchanged", cause: .rolledBack)
+                }
+            }
+        case .remove(let name, let id, _):
+            return phase {
+                // A host that gets a new member keeps the certificates that were prepared for it.
+                let keeping = plan.joining.contains(name) ? try await certificates.serials(of: name) : []
+                try await members.remove(name, id: id, tolerance: tolerance, keeping: keeping)
+                if plan.joining.contains(name), operation.record.allows(.quarantine(host: name)) { try await hosts.clearForNewMember(name) }
+            }
+        case .move(let name):
+            let soak = Phase.unlisted { try await operation.runtime.pause(operation.environment.soak, before: "the next move") }
+            return phase { try await members.move(name) } + (name == plan.moving.last ? [] : [soak])
+        case .publish:
+            return phase { try await hosts.publish() }
+        case .repair(let name, let repair):
+            // Stopped members are started together, because none of them may be healthy without the others.
+            let units = plan.steps.compactMap { other -> String? in
+                if case .repair(let host, let how) = other.action, how.unit { host } else { nil }
+            }
+            let repairs = Phase("repair \(name)", repair.summary) {
+                if repair.certificates { try await certificates.provision([name], isForced: true) }
+                if repair.unit {
+                    try await MemberRestarter(operation).prepareToStart(name)
+                    try await hosts.start([name])
+                }
+                if repair.certificates { try await certificates.verifyServedCertificates(name) }
+            }
+            guard name == units.last, plan.kind != .repair || plan.moving.isEmpty else { return [repairs] }
+            return [repairs] + units.map { host in .unlisted { try await hosts.waitUntilHealthy(host) } }
+        case .roll(let name, _):
+            return name == plan.rolling.first
+                ? [.unlisted { try await MemberRestarter(operation).roll(Set(plan.rolling), into: .inventory) }] : []
+        case .restart:
+            return [.unlisted { try await MemberRestarter(operation).restartChanged() }]
+        case .enableAuthentication:
+            return phase { try await members.enableAuthentication() }
+        }
+    }
+
+    // MARK: Aborting
+
+    package func abortImpact(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> Impact {
+        guard let membership = view.ledger else { return Impact() }
+        guard membership.state == .active else { return .endingTimelines(view, clearing: membership.members.map(\.name)) }
+        return Impact(
+            losses: MembershipChanger.unfinished(view).flatMap { member -> [Loss] in
+                let hasData = view.agents[member.name]?.isProvenEmpty == false
+                return [.removeMember(name: member.name, id: member.memberID)] + (hasData ? [.quarantine(host: member.name)] : [])
+            })
+    }
+
+    /// Ends an unfinished bootstrap, removes learners, and completes a removal that was already decided.
+    package func abort(_ operation: OpenOperation) async throws(OperationError) {
+        guard let membership = operation.record.membership else { return }
+        guard membership.state == .active else {
+            guard operation.record.allows(.endTimeline(token: membership.token)) else { return }
+            try await operation.commit { $0.end(membership.timeline) }
+            for name in membership.members.map(\.name) { try await HostSteps(operation).clearIfPossible(name, reason: "aborted") }
+            // A server that has written no data is not retired by the record, and may still be waiting for its restart.
+            let agents = await operation.observe(.hosts).agents
+            try await HostSteps(operation).stop(membership.members.map(\.name).filter { agents[$0]?.unit?.isEnabled == true })
+            return
+        }
+        for member in MembershipChanger.unfinished(await operation.probeMembers(isDetailed: true))
+        where operation.record.allows(.removeMember(name: member.name, id: member.memberID)) {
+            let tolerance = Int(clamping: operation.record.operation?.tolerance ?? 0)
+            try await MembershipChanger(operation).remove(member.name, id: member.memberID, tolerance: tolerance, reason: "aborted")
+            operation.console.log(
+                member.name, member.wasStarted ? "its removal had been decided, and is now complete" : "the learner was removed")
+        }
+    }
+}

@@ -1,0 +1,34 @@
+// `covey decommission`: ends the timeline, and quarantines the data on every reachable host.
+
+import AgentProtocol
+import Inventory
+import Rules
+
+package struct ClusterDecommission: Procedure {
+    package static let kind = "decommission"
+
+    package init() {}
+    package init(_ arguments: [String], _ options: OperationOptions) {}
+
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        if isResuming { return Proposal() }
+        let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
+        try view.record?.inventory.inventory.refuseToStop(members)
+        var proposal = Proposal(impact: .endingTimelines(view, clearing: members))
+        let revision = view.members.values.filter(\.isHealthy).compactMap(\.facts?.revision).min() ?? 0
+        (proposal.requiresAllHosts, proposal.change) = (true, { $0.raiseRevisionFloor(to: revision) })
+        return proposal
+    }
+
+    package func phases(_ operation: OpenOperation) -> [Phase] {
+        let hosts = operation.record.hosts.map(\.name).filter { operation.record.allows(.quarantine(host: $0)) }
+        return [
+            Phase("timeline", "the members can never start again") {
+                try await operation.commit { record in if let timeline = record.membership?.timeline { record.end(timeline) } }
+            }
+        ]
+            + hosts.map { host in
+                Phase("stop \(host)", "stopped, and its data quarantined") { try await HostSteps(operation).clear(host, reason: "retired") }
+            }
+    }
+}

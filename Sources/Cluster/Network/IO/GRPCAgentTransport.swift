@@ -1,0 +1,108 @@
+// Calls agents over gRPC with mutual TLS, on one connection per agent.
+
+import Advice
+import AgentProtocol
+import CoveyClient
+import Inventory
+import Linux
+import Operations
+import Primitives
+import Protobuf
+import Rules
+
+package final class GRPCAgentTransport: AgentTransport {
+    private static let retryDelay = Duration.milliseconds(100)
+    /// How long to wait for a connection, however long the call may take. systemd restarts a crashed agent after five seconds.
+    private static let connectionWaitMax = Duration.seconds(15)
+    private static let messageLengthMax = 2_000
+
+    package let pendingRequests = PendingRequests()
+    private let credentials: TLSCredentials
+    private let channels = Mutex<[AgentAddress: GRPCChannel]>([:])
+
+    package init(_ credentials: TLSCredentials) { self.credentials = credentials }
+
+    /// Closes the connections once their calls have ended.
+    package func close() { channels.withLock { $0 = [:] } }
+
+    package func call<Request: WireMessage, Response: WireMessage>(
+        _ agent: AgentAddress, _ method: MethodDescriptor, _ request: Request, seconds: Int, policy: CallPolicy
+    ) async throws(OperationError) -> Response {
+        let pending = pendingRequests.begin("the agent on \(agent.host)")
+        defer { pendingRequests.end(pending) }
+        let (channel, start) = (channel(to: agent), Clock.monotonic())
+        let envelope = AgentPB.Envelope(clusterUid: agent.uid, host: agent.host, request: request.encoded())
+        do throws(GRPCChannel.Failure) {
+            do throws(GRPCChannel.Failure) { return try await send(method, envelope, on: channel, seconds: seconds, policy) } catch {
+                // A quick failure, such as a rejected certificate, is not a sign of a busy agent.
+                if case .status = error { throw error }
+                guard policy == .patientProbe, Clock.monotonic() - start > 2_000_000_000, await channel.acceptsConnections()
+                else { throw error }
+                return try await send(method, envelope, on: channel, seconds: 3 * seconds, .repeatable)
+            }
+        } catch { throw Self.error(error, host: agent.host) }
+    }
+
+    private func channel(to agent: AgentAddress) -> GRPCChannel {
+        channels.withLock { channels in
+            let channel =
+                channels[agent]
+                ?? GRPCChannel(address: agent.address, port: agent.port, serverName: agent.host, credentials: credentials)
+            channels[agent] = channel
+            return channel
+        }
+    }
+
+    private func send<Response: WireMessage>(
+        _ method: MethodDescriptor, _ envelope: AgentPB.Envelope, on channel: GRPCChannel, seconds: Int, _ policy: CallPolicy
+    ) async throws(GRPCChannel.Failure) -> Response {
+        let deadline = ContinuousClock.Instant.after(.seconds(seconds))
+        var previous: GRPCChannel.Failure?
+        var connectionDeadline: ContinuousClock.Instant?
+        while true {
+            do throws(GRPCChannel.Failure) { return try await channel.call(method, envelope, until: deadline) } catch {
+                let mayRetry: Bool
+                switch error {
+                case .timeout: throw deadline.hasPassed ? previous ?? error : error
+                case .refused, .handshakeFailed, .notConnected:
+                    let end = connectionDeadline ?? .after(Self.connectionWaitMax)
+                    connectionDeadline = end
+                    mayRetry = (policy == .repeatable || policy == .once) && !end.hasPassed
+                // A probe is repeated once, because its connection may date from before the agent's restart.
+                case .status(let status):
+                    connectionDeadline = nil
+                    mayRetry = status.code == .unavailable && (policy == .repeatable || policy != .once && previous == nil)
+                }
+                guard mayRetry, deadline > .after(Self.retryDelay) else { throw error }
+                previous = error
+                // A cancelled task stops retrying.
+                guard (try? await Task.sleep(for: Self.retryDelay)) != nil else { throw error }
+            }
+        }
+    }
+
+    /// The agent's message is untrusted, so it becomes one printable line of limited length.
+    package static func error(_ failure: GRPCChannel.Failure, host: String) -> OperationError {
+        let line = String(String.UnicodeScalarView(failure.description.unicodeScalars.prefix(messageLengthMax)))
+        var error = OperationError(
+            text: "agent on \(host): " + QuotedScalar.printable(line.split(whereSeparator: \.isNewline).joined(separator: " ")))
+        switch failure {
+        case .refused, .timeout: error.cause = .unreachable
+        case .handshakeFailed(let reason), .notConnected(let reason):
+            error.cause = .unreachable
+            if ClientError(code: .unavailable, message: reason).isCertificateExpired {
+                error.text +=
+                    "; the agent's certificate or this machine's has expired. Check both clocks, then run: \(Remedy.enroll(host: host))"
+            }
+        case .status(let status):
+            switch status.code {
+            case .aborted: error.cause = .fenced
+            case .failedPrecondition: error.cause = .stepRefused
+            case .unauthenticated: error.kind = .refused
+            case .unavailable, .cancelled: error.cause = .unreachable
+            default: break
+            }
+        }
+        return error
+    }
+}

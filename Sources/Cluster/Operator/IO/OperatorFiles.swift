@@ -1,0 +1,90 @@
+// The operator's inventory file, known record and releases.
+
+import AgentProtocol
+import Inventory
+import Linux
+import Operations
+import Primitives
+import Protobuf
+import Rules
+
+package struct OperatorFiles: LocalFiles {
+    package let inventoryPath: String
+    private let directory: StateDirectory
+
+    package init(inventoryPath: String, directory: StateDirectory) { (self.inventoryPath, self.directory) = (inventoryPath, directory) }
+
+    package func replaceInventory(_ old: InventoryDocument, with new: InventoryDocument) throws(OperationError) {
+        do {
+            let path = try resolvedInventoryPath()
+            guard try FileSystem.status(path).isRegularFile else { throw OperationError(text: "\(inventoryPath) is not a regular file") }
+            let file = try FileSystem.readWithMode(path)
+            if file.bytes.elementsEqual(new.text.utf8) { return }
+            guard file.bytes.elementsEqual(old.text.utf8) else {
+                throw OperationError(text: "\(inventoryPath) was edited while this command was running")
+            }
+            try FileSystem.write(Array(new.text.utf8), to: path, mode: file.mode & 0o777)
+            CommandFailure.note(.preparations)
+            try FileSystem.syncParent(of: path)
+        } catch { throw OperationError(error) }
+    }
+
+    /// Follows symbolic links, so that the file is replaced and not the link.
+    private func resolvedInventoryPath() throws(SystemError) -> String {
+        var path = inventoryPath
+        for _ in 0..<40 {
+            let target = try FileSystem.linkTarget(path)
+            if target.isEmpty { break }
+            path = target.hasPrefix("/") ? target : FileSystem.parent(of: path) + "/" + target
+        }
+        return path
+    }
+
+    package func knownRecord() throws(OperationError) -> VerifiedRecord? { try directory.knownRecord() }
+
+    package func remember(_ record: VerifiedRecord) throws(OperationError) {
+        // Another command may have stored a newer record meanwhile.
+        if let known = try knownRecord(), known == record || record.content.order(relativeTo: known.content) == .older { return }
+        do {
+            try directory.create()
+            try FileSystem.write(record.signed.encoded(), to: directory.record, mode: 0o600)
+            try FileSystem.syncParent(of: directory.record)
+        } catch { throw OperationError(error) }
+    }
+
+    package func release(_ inventory: Inventory) throws(OperationError) -> LocalRelease? { try ReleaseArtifact(inventory)?.release }
+
+    package func readChunk(_ path: String, at offset: UInt64) throws(OperationError) -> [UInt8] {
+        try FileChunkReader(path).read(at: offset)
+    }
+}
+
+extension StateDirectory {
+    /// A file among the CAs that a recovery kit brings along, with one host name a line.
+    package static let evictedHostsFile = "evicted"
+
+    /// According to the known record, and to the recovery kit or the backup from which this machine was restored.
+    package func evictedHosts() throws(OperationError) -> [String] {
+        let listed: [UInt8]
+        do { listed = try disk.readIfExists("\(pki)/\(Self.evictedHostsFile)") ?? [] } catch { throw OperationError(error) }
+        let names = String(decoding: listed, as: UTF8.self).split(separator: "\n").map(String.init)
+        return Set(names + (try knownRecord()?.evicted ?? [])).sorted()
+    }
+
+    package func addEvictedHosts(_ names: [String]) throws {
+        let lines = Set(try evictedHosts() + names).sorted().map { $0 + "\n" }
+        try disk.write(Array(lines.joined().utf8), to: "\(pki)/\(Self.evictedHostsFile)", mode: 0o600)
+    }
+
+    fileprivate func knownRecord() throws(OperationError) -> VerifiedRecord? {
+        do {
+            guard let bytes = try disk.readIfExists(record) else { return nil }
+            return try VerifiedRecord(stored: AgentPB.SignedRecord(decoding: bytes))
+        } catch {
+            throw OperationError(
+                .refused,
+                text: "cannot read \(record): \(error).\nIt is this machine's copy of the cluster record. If it is damaged, move "
+                    + "it aside; the next command fetches the record from the hosts")
+        }
+    }
+}

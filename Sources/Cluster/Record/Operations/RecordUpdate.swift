@@ -1,0 +1,27 @@
+// An operation that consists of one change to the record, such as a pause or a revocation.
+
+import AgentProtocol
+import Inventory
+import Rules
+
+package struct RecordUpdate: Procedure {
+    package static let kind = "update"
+    package let arguments: [String]
+    private let change: @Sendable (inout ClusterRecord) -> Void
+    private let isEmergency: Bool
+
+    /// `words` describe the change in the audit log. An emergency update ends an open operation instead of being refused.
+    package init(_ words: [String], isEmergency: Bool = false, _ change: @escaping @Sendable (inout ClusterRecord) -> Void) {
+        (arguments, self.isEmergency, self.change) = (words, isEmergency, change)
+    }
+
+    package init(_ arguments: [String], _ options: OperationOptions) { self.init(arguments) { _ in } }
+
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) -> Proposal {
+        var proposal = Proposal()
+        (proposal.ignoresPause, proposal.isEmergency, proposal.change) = (true, isEmergency, change)
+        return proposal
+    }
+
+    package func phases(_ operation: OpenOperation) -> [Phase] { [] }
+}

@@ -1,0 +1,44 @@
+// Checks the manifest of a binary that the operator wants to send, before any of the binary is sent.
+
+import AgentProtocol
+import Host
+import IO
+import Protobuf
+import Rules
+
+extension AgentPB.PrepareUploadRequest: StepRequest {}
+
+struct PrepareUploadStep: SynchronousStep {
+    static let method = RPC.Agent.prepareUpload
+    static func name(_ request: AgentPB.PrepareUploadRequest) -> String { "offer" }
+
+    private let request: AuthorizedRequest<AgentPB.PrepareUploadRequest>
+    let host: ManagedHost
+    private var admitted: (manifest: ArtifactManifest, signer: String)?
+    private var response = AgentPB.PrepareUploadResponse()
+
+    init(_ request: AuthorizedRequest<AgentPB.PrepareUploadRequest>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
+
+    mutating func alreadyDone() throws(AgentError) -> String? {
+        let found = try host.memberRelease.verifyManifest(request.manifest, request.signature, request.inventory)
+        admitted = found
+        guard let there = try machine.perform({ try host.memberRelease.releases.release(sha256: found.manifest.sha256) }),
+            there.problem.isEmpty
+        else {
+            return nil
+        }
+        response.release = there.name
+        return "release \(there.name) is already installed"
+    }
+
+    mutating func act() throws(AgentError) -> String {
+        guard let (manifest, signer) = admitted else { throw AgentError(.refused, "no release manifest has been accepted") }
+        response.received = try machine.perform { () throws(ReleaseError) in
+            try host.memberRelease.releases.begin(manifest, request.signature)
+        }
+        let by = signer.isEmpty ? "UNSIGNED, allowed by the inventory" : "signed by \(signer)"
+        return "\(manifest.directoryName), \(by), \(response.received) of \(manifest.size) bytes received"
+    }
+
+    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.PrepareUploadResponse { response }
+}

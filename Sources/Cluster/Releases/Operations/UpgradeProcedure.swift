@@ -1,0 +1,151 @@
+// `covey upgrade`, `covey release rollback` and `covey release finalize`: give every member another release. The old one can be restored
+// until the upgrade
+// is finalized, which lets the members write their data in the newest format.
+
+import Advice
+import AgentProtocol
+import Inventory
+import Rules
+
+package struct UpgradeProcedure: Procedure {
+    package static let kind = "upgrade"
+    package private(set) var options: OperationOptions
+
+    /// `canary` is how long the first member is observed, in seconds.
+    package init(canary: Int64, _ overrides: SafetyCheckOverrides) {
+        options = OperationOptions(overrides)
+        options.canarySeconds = canary
+    }
+
+    package init(_ arguments: [String], _ options: OperationOptions) { self.options = options }
+
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        let target = isResuming ? view.record?.target ?? coordinator.document : coordinator.document
+        try coordinator.checking {
+            try ChangePlanner.checkInventoryIsCurrent(target.inventory, view.record?.content)
+            try view.checkEngine(of: target.inventory, on: view.agents.keys.sorted())
+        }
+        // Mixed versions are expected in a partly completed upgrade.
+        let isBegun = isResuming || Set((view.ledger?.voters ?? []).compactMap { view.agents[$0.name]?.runningRelease }).count > 1
+        let checks = SafetyCheck.change.filter { !isBegun || $0 != .version }
+        return Proposal(
+            impact: try await coordinator.checkRestart(
+                view, inventory: target.inventory, checks: checks, overrides: options.overrides, isResuming: isResuming), target: target)
+    }
+
+    package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
+        let releases = try await ReleaseDistributor(operation).stage(operation.voters)
+        let agents = await operation.observe(.hosts).agents
+        let behind = Set(operation.voters.filter { agents[$0]?.runningRelease != releases[$0] ?? "" })
+        let changed = operation.hosts(past: "activate").filter { !behind.contains($0) }
+        let canary = Duration.seconds(options.canarySeconds)
+        let (restarter, soak) = (MemberRestarter(operation), operation.environment.soak)
+        return [
+            // A member whose canary period was interrupted completes it before the next one is touched.
+            .unlisted { if let last = changed.last { try await restarter.resumeCanary(last, for: changed.count > 1 ? soak : canary) } },
+            .unlisted {
+                guard !behind.isEmpty else {
+                    return operation.console.log("every member already runs \(Set(releases.values).sorted().joined(separator: ", "))")
+                }
+                try await restarter.roll(behind, into: .staged(releases, canary: changed.isEmpty ? canary : soak))
+                operation.console.log("to revert: \(Remedy.rollBack). To make the upgrade permanent: \(Remedy.finalize)")
+            },
+            .unlisted { try await publishIfOnlyReleaseChanged(operation) },
+        ]
+    }
+
+    /// Other changes are left to `covey apply`, which shows them first.
+    private func publishIfOnlyReleaseChanged(_ operation: OpenOperation) async throws(OperationError) {
+        guard operation.record.inventory.inventory.digest != operation.inventory.digest else { return }
+        let agents = await operation.observe(.hosts).agents
+        guard operation.inventory.voters.map(\.name).sorted() == operation.voters.sorted(),
+            agents.values.allSatisfy({ $0.differences.isEmpty && !$0.needsRestart })
+        else {
+            return operation.console.log(
+                "\(operation.coordinator.file) has changes other than the release; apply them with: \(Remedy.apply)")
+        }
+        try await HostSteps(operation).publish()
+    }
+
+    /// Members that this operation has switched get their old release back.
+    package func abort(_ operation: OpenOperation) async throws(OperationError) {
+        try await RollbackProcedure.rollBack(try await operation.agents.previousReleases(operation.hosts(past: "activate")), operation)
+    }
+}
+
+package struct RollbackProcedure: Procedure {
+    package static let kind = "rollback"
+    package let options: OperationOptions
+    package var arguments: [String] { options.rollbacks.map(\.host) }
+
+    package init(planningWith coordinator: Coordinator) async throws(OperationError) {
+        let view = await coordinator.reader.observe(.hosts)
+        let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
+        let previous = try await coordinator.agents.previousReleases(members)
+        // An unfinished upgrade has left some members as they were. Their previous release is that of an earlier upgrade.
+        let upgraded = previous.filter { _, release in members.contains { view.agents[$0]?.activeRelease == release } }
+        let reverted = upgraded.isEmpty ? previous : upgraded
+        let former = reverted.sorted { $0.key < $1.key }.map { AgentPB.HostRelease(host: $0.key, release: $0.value) }
+        guard !former.isEmpty else {
+            throw OperationError(
+                .refused, text: "there is nothing to roll back to: no member has a previous release, or \(Remedy.finalize) has removed it")
+        }
+        let results = Set(members.compactMap { reverted[$0] ?? view.agents[$0]?.activeRelease }).subtracting([""])
+        guard results.count == 1 else {
+            throw OperationError(
+                .refused,
+                text: "a rollback would leave the members on different releases: \(results.sorted().joined(separator: ", ")). Nothing was "
+                    + "changed.\nName the binary that you want in spec.server.artifact, and run: \(Remedy.upgrade)")
+        }
+        options = OperationOptions(rollbacks: former)
+    }
+
+    package init(_ arguments: [String], _ options: OperationOptions) { self.options = options }
+
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
+        let voters = try coordinator.checking { try view.activeMembership() }.voters
+        return Proposal(impact: Impact(losses: Impact.restarting(among: voters.count).losses, tolerance: 0))
+    }
+
+    package func phases(_ operation: OpenOperation) -> [Phase] {
+        let former = Dictionary(options.rollbacks.map { ($0.host, $0.release) }) { first, _ in first }
+        return [.unlisted { try await Self.rollBack(former, operation) }]
+    }
+
+    /// Afterwards these members have no previous release.
+    static func rollBack(_ former: [String: String], _ operation: OpenOperation) async throws(OperationError) {
+        let agents = await operation.observe(.hosts).agents
+        let behind = Set(former.filter { agents[$0.key]?.runningRelease != $0.value }.keys)
+        if !behind.isEmpty { try await MemberRestarter(operation).roll(behind, into: .previous(former)) }
+        for (name, release) in former.sorted(by: { $0.key < $1.key }) {
+            // A member may have been switched, but not restarted yet.
+            if !behind.contains(name) { try await ReleaseDistributor(operation).activate(release, on: name) }
+            try await ReleaseDistributor(operation).setRollbackTarget(nil, on: name)
+        }
+    }
+}
+
+package struct UpgradeFinalization: Procedure {
+    package static let kind = "finalize"
+
+    package init() {}
+    package init(_ arguments: [String], _ options: OperationOptions) {}
+
+    package func phases(_ operation: OpenOperation) async -> [Phase] {
+        let (agents, voters) = (operation.agents, operation.voters)
+        let formats = await voters.concurrentMap { await agents.storageFormat(of: $0) }
+        // The format is raised only if every member reports that it can write the new one. etcd has none.
+        let newest = formats.contains(nil) ? nil : formats.compactMap { $0?.newest }.min()
+        // Rollback is disabled first, because an older release would refuse data in the new format.
+        let disabling = Phase("disable rollback", "rollback targets removed") {
+            for name in voters { try await ReleaseDistributor(operation).setRollbackTarget(nil, on: name) }
+        }
+        guard let newest else { return [disabling] }
+        return [disabling]
+            + voters.map { name in
+                Phase("storage format of \(name)", "\(newest)") {
+                    try await HostSteps(operation).changeCluster(.raiseStorageFormat, "storage-format", on: name, format: newest)
+                }
+            }
+    }
+}

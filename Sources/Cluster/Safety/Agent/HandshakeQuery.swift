@@ -1,0 +1,31 @@
+// Makes TLS handshakes from this host, with its member's certificates or the agent's own, to show what it can reach.
+
+import AgentProtocol
+import Host
+import IO
+import Operations
+import Protobuf
+import Rules
+
+enum HandshakeQuery: AgentQuery {
+    static let method = RPC.Agent.probeTLS
+    static let access = RequestAccess.hostsOfCluster
+
+    static func respond(_ request: AgentPB.ProbeTLSRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
+        -> AgentPB.ProbeTLSResponse
+    {
+        guard request.targets.count <= ConnectivityProber.targetsMax else {
+            throw AgentError(.invalidRequest, "the request may name at most \(ConnectivityProber.targetsMax) endpoints")
+        }
+        let paths = try await agent.run { host throws(AgentError) in
+            try AgentProbeLimits(host.machine).check(request.targets, by: caller.principal)
+            return host.machine.paths
+        }
+        let handshakes = await request.targets.concurrentMap { [environment = agent.environment] target in
+            let probe: HandshakeProbe? =
+                target.role == ConnectivityProber.agentRole ? .ofAgent(paths) : CARole(rawValue: target.role).map { .of($0, paths.tls) }
+            return await environment.runtime.offload { environment.network.reach(target, with: probe) }
+        }
+        return AgentPB.ProbeTLSResponse(handshakes: handshakes)
+    }
+}

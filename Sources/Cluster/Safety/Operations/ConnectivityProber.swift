@@ -1,0 +1,114 @@
+// Has agents connect to the ports of other hosts, to find out which hosts reach each other and accept each other's certificates.
+
+import AgentProtocol
+import Inventory
+import Protobuf
+import Rules
+
+package struct ConnectivityProber: Sendable {
+    package struct Result: Sendable {
+        package var from: String
+        package var target: AgentPB.ProbeTarget
+        package var handshake: AgentPB.Handshake
+
+        package init(from: String, target: AgentPB.ProbeTarget, handshake: AgentPB.Handshake) {
+            (self.from, self.target, self.handshake) = (from, target, handshake)
+        }
+    }
+
+    /// The most targets in one request. Each needs a thread on the host.
+    package static let targetsMax = 32
+    /// The role of another host's agent port, which is tried with the agent's own identity.
+    package static let agentRole = "agent"
+    /// The role of a port on which nothing may listen yet. Only the route there and back is checked.
+    package static let portRole = "port"
+
+    private let agents: AgentPool
+    private let inventory: Inventory
+
+    package init(_ agents: AgentPool, _ inventory: Inventory) { (self.agents, self.inventory) = (agents, inventory) }
+
+    /// A member's ports that use TLS. `locally` gives the address at which its own host reaches them.
+    package func ports(of host: Inventory.Host, locally: Bool = false) -> [AgentPB.ProbeTarget] {
+        CARole.inUse(inventory).map { role in
+            AgentPB.ProbeTarget(
+                host: host.name, address: locally ? inventory.localAddress(host, role) : host.address,
+                port: UInt64(role == .client ? host.clientPort : host.peerPort), role: role.rawValue, name: host.address)
+        }
+    }
+
+    /// If the agent does not respond, all its connections count as failed.
+    package func probe(from host: String, _ targets: [AgentPB.ProbeTarget]) async -> [Result] {
+        var results: [Result] = []
+        for start in stride(from: 0, to: targets.count, by: Self.targetsMax) {
+            let batch = Array(targets[start..<min(start + Self.targetsMax, targets.count)])
+            var (handshakes, failure): ([AgentPB.Handshake], String) = ([], "\(host) did not return a result for every port")
+            do throws(OperationError) {
+                let response: AgentPB.ProbeTLSResponse = try await agents.call(
+                    host, RPC.Agent.probeTLS, AgentPB.ProbeTLSRequest(cluster: agents.cluster, targets: batch))
+                handshakes = response.handshakes.map {
+                    .init(serial: $0.serial.reported, notAfter: $0.notAfter.bounded, failure: $0.failure.reported)
+                }
+            } catch {
+                failure = error.text
+            }
+            if handshakes.count != batch.count { handshakes = batch.map { _ in AgentPB.Handshake(failure: failure) } }
+            results += zip(batch, handshakes).map { Result(from: host, target: $0, handshake: $1) }
+        }
+        return results
+    }
+
+    /// Connects from every host to the others' agents, and to the ports that their members use or will use.
+    package func probePorts(_ hosts: [Inventory.Host]) async -> [Result] {
+        await probe(among: hosts) { host in
+            [(host.instance.agentPort, Self.agentRole), (host.clientPort, Self.portRole), (host.peerPort, Self.portRole)].map {
+                AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64($0), role: $1)
+            }
+        }
+    }
+
+    /// Connects from every host to both ports of the other members, with its member's certificates.
+    package func probeTLS(among hosts: [Inventory.Host]) async -> [Result] { await probe(among: hosts) { ports(of: $0) } }
+
+    private func probe(among hosts: [Inventory.Host], _ targets: @escaping @Sendable (Inventory.Host) -> [AgentPB.ProbeTarget]) async
+        -> [Result]
+    {
+        await hosts.concurrentMap { from in await probe(from: from.name, hosts.filter { $0.name != from.name }.flatMap(targets)) }.flatMap {
+            $0
+        }
+    }
+
+    /// Tries every connection that these hosts need. A failed one is tried once more, because a host may have been busy.
+    package func connectivity(members: [Inventory.Host], joining: [Inventory.Host]) async -> SafetyFacts.Connectivity {
+        guard members.count + joining.count > 1 else { return SafetyFacts.Connectivity() }
+        async let ports = probePorts(members + joining)
+        let results = await probeTLS(among: members) + ports
+        var connectivity = SafetyFacts.Connectivity(tried: results.count)
+        for failed in results where !failed.handshake.failure.isEmpty {
+            guard let failure = await probe(from: failed.from, [failed.target]).first?.handshake.failure, !failure.isEmpty else { continue }
+            connectivity.failures.append("\(failed.from) cannot reach \(failed.target.host) port \(failed.target.port): \(failure)")
+        }
+        return connectivity
+    }
+}
+
+extension Inventory {
+    /// The address at which a host reaches its own member.
+    package func localAddress(_ host: Host, _ role: CARole = .client) -> String {
+        let own = role == .client ? host.clientListen : host.peerListen
+        guard !own.contains(host.address), let listenAddress = own.first ?? listenAddress else { return host.address }
+        guard AddressText.isWildcard(listenAddress) else { return listenAddress }
+        return listenAddress == "::" ? "::1" : "127.0.0.1"
+    }
+
+    /// Refuses to stop a member whose service also runs other workloads, such as a static pod of the kubelet.
+    package func refuseToStop(_ names: some Sequence<String>) throws(OperationError) {
+        let wanted = Set(names)
+        guard engine.binary != nil, let host = hosts.first(where: { wanted.contains($0.name) && $0.isMonitoredOnly }) else { return }
+        throw OperationError(
+            .refused,
+            text:
+                "\(host.name) runs under \(host.unit ?? ""), which also runs other workloads. Covey monitors such a member but "
+                + "never stops it (see docs/how-to/kubernetes.md).")
+    }
+}

@@ -1,0 +1,22 @@
+// The safety checks that all procedures share which restart members.
+
+import AgentProtocol
+import Inventory
+import Rules
+
+extension Coordinator {
+    /// Runs the safety checks of an operation that restarts members, and returns its impact. `inventory` defaults to the one in effect.
+    package func checkRestart(
+        _ view: ClusterView, inventory: Inventory? = nil, checks: [SafetyCheck] = SafetyCheck.rolling, overrides: SafetyCheckOverrides,
+        only: String? = nil, isResuming: Bool
+    ) async throws(OperationError) -> Impact {
+        let ledger = try checking { try view.activeMembership() }
+        let inventory = inventory ?? view.record?.inventory.inventory ?? self.inventory
+        let context = SafetyCheckContext(inventory: inventory, ledger: ledger, restarting: only, isResuming: isResuming, checks: checks)
+        try await SafetyChecker(self).run(context, overrides, view)
+        var impact = Impact.restarting(among: ledger.voters.count)
+        let ids = ledger.voters.map(\.memberID)
+        impact.tolerance = max(0, min(impact.tolerance ?? 0, view.tolerance(of: ids)))
+        return impact
+    }
+}
