@@ -59,9 +59,30 @@ import Testing
         #expect(try refusal { try plan([1, 2, 3], from: view) } == "MARGIN")
     }
 
+    @Test func `restarting a member that only seems to be down is an outage if the quorum needs it`() throws {
+        var view = try Fixture.view()
+        view.disconnect("kv2")
+        view.members["kv3"] = MemberView(health: .down("Connection refused"))
+        view.agents["kv3"]?.needsRestart = true
+        view.agents["kv3"]?.needsMove = true
+        #expect(try plan([1, 2, 3], from: view).impact.losses == [.outage])
+    }
+
     @Test(arguments: ["dataDir", "walDir"]) func `the directories of existing members cannot change`(setting: String) throws {
         let changed = try Fixture.document(generation: 2, spec: "storage: {\(setting): /srv/other}").inventory
         #expect(try refusal { try ChangePlanner.plan(DesiredState(inventory: changed), Fixture.view()) } == "DATA")
+    }
+
+    @Test func `no member joins under an adopted unit`() throws {
+        let text = try Fixture.document(generation: 2, spec: "server: {engine: etcd}").text
+        let adopted = try InventoryDocument(parsing: text.replacing("10.0.0.2,", with: "10.0.0.2, unit: etcd.service,"))
+        var view = try Fixture.view(of: Fixture.record { ($0.inventory, $0.target) = (adopted, adopted) })
+        view.erase("kv2")
+        let refusal = #expect(throws: Refusal.self) { try ChangePlanner.plan(DesiredState(inventory: adopted.inventory), view) }
+        #expect(refusal?.check == "UNIT" && refusal?.remedies == [.rebuild(host: "kv2")])
+
+        let released = try adopted.withoutAdoptedUnits(on: ["kv2"]).withGeneration(3)
+        #expect(try ChangePlanner.plan(DesiredState(inventory: released.inventory), view).joining == ["kv2"])
     }
 
     @Test func `an unsafe change is refused`() throws {

@@ -403,7 +403,9 @@ package struct ChangePlanner {
                 "MARGIN", "restarting \(host.name) at its new address would lose quorum",
                 "Bring the other members back first, or replace them. See: \(Remedy.show(.status))")
         }
-        append(.move(host.name), losses: voters.count <= 2 ? [.outage] : [], tolerance: during)
+        // Its agent may probe the wrong address while it still votes. Only this restart repairs that.
+        let isNeeded = during < 0 && view.members.values.contains { $0.isHealthy && $0.peers?.contains(member.memberID) == true }
+        append(.move(host.name), losses: voters.count <= 2 || isNeeded ? [.outage] : [], tolerance: during)
         if !healthy.contains(member.memberID) { healthy.append(member.memberID) }
     }
 
