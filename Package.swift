@@ -343,15 +343,16 @@ let package = Package(
         tests(
             "HostTests", "Tests/Unit/Host",
             [
-                "Agent", "AgentProtocol", "BackupModel", "CLI", "Crypto", "Daemon", "Digest", "Formats", "Host", "IO", "Inventory",
-                "InventorySupport", "JSON", "Linux", "Primitives", "RecoveryModel", "Rules", "Telemetry", "TestSupport",
+                "Agent", "AgentProtocol", "BackupModel", "CLI", "Crypto", "Daemon", "Digest", "Formats", "HTTP1", "Host", "IO", "Inventory",
+                "InventorySupport", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "RecoveryModel", "Rules", "Telemetry",
+                "TestSupport", "Transport",
             ], data: true),
         tests(
             "OperationsTests", "Tests/Unit/Operations",
             [
-                "Agent", "AgentProtocol", "BackupModel", "CLI", "Console", "CoveyCLI", "Crypto", "Digest", "GRPC", "HTTP1", "Host", "IO",
-                "Inventory", "InventorySupport", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "Rules", "TestSupport",
-                "Transport", "covey",
+                "Advice", "Agent", "AgentProtocol", "BackupModel", "CLI", "Console", "CoveyCLI", "Crypto", "Digest", "GRPC", "HTTP1",
+                "Host", "IO", "Inventory", "InventorySupport", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "Rules",
+                "TestSupport", "Transport", "covey",
             ]),
         tests(
             "BackupTests", "Tests/Unit/Backup",

@@ -163,7 +163,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .writeInventory: return "covey init ADDRESS... > \(Self.defaultFile)"
         case .useContext(let name): return "covey context use \(name)"
         case .removeContext(let name): return "covey context rm \(name)"
-        case .show(let report): return covey(report.words)
+        case .show(let report): return report.takesFile ? covey(report.words) : "covey \(report.words)"
         case .client(let command): return "covey ctl \(command.words)"
         case .startAgent(let host, let unit): return "systemctl restart \(unit) (on \(host))"
         case .synchronizeClock(let host): return "timedatectl set-ntp true (on \(host))"
@@ -174,6 +174,13 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
 }
 
 extension Remedy.Report {
+    fileprivate var takesFile: Bool {
+        switch self {
+        case .diskUsage, .schema, .contexts, .inventoryProblems, .clientEnvironment: false
+        default: true
+        }
+    }
+
     fileprivate var words: String {
         switch self {
         case .status: "status"

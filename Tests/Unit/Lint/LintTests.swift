@@ -32,10 +32,15 @@ private let everything: [SourceFile] = ["Sources", "Tests"].flatMap { directory 
 /// The tools and libraries that tests use. They follow the rules for `Sources`.
 private let testTools = ["Tests/Support/", "Tests/Simulation/", "Tests/Benchmarks/", "Tests/Fuzz/Generator/"]
 
-/// All Swift files below a directory of the checkout. A directory without any is an error, so that a move cannot disable a rule.
+/// The modules that have a directory in each subject of `Sources/Cluster`, the lowest first.
+private let layers = ["Rules", "Operations", "IO", "Host", "Agent"]
+
+/// All Swift files below a directory of the checkout, in which `*` is any subject. A directory without any is an error, so that a move
+/// cannot disable a rule.
 private func files(_ directory: String) -> [SourceFile] {
     let found = everything.filter { file in
-        testTools.contains(where: file.path.hasPrefix) ? directory == "Sources" : file.path.hasPrefix(directory + "/")
+        if testTools.contains(where: file.path.hasPrefix) { return directory == "Sources" }
+        return zip(directory.split(separator: "/"), file.path.split(separator: "/")).allSatisfy { $0 == "*" || $0 == $1 }
     }
     #expect(!found.isEmpty, "no Swift files in \(directory)")
     return found
@@ -46,8 +51,9 @@ private let pureModules = [
     "Primitives": "Base/Primitives", "Protobuf": "Base/Protobuf", "JSON": "Base/JSON", "CLI": "Base/CLI", "HTTP1": "Net/HTTP1",
     "GRPC": "Net/GRPC", "Raft": "Store/Raft", "MVCC": "Store/MVCC", "StateMachine": "Store/StateMachine",
     "Compatibility": "Store/Compatibility", "Formats": "Store/Formats", "RaftWire": "Server/RaftWire",
-    "Inventory": "Cluster/Inventory", "Planner": "Cluster/Planner", "Recovery": "Cluster/Recovery", "BackupModel": "Cluster/Backup/Model",
-    "AgentProtocol": "Cluster/AgentProtocol", "AgentCore": "Cluster/AgentCore", "Operations": "Cluster/Operations",
+    "Advice": "Cluster/Advice", "AgentProtocol": "Cluster/AgentProtocol", "Inventory": "Cluster/Inventory",
+    "RecoveryModel": "Cluster/Recovery/Model", "BackupModel": "Cluster/Backup/Model", "Rules": "Cluster/*/Rules",
+    "Operations": "Cluster/*/Operations",
 ]
 
 /// Thin wrappers of deterministic C libraries that count as pure, each with the one C module that it may import.
@@ -100,25 +106,54 @@ private func imports(_ line: Substring) -> String? {
         }
     }
 
-    /// The agent and the operator's commands share the planner and the operations, and do not know each other.
+    /// The agent and the operator's commands share the lower layers, and do not know each other.
     @Test func `only the control plane imports the control plane`() {
-        let shared = ["Planner", "Operations", "Certificates", "AgentAPI", "ClusterIO", "Console"]
-        let layers = shared + ["AgentCore", "Host", "Agent", "CoveyCLI"]
-        let allowed = [
-            "Cluster/AgentProtocol": [], "Cluster/Planner": [], "Cluster/AgentCore": ["Planner"], "Cluster/Operations": ["Planner"],
-            "Cluster/Certificates": ["Planner", "Operations"], "Cluster/AgentAPI": ["Planner", "Operations", "Certificates"],
-            "Cluster/ClusterIO": ["Planner", "Operations", "Certificates", "AgentAPI"],
-            "Cluster/Host": shared + ["AgentCore"], "Cluster/Agent": shared + ["AgentCore", "Host"],
-            "Tools/CoveyCLI": shared, "Base": [], "Net": [], "Store": [], "Server": [], "Client": [],
-            "Tools/EtcdToolSupport": [], "Tools/Etcdctl": [], "Tools/Etcdutl": [], "Tools/Proxies": [], "Tools/protogen": [],
-            "Cluster/Inventory": [], "Cluster/Recovery": [], "Cluster/Backup": [], "Cluster/Console": shared,
+        let shared = ["Rules", "Operations", "IO", "Console"]
+        var allowed = ["Tools/CoveyCLI": shared, "Cluster/Console": shared, "Cluster/*/Host": shared, "Cluster/*/Agent": shared + ["Host"]]
+        for (index, layer) in layers.prefix(3).enumerated() { allowed["Cluster/*/" + layer] = Array(layers[..<index]) }
+        let outside = [
+            "Base", "Net", "Store", "Server", "Client", "Tools/EtcdToolSupport", "Tools/Etcdctl", "Tools/Etcdutl", "Tools/Proxies",
+            "Tools/protogen", "Cluster/Advice", "Cluster/AgentProtocol", "Cluster/Inventory", "Cluster/*/Model", "Cluster/Backup/Archive",
+            "Cluster/Backup/Targets",
         ]
+        for directory in outside { allowed[directory] = [] }
         for (directory, below) in allowed {
             let found = offenders("Sources/" + directory) { line in
-                imports(line).map { layers.contains($0) && !below.contains($0) } ?? false
+                imports(line).map { (layers + ["Console", "CoveyCLI"]).contains($0) && !below.contains($0) } ?? false
             }
             #expect(found == [])
         }
+    }
+
+    @Test func `the agent reaches disks, clocks and randomness only through what is injected`() {
+        // These implement the interfaces on Linux, or are not simulated (ADR 47).
+        let exempt = [
+            "/Linux/", "/Daemon/Agent/", "/Enrollment/", "HostAdoptionSubcommand", "IssuerSettings", "LogindInhibitor", "BackupWorker.",
+            "AgentStatusPage", "ClusterMonitor", "StatusReporter", "WebhookNotifier", "AgentMetrics", "AccessLogQuery", "HostEvent",
+        ]
+        let direct =
+            #/\b(FileSystem\.(?!parent|ifExists|Contents)|PKIFileSystem\.local|LinuxDisk|Clock\.|runBlocking|Task\.sleep|random\(in:)/#
+        let agent = ["Host", "Agent"].flatMap { files("Sources/Cluster/*/" + $0) }.filter { file in
+            !exempt.contains { file.path.contains($0) }
+        }
+        #expect(agent.count > 80)
+        #expect(offenders(agent) { $0.contains(direct) } == [])
+    }
+
+    /// Help texts mention commands in backquotes. Everything else that names one is advice.
+    @Test func `only a remedy spells a command line`() throws {
+        let overview = try #require(files("Sources/Tools/covey").first { $0.path.hasSuffix("/Help.swift") }).text
+        let names = overview.matches(of: #/\n {10}([a-z][-a-z]*)  /#).map(\.output.1)
+        #expect(names.count > 30)
+        let command = try Regex("(^|[^`/])covey (\(names.joined(separator: "|")))\\b(?!:)")
+        let exempt = ["/Remedy.swift", "/UnitFiles.swift", "/StaticPodRestoreGuide.swift"]
+        let code = controlPlane.flatMap(files).filter { file in file.text.contains("covey ") && !exempt.contains(where: file.path.hasSuffix)
+        }
+        #expect(
+            offenders(code) {
+                $0.contains("covey ") && !$0.drop { $0 == " " }.hasPrefix("//") && !$0.contains("source: ") && !$0.contains(".utf8")
+                    && $0.contains(command)
+            } == [])
     }
 
     @Test func `no Foundation in the product`() {
@@ -151,8 +186,9 @@ private func imports(_ line: Substring) -> String? {
     /// The thread sanitizer does not see the standard library's lock; Base/Linux has one that it does, where it is needed.
     /// Pure modules cannot import that one.
     @Test func `locks are those the thread sanitizer can see`() {
+        let pure = Set(pureModules.values.flatMap { files("Sources/" + $0) }.map(\.path))
         let mixed = (files("Sources") + files("Tests")).filter { file in
-            !pureModules.values.contains { file.path.hasPrefix("Sources/\($0)/") } && file.lines.contains("import Synchronization")
+            !pure.contains(file.path) && file.lines.contains("import Synchronization")
                 && file.lines.contains { $0.contains("Mutex") }
         }
         #expect(mixed.map(\.path) == [])
@@ -254,7 +290,8 @@ private func imports(_ line: Substring) -> String? {
     /// SwiftPM forbids cycles between modules. Within one, a directory depends on those whose top-level types it names.
     @Test func `the directories of a module have no cycles`() throws {
         let manifest = try String(contentsOf: root.appendingPathComponent("Package.swift"), encoding: .utf8)
-        let modules = manifest.matches(of: #/(?:module|tool)\(\s*"\w+", "(Sources/[^"]+)"/#).map { files(String($0.output.1)) }
+        let paths = manifest.matches(of: #/(?:module|tool)\(\s*"\w+", "(Sources/[^"]+)"/#).map { String($0.output.1) }
+        let modules = (paths + layers.map { "Sources/Cluster/*/" + $0 }).map(files)
         #expect(modules.reduce(0) { $0 + $1.count } == everything.count { $0.path.hasPrefix("Sources/") })
         for module in modules { #expect(cyclicDirectories(in: module) == [:]) }
     }

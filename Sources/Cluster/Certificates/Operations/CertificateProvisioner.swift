@@ -162,7 +162,7 @@ package struct CertificateProvisioner: Sendable {
         throw OperationError(
             .refused,
             text: "CLOCK: this machine's clock is \(CertificateExpiryWarning.span(offset)) ahead of most hosts', so it cannot issue "
-                + "certificates. Synchronize the clocks: timedatectl set-ntp true")
+                + "certificates. Synchronize the clocks: \(Remedy.synchronizeClock(host: "this machine"))")
     }
 
     private static func hasValidCertificates(_ host: String, _ view: ClusterView) -> Bool {
@@ -182,7 +182,7 @@ package struct CertificateProvisioner: Sendable {
                 .refused,
                 text:
                     "CLOCK: the clocks of \(host) and of this machine differ by \(CertificateExpiryWarning.span(abs(own - others[0]))), so "
-                    + "no certificate can be issued. Synchronize the one that is wrong: timedatectl set-ntp true")
+                    + "no certificate can be issued. Synchronize the one that is wrong: \(remedy)")
         }
         return OperationError(
             .refused, text: "CLOCK: \(host) cannot issue certificates, because \(problem): \(remedy.command(file: ""))")

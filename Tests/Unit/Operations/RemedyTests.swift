@@ -1,0 +1,58 @@
+// Every remedy is a command line that the parser accepts.
+
+import Advice
+import Agent
+import CLI
+import CoveyCLI
+import IO
+import Linux
+import TestSupport
+import Testing
+
+@Suite struct RemedyTests {
+    private static let tree = SubcommandTree(OperatorCommands.all + AgentSubcommands.all(refusal: { _ in nil }))
+
+    private static let reports: [Remedy.Report] = [
+        .status, .diagnosis, .statusPage, .preflight, .connections, .diskUsage, .schema, .contexts, .operators, .certificates, .quarantine,
+        .backups, .backupIntegrity, .prunableBackups, .auditIntegrity, .operation("a"), .audit(operation: "a"),
+        .inventoryProblems("a.yaml"), .clientEnvironment(inventory: "a.yaml"),
+    ]
+    private static let onAgent: [Remedy.AgentCommand] = [
+        .run, .release, .abandonMember, .join(server: "ops:2376", host: "kv1", token: "t", pin: "sha256:0"),
+    ]
+    private static let changes: [Remedy] = [
+        .apply, .pull, .add(host: "kv4"), .rebuild(host: "kv1"), .replace(host: "kv1", with: "kv4"), .remove(hosts: ["kv1", "kv2"]),
+        .evict(host: "kv1"), .restart(host: "kv1"), .moveLeader, .adopt, .decommission, .up(inventory: "a.yaml"), .resume(operation: "a"),
+        .abort(operation: nil), .pause, .unpause, .upgrade, .rollBack, .finalize, .migrate(engine: "covey"), .signRelease, .backUpNow,
+        .planRecovery(excluding: ["kv1", "kv2"], waits: true), .applyRecovery(plan: "a.json"), .restoreBackup("latest", identity: "key"),
+        .restoreQuarantine(host: "kv1", entry: "a"), .fetchBackup(revision: "7"), .exportRecoveryKit,
+        .importRecoveryKit(path: "a.age", identity: "key"), .enroll(host: "kv1"), .enroll(host: "kv1", .withToken),
+        .enroll(host: nil, .reclaiming), .enroll(host: "kv1", .releasing), .enroll(host: "kv1", .reinstalling),
+        .renewCertificates(host: "kv1"), .repairCertificates(host: nil), .distributeCAs, .rotateCA(role: "peer", isCompromised: true),
+        .requestGrant(name: "ann"), .grantOperator(request: "a"), .acceptGrant("a"), .revokeOperator("ann"), .writeInventory,
+        .useContext("main"), .removeContext("main"),
+    ]
+    private static let ofClients: [Remedy.ClientCommand] = [.disarmAlarms, .firstWrite, .enableDowngrade(version: "3.5"), .addUser("ann")]
+    private static let all = changes + reports.map(Remedy.show) + onAgent.map { Remedy.onAgent($0) } + ofClients.map(Remedy.client)
+
+    @Test(arguments: all) func `a remedy can be run as it is printed`(_ remedy: Remedy) throws {
+        let line = remedy.command(file: "a.yaml")
+        let words = line.replacing("\"$(command -v covey)\"", with: "covey").split(separator: " ").prefix { $0 != ">" }.map(String.init)
+        try #require(words.first == "covey")
+        guard words[1] != "ctl" else {
+            // Its parser refuses an unknown command or flag before it shows the help.
+            return #expect(Subprocess.run(ExternalTools.covey, words.dropFirst() + ["--help"]).status == 0, "\(line)")
+        }
+        let parser = CommandLineParser(Self.tree.command, prefixMatching: false, isStrict: true)
+        guard case .run(let typed) = try parser.parse(Array(words.dropFirst())) else { throw CancellationError() }
+        #expect(Self.tree.usageError(typed) == nil, "\(line)")
+    }
+
+    @Test func `the list above has every remedy that is a command of Covey`() throws {
+        let source = String(decoding: try FileSystem.read(ExternalTools.root + "/Sources/Cluster/Advice/Remedy.swift"), as: UTF8.self)
+        let own = String(decoding: try FileSystem.read(#filePath), as: UTF8.self)
+        let cases = Set(source.matches(of: #/\n        case \.(\w+)/#).map(\.output.1))
+        #expect(cases.count > 60)
+        #expect(cases.filter { !own.contains(".\($0)") } == ["startAgent", "synchronizeClock", "checkDisk"])
+    }
+}
