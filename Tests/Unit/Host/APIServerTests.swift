@@ -19,7 +19,7 @@ import Testing
 
     init() throws {
         host = ManagedHost.make(temporaryDirectory("api-server"), RecordingBackend())
-        places = APIServerPaths(host.paths.agent)
+        places = APIServerPaths(host.machine)
         try host.begin()
     }
 
@@ -28,12 +28,12 @@ import Testing
         try FileSystem.write(Array("    - --bind-address=127.0.0.1\n    - --secure-port=\(port)\n".utf8), to: path, mode: 0o600)
     }
 
-    private func stop() throws -> CommandResponse {
-        try host.step(StopAPIServerStep.self, CommandRequest(StopAPIServerCommand(), header: header))
+    private func stop() throws -> AgentPB.StepResponse {
+        try host.step(StopAPIServerStep.self, .init(header: header))
     }
 
-    private func start() throws -> CommandResponse {
-        try host.step(StartAPIServerStep.self, CommandRequest(StartAPIServerCommand(), header: header))
+    private func start() throws -> AgentPB.StepResponse {
+        try host.step(StartAPIServerStep.self, .init(header: header))
     }
 
     @Test func `stopping and starting move the manifest aside and back, idempotently`() throws {
@@ -64,6 +64,5 @@ import Testing
             to: host.paths.kubernetes + "/pki/ca.crt", mode: 0o644)
         let state = try #require(places.probe())
         #expect(state.isSetAside && !state.isListening && !state.isReady, "\(state.details)")
-        #expect(APIServerState(state.json) == state)
     }
 }

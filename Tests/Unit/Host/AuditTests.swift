@@ -18,7 +18,7 @@ import Testing
     private let directory = temporaryDirectory("audit") + "/log"
 
     private func log(bytesMax: Int = 1 << 20, filesMax: Int = 8, host: String = "kv1") throws -> AuditLog {
-        try AuditLog(directory, of: .init(host: host, cluster: "main"), now: 9, bytesMax: bytesMax, filesMax: filesMax)
+        try AuditLog(directory, of: .init(host: host, cluster: "main"), now: 9, on: LinuxDisk(), bytesMax: bytesMax, filesMax: filesMax)
     }
 
     private func write(_ steps: [String], _ log: inout AuditLog) throws {
@@ -158,8 +158,9 @@ import Testing
         try host.commit { record in
             record.ballot = AgentPB.Ballot(epoch: 1, coordinator: "operator")
             record.operation = AgentPB.Operation(
-                id: "op-1", kind: "restart", arguments: ["--override=DISK", "--reason=a new disk is ordered"], owner: "ann@bastion",
-                epoch: 1, state: "open", plan: "7d2e")
+                id: "op-1", kind: "restart", owner: "ann@bastion",
+                epoch: 1, state: "open", plan: "7d2e",
+                options: .init(overriddenChecks: ["DISK"], overrideReason: "a new disk is ordered"))
         }
     }
 

@@ -76,7 +76,7 @@ private struct CorporateCA {
     }
 
     private func load(_ kind: CertificateKind) throws -> ExternalCertificate {
-        try ExternalCertificate(kind, inventory.hosts[1], inventory, root: base + "/kv2", now: time.now)
+        try ExternalCertificate(kind, inventory.hosts[1], inventory, root: base + "/kv2", now: time.now, on: LinuxDisk())
     }
 
     /// Installs certificates as `apply` does. The cluster's own CA issues the peer certificates.

@@ -29,7 +29,7 @@ import Testing
     private let host: ManagedHost
     private var header: AgentPB.StepHeader { host.header }
     private var configuration: String { directory + "/etc/covey/main/server.yaml" }
-    private var units: AdoptedUnitRegistry { AdoptedUnitRegistry(directories: host.paths.agent) }
+    private var units: AdoptedUnitRegistry { AdoptedUnitRegistry(host.paths.agent, on: LinuxDisk()) }
 
     init() throws {
         backend.name = "systemd"

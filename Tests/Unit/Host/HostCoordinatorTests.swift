@@ -147,7 +147,7 @@ import Testing
     }
 
     @Test func `the inventory is reloaded when it changes, and errors include their location`() throws {
-        var file = InventoryWatcher(path: directory + "/inventory.yaml", of: testHostRecord())
+        var file = InventoryWatcher(path: directory + "/inventory.yaml", of: testHostRecord(), on: LinuxDisk())
         var isAnother = file.reloadIfChanged()
         #expect(!isAnother && file.document == nil)
         try place(Self.text(1))

@@ -1,8 +1,10 @@
 // The common sequence of every step on a host, tested with steps that exist only here.
 
 import AgentProtocol
+import IO
 import JSON
 import Linux
+import Protobuf
 import TestSupport
 import Testing
 
@@ -10,43 +12,33 @@ import Testing
 @testable import Host
 @testable import Rules
 
-/// Writes a word into a file of the cluster's records.
-private struct Remember: AgentCommand {
-    static let name = "remember"
-    var word: String
-
-    init(_ word: String) { self.word = word }
-    init?(_ json: JSONValue) {
-        guard let word = json["word"]?.string else { return nil }
-        self.word = word
-    }
-    var json: JSONValue { .object([.init("word", .string(word))]) }
-}
+/// The steps here write the request's label into a file of the cluster's records.
+private typealias Remember = AgentPB.QuarantineRequest
 
 private func file(_ host: ManagedHost) -> String { host.paths.records + "/word" }
 private func read(_ host: ManagedHost) -> String {
     (try? FileSystem.read(file(host))).map { String(decoding: $0, as: UTF8.self) } ?? ""
 }
 
-private struct RememberStep: JSONCommandStep, SynchronousStep {
-    typealias Payload = Remember
+private struct RememberStep: SynchronousStep {
+    static let method = RPC.Agent.quarantine
+    static func name(_ request: Remember) -> String { "remember" }
 
-    private let request: AuthorizedRequest<CommandRequest<Remember>>
+    private let request: AuthorizedRequest<Remember>
     let host: ManagedHost
 
-    init(_ request: AuthorizedRequest<CommandRequest<Remember>>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
+    init(_ request: AuthorizedRequest<Remember>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
 
-    func alreadyDone() -> String? { read(host) == request.payload().word ? "known" : nil }
+    func alreadyDone() -> String? { read(host) == request.label ? "known" : nil }
     func act() throws(AgentError) -> String {
         try host.machine.perform { () throws(SystemError) in
-            try FileSystem.write(Array(request.payload().word.utf8), to: file(host), mode: 0o600)
+            try FileSystem.write(Array(request.label.utf8), to: file(host), mode: 0o600)
         }
-        return "learnt \(request.payload().word)"
+        return "learnt \(request.label)"
     }
     func verify() throws(AgentError) {
         guard read(host) != "lost" else { throw AgentError(.failed, "it does not stay there") }
     }
-    var facts: JSONValue { .object([.init("length", .number(request.payload().word.count))]) }
 }
 
 /// Holds a long step's work until the test opens it.
@@ -62,17 +54,18 @@ private final class LongStepGate: Sendable {
 }
 
 /// The same as a long-running step, which runs off the host's thread.
-private struct LongRememberStep: JSONCommandStep, LongRunningStep {
-    typealias Payload = Remember
+private struct LongRememberStep: LongRunningStep {
+    static let method = RPC.Agent.quarantine
+    static func name(_ request: Remember) -> String { "remember" }
 
-    private let request: AuthorizedRequest<CommandRequest<Remember>>
+    private let request: AuthorizedRequest<Remember>
     let host: ManagedHost
 
-    init(_ request: AuthorizedRequest<CommandRequest<Remember>>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
+    init(_ request: AuthorizedRequest<Remember>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
 
-    func alreadyDone() -> String? { read(host) == request.payload().word ? "known" : nil }
-    func begin() -> String { request.payload().word }
-    static func work(_ plan: String) async throws(AgentError) -> [UInt8] {
+    func alreadyDone() -> String? { read(host) == request.label ? "known" : nil }
+    func begin() -> String { request.label }
+    static func work(_ plan: String, _ runtime: any HostRuntime) async throws(AgentError) -> [UInt8] {
         if plan == "slow" { await LongStepGate.shared.pass() }
         if plan == "nothing" { throw AgentError(.unavailable, "there is nothing to learn") }
         return Array(plan.utf8)
@@ -91,8 +84,8 @@ private struct LongRememberStep: JSONCommandStep, LongRunningStep {
         host = ManagedHost.make(temporaryDirectory("step"), RecordingBackend())
     }
 
-    private func remember(_ word: String, by caller: String = "operator") throws -> CommandResponse {
-        try host.step(RememberStep.self, CommandRequest(Remember(word), header: header), by: caller)
+    private func remember(_ word: String, by caller: String = "operator") throws -> AgentPB.StepResponse {
+        try host.step(RememberStep.self, Remember(header: header, label: word), by: caller)
     }
 
     private var phases: [String] {
@@ -102,7 +95,7 @@ private struct LongRememberStep: JSONCommandStep, LongRunningStep {
     @Test func `a step is recorded, checked, executed once and verified`() throws {
         try host.begin()
         let first = try remember("salt")
-        #expect(first.isChanged && first.evidence == "learnt salt" && first.facts["length"]?.int64 == 4)
+        #expect(first.isChanged && first.evidence == "learnt salt")
         #expect(phases == ["intent", "done"])
         let second = try remember("salt")
         #expect(!second.isChanged && second.evidence == "known")
@@ -114,35 +107,33 @@ private struct LongRememberStep: JSONCommandStep, LongRunningStep {
         #expect(throws: AgentError.self, "there is no operation") { try remember("salt") }
         try host.begin()
         #expect(failure { try remember("salt", by: "agent:kv2") }?.kind == .denied)
-        let old = CommandRequest(Remember("salt"), header: header)
+        let old = Remember(header: header, label: "salt")
         try host.begin()
         #expect(failure { try host.step(RememberStep.self, old) }?.kind == .fenced)
         #expect(read(host).isEmpty)
     }
 
-    @Test func `a JSON command round-trips, and an invalid one is rejected`() throws {
-        let sent = CommandRequest(Remember("salt"), header: header)
-        #expect(try CommandRequest<Remember>(decoding: sent.encoded()) == sent)
-        #expect(CommandRequest<Remember>.method.path == "/coveyagentpb.Commands/remember")
-        let response = CommandResponse(isChanged: true, evidence: "x", facts: .object([.init("a", .number(1))]))
-        #expect(try CommandResponse(decoding: response.encoded()) == response)
+    @Test func `an invalid request is rejected before its step begins`() throws {
         try host.begin()
-        var empty = CommandRequest<Remember>()
-        empty.header = header
-        #expect(throws: AgentError.self) { try host.step(RememberStep.self, empty) }
-        #expect(phases == [], "nothing was begun")
+        let escaping = ClusterRebuildSpec(host: "kv1", token: "main-2", backup: .init(sha256: "../../etc/passwd"))
+        let before = host.log.recentRecords().count
+        #expect(failure { try host.step(ReceiveBackupStep.self, .init(header: header, spec: escaping)) }?.kind == .invalidRequest)
+        #expect(failure { try host.step(ActivateStagedDataStep.self, .init(header: header)) }?.kind == .invalidRequest)
+        #expect(
+            failure { try host.step(UpdateTrustBundleStep.self, .init(header: header, role: "x", bundle: [1])) }?.kind == .invalidRequest)
+        #expect(host.log.recentRecords().count == before)
     }
 
     @Test func `a long step does not block the host, and its result counts only while the lock is held`() async throws {
         try host.begin()
         let (root, header) = (host.paths.root, header)
-        let agent = HostActor { .make(root) }
-        @Sendable func remember(_ word: String) async throws -> CommandResponse {
+        let agent = HostActor(.testing()) { .make(root) }
+        @Sendable func remember(_ word: String) async throws -> AgentPB.StepResponse {
             try await agent.run(
-                LongRememberStep.self, CommandRequest(Remember(word), header: header), by: Caller(.operator(""), address: ""))
+                LongRememberStep.self, Remember(header: header, label: word), by: Caller(.operator(""), address: ""))
         }
-        #expect(try await remember("salt") == CommandResponse(isChanged: true, evidence: "learnt"))
-        #expect(try await remember("salt") == CommandResponse(isChanged: false, evidence: "known"))
+        #expect(try await remember("salt") == AgentPB.StepResponse(isChanged: true, evidence: "learnt"))
+        #expect(try await remember("salt") == AgentPB.StepResponse(isChanged: false, evidence: "known"))
         await #expect(throws: AgentError(.unavailable, "there is nothing to learn")) { try await remember("nothing") }
         let slow = Task { try await remember("slow") }
         for await _ in LongStepGate.shared.arrival.stream {}
@@ -157,11 +148,11 @@ private struct LongRememberStep: JSONCommandStep, LongRunningStep {
         func progress(_ number: Int64, _ waiting: String, of operation: String = "a") throws -> OperationStatus {
             var status = OperationStatus()
             (status.operation, status.number, status.waiting) = (operation, number, waiting)
-            status.record(.init("QUORUM", .waits, "there was an election 3 s ago"))
-            status.record(.init("QUORUM", .passed, String(repeating: "x", count: 9_000)))
-            return try #require(OperationStatus(status.json))
+            status.record(.init(name: "QUORUM", state: .waits, details: "there was an election 3 s ago"))
+            status.record(.init(name: "QUORUM", state: .passed, details: String(repeating: "x", count: 9_000)))
+            return status
         }
-        func known() throws -> OperationStatus? { AgentPB.Operation(progress: try host.observe().progress).parsedStatus }
+        func known() throws -> OperationStatus? { try host.observe().progress }
 
         #expect(throws: AgentError.self) { try host.updateProgress(try progress(1, "early"), from: .operator("")) }
         try host.begin()
@@ -169,7 +160,7 @@ private struct LongRememberStep: JSONCommandStep, LongRunningStep {
         try host.updateProgress(try progress(2, "kv4 has not caught up yet"), from: .operator(""))
         try host.updateProgress(try progress(1, "overtaken"), from: .operator(""))
         #expect(try known()?.waiting == "kv4 has not caught up yet")
-        #expect(try known()?.checks.map(\.state) == [.passed] && known()?.checks.first?.details.count == 500)
+        #expect(try known()?.checks.map(\.state) == [.passed] && known()?.checks.first?.details.count == 600)
         #expect(throws: AgentError.self) { try host.updateProgress(try progress(3, "", of: "b"), from: .operator("")) }
         #expect(throws: AgentError.self) { try host.updateProgress(try progress(3, "false"), from: .agent(host: "kv2")) }
         try host.end()

@@ -72,7 +72,7 @@ import Testing
         let token = try token()
         #expect(try enroll(second, uid: "other", release: token)?.contains("has member data") == true)
         try FileSystem.removeTree(host.paths.data(nil))
-        #expect(try enroll(second, uid: "other", release: token) == nil && HostRecord(in: directories)?.uid == "other")
+        #expect(try enroll(second, uid: "other", release: token) == nil && HostRecord(in: directories, on: LinuxDisk())?.uid == "other")
         #expect(try !FileSystem.exists(host.paths.record) && !FileSystem.exists(host.paths.recordCopy))
     }
 }

@@ -158,6 +158,12 @@ import Testing
         _ = try join.installCertificate(certificate: pem, ca: ca.pem, pin: CAFingerprint.of(ca), release: "")
     }
 
+    private func servePort(from path: String, isReloading: Bool) throws {
+        let first = try PKIFileSystem.local.certificates(path)[0]
+        let network = try #require(host.machine.environment.network as? TestNetwork)
+        network.presented = { () throws(PKIError) in isReloading ? try PKIFileSystem.local.certificates(path)[0] : first }
+    }
+
     private func replaceIdentity() throws -> String {
         try host.identity.install(cas.issueAgent(cas.inventory.hosts[0], host.identity.createCSR().pem).pem)
     }
@@ -165,7 +171,7 @@ import Testing
     @Test func `an agent certificate that the port does not serve is rolled back`() throws {
         try enroll()
         let before = host.identity.state()
-        host.identity.verify = { _, _, _ in "port 2378 presents another" }
+        try servePort(from: host.paths.agent.certificate, isReloading: false)
         #expect(failure { try replaceIdentity() }?.message.hasSuffix("the previous agent certificate was restored") == true)
         #expect(host.identity.state() == before && before.problem.isEmpty)
         time.now = before.notAfter + 1
@@ -174,19 +180,19 @@ import Testing
 
     @Test func `a crash between replacing key and certificate is repaired before the agent serves`() throws {
         try enroll()
-        host.identity.verify = { _, _, _ in nil }
+        try servePort(from: host.paths.agent.certificate, isReloading: true)
         let directories = host.paths.agent
         let old = try FileSystem.read(directories.certificate)
         let serial = try replaceIdentity()
         try FileSystem.rename(directories.certificate, to: directories.nextCertificate)
         try FileSystem.write(old, to: directories.certificate, mode: 0o644)
         #expect(!host.identity.state().problem.isEmpty)
-        directories.recoverInterruptedRenewal()
+        directories.recoverInterruptedRenewal(on: LinuxDisk())
         #expect(host.identity.state().problem.isEmpty && host.identity.state().serial == serial)
         // During enrollment the order is reversed.
         try FileSystem.rename(directories.key, to: directories.pendingKey)
         try FileSystem.write(try PrivateKey.generate().pem, to: directories.key, mode: 0o600)
-        directories.recoverInterruptedRenewal()
+        directories.recoverInterruptedRenewal(on: LinuxDisk())
         #expect(host.identity.state().problem.isEmpty)
     }
 }

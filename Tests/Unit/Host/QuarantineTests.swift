@@ -50,7 +50,7 @@ import Testing
         let moved = try #require(try Quarantine(host.machine).open(name).wal)
         try FileSystem.rename(moved, to: log)
         _ = try quarantine()
-        #expect(try WALMemberIdentity(log: moved)?.member == MemberID(0x77) && FileSystem.names(in: log).isEmpty)
+        #expect(try WALMemberIdentity(log: moved, on: LinuxDisk())?.member == MemberID(0x77) && FileSystem.names(in: log).isEmpty)
     }
 
     @Test func `entries are found after the inventory has lost their directories`() throws {
@@ -66,7 +66,7 @@ import Testing
 
     @Test func `data is staged only if the plan ends the current timeline`() throws {
         let spec = ClusterRebuildSpec(
-            host: "kv1", peerURL: "https://10.0.0.1:2380", token: "main-2", member: MemberID(1), cluster: ClusterID(2), ended: "main-1",
+            host: "kv1", peerUrl: "https://10.0.0.1:2380", token: "main-2", memberId: 1, clusterId: 2, ended: "main-1",
             bump: 0, lost: [])
         func check() throws {
             try host.acceptor.authorizeStep(host.header, by: .operator(""), allowsAgents: false).checkMayStage(spec, on: "kv1")
@@ -75,7 +75,7 @@ import Testing
         #expect(failure(of: check)?.kind == .refused)
         try host.begin(losses: [.endTimeline(token: "main-1")])
         try check()
-        let request = CommandRequest(ActivateStagedDataCommand(spec), header: host.header)
+        let request = AgentPB.RebuildRequest(header: host.header, spec: spec)
         #expect(failure { try host.step(ActivateStagedDataStep.self, request) }?.message.contains("timeline main-2") == true)
     }
 }

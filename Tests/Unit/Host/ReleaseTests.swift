@@ -77,7 +77,7 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
 
 @Suite struct ReleaseStoreTests {
     private let directory = temporaryDirectory("slots")
-    private var store: ReleaseStore { ReleaseStore(directory + "/versions") }
+    private var store: ReleaseStore { ReleaseStore(directory + "/versions", on: LinuxDisk(), BinarySandbox.child) }
 
     private func manifest(_ path: String) throws -> ArtifactManifest { try ReleaseArtifact.describe(path) }
 
@@ -144,7 +144,7 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
         _ = try install(first, keep)
         #expect(states.map(\.0) == ["release/checked", "release/written", "release/placed"])
         for (point, copy) in states {
-            let again = ReleaseStore(copy)
+            let again = ReleaseStore(copy, on: LinuxDisk(), BinarySandbox.child)
             #expect(try again.all().count == (point == "release/placed" ? 1 : 0), "\(point)")
             let release = try install(again) { _ in }
             try again.check(release)
@@ -297,9 +297,9 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
     @Test func `a rollback restores the previous rollback target until it is removed`() throws {
         try begin(1, "keys: {me: \"\(try Ed25519PublicKeyEncoding.text(key))\"}")
         let releases = try ["1.0.0", "1.1.0", "1.2.0"].map { try install(1, try binary(directory + "/made", $0)) }
-        func lead(to release: String) throws -> CommandResponse {
+        func lead(to release: String) throws -> AgentPB.StepResponse {
             try host.step(
-                SetRollbackTargetStep.self, CommandRequest(RollbackTargetCommand(to: release), header: header(1)))
+                SetRollbackTargetStep.self, .init(header: header(1), release: release))
         }
         var former: String? { host.memberRelease.previousRelease() }
         for release in releases { _ = try activate(1, release) }
@@ -312,7 +312,7 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
         _ = try lead(to: releases[0])
         #expect(try lead(to: "").isChanged && former == nil)
         #expect(throws: AgentError.self) {
-            try host.step(SetRollbackTargetStep.self, CommandRequest(RollbackTargetCommand(), header: header(1)), by: "agent:kv2")
+            try host.step(SetRollbackTargetStep.self, .init(header: header(1)), by: "agent:kv2")
         }
     }
 

@@ -1,12 +1,17 @@
 // A host with real files, a supervisor that only records its calls, and helpers that play the coordinator.
 
 import AgentProtocol
+import Crypto
 import Digest
 import Formats
+import HTTP1
+import IO
 import Linux
+import Operations
 import Primitives
 import TestSupport
 import Testing
+import Transport
 
 @testable import Agent
 @testable import Host
@@ -56,14 +61,67 @@ extension Ledger {
     static func bootstrapping() throws -> Ledger { .pending(try InventoryDocument(parsing: threeVoters).inventory, token: "main-1") }
 }
 
+/// The real runtime, with the wall clock of a test.
+private struct TestRuntime: HostRuntime, @unchecked Sendable {
+    private let system = SystemRuntime(InterruptHandler())
+    /// Seconds since 1970.
+    let time: () -> Int64
+
+    var wall: UInt64 { UInt64(time()) * 1_000_000_000 }
+    var monotonic: UInt64 { system.monotonic }
+    var isInterrupted: Bool { false }
+    var isClockSynchronized: Bool { system.isClockSynchronized }
+    func sleep(_ duration: Duration) async { Issue.record("a host has waited") }
+    func random() -> UInt64 { system.random() }
+    func deferSignals(_ isOn: Bool) {}
+    func offload<Value: Sendable>(_ work: @escaping @Sendable () -> Value) async -> Value { await system.offload(work) }
+    func makeExecutor(name: String) -> any SerialExecutor { system.makeExecutor(name: name) }
+    func crashPoint(_ point: String) {}
+    func terminate() { Issue.record("the agent has exited") }
+}
+
+/// The real network, unless a test decides which certificate the ports present.
+final class TestNetwork: HostNetwork, @unchecked Sendable {
+    private let system = LinuxNetwork()
+    var presented: (() throws(PKIError) -> Certificate)?
+
+    func handshake(_ probe: HandshakeProbe, _ address: String, _ port: Int, name: String) throws(HandshakeProbe.Failure)
+        -> HandshakeProbe.PeerInfo
+    {
+        guard let presented else { return try system.handshake(probe, address, port, name: name) }
+        do throws(PKIError) { return .init(certificate: try presented(), acceptedCAs: []) } catch { throw .init(description: "\(error)") }
+    }
+
+    func routeProblem(to address: String, _ port: Int) -> String? { system.routeProblem(to: address, port) }
+    func resolutionNote(_ address: String) -> String { system.resolutionNote(address) }
+    func checkCanListen(_ address: String, _ port: Int) throws(SystemError) { try system.checkCanListen(address, port) }
+
+    func httpStatus(_ origin: HTTPOrigin, _ path: String, trustedCA: String) -> Result<Int, HTTPClientError> {
+        system.httpStatus(origin, path, trustedCA: trustedCA)
+    }
+
+    func member(_ host: Inventory.Host, at address: String, _ credentials: TLSCredentials, login: (user: String, password: String)?)
+        -> any MemberAPI
+    {
+        system.member(host, at: address, credentials, login: login)
+    }
+}
+
+extension HostEnvironment {
+    static func testing(time: @escaping () -> Int64 = { Int64(Clock.wall() / 1_000_000_000) }) -> HostEnvironment {
+        var environment = linux(usesSystemd: false)
+        (environment.runtime, environment.network) = (TestRuntime(time: time), TestNetwork())
+        return environment
+    }
+}
+
 extension ManagedHost {
     static func make(
         _ root: String, _ backend: RecordingBackend = RecordingBackend(), number: Int = 1,
         time: @escaping () -> Int64 = { Int64(Clock.wall() / 1_000_000_000) }
     ) -> ManagedHost {
-        let machine = Machine(AgentPaths(root: root), testHostRecord(number), backend, time: time)
-        machine.serverOwner = nil
-        machine.inventoryFile = InventoryWatcher(path: root + "/inventory.yaml", of: machine.host)
+        let machine = Machine(AgentPaths(root: root), testHostRecord(number), backend, .testing(time: time))
+        machine.inventoryFile = InventoryWatcher(path: root + "/inventory.yaml", of: machine.host, on: machine.disk)
         return ManagedHost(machine, signatures: UnkeyedSignatures(principal: .agent(host: machine.name)))
     }
 

@@ -2,6 +2,7 @@
 
 import IO
 import JSON
+import Linux
 import Rules
 import TestSupport
 import Testing
@@ -17,7 +18,7 @@ import Testing
         try machine.create()
         try AuditCheckpoints(machine).markReenrolled("kv1")
         #expect(try !AuditCheckpoints(machine).wasEnrolledAgain("kv1"), "its log was never read")
-        var log = try AuditLog(directory + "/log", of: .init(host: "kv1", cluster: "main"), now: 9)
+        var log = try AuditLog(directory + "/log", of: .init(host: "kv1", cluster: "main"), now: 9, on: LinuxDisk())
         for step in ["a", "b"] { try log.append([.init("step", .string(step))], at: 7) }
         let chain = try AuditLogReader(directory + "/log").check(nil)
         try AuditCheckpoints(machine).update([("kv1", chain), ("kv2", chain)])

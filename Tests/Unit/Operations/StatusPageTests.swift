@@ -174,7 +174,7 @@ import Transport
         #expect(events.map(\.[0]) == ["event: state", "event: state", "event: point"], "\(response.text)")
         for event in events { _ = try JSONValue(parsing: String(event[1].dropFirst("data: ".count))) }
         let point = try JSONValue(parsing: String(try #require(events.last)[1].dropFirst("data: ".count)))
-        #expect(PlotHistoryQuery.points(point["kv1"] ?? .null).map(\.writes) == [12.5])
+        #expect(ConsoleHistory(.object([.init("plots", point)])).plots["kv1"]?.map(\.writes) == [12.5])
         place.page.stop()
     }
 

@@ -104,7 +104,8 @@ import Testing
             { $0.membership?.isClosed = true }, { $0.membership?.members.removeLast() }, { $0.membership?.members[2].isLeaving = true },
             { $0.membership?.members[2].peerURL = "https://evil:2380" }, { $0.membership?.members.append(Fixture.member(3)) },
             { $0.operation?.losses = [Loss.outage.key] }, { $0.operation?.acceptors = ["kv1"] }, { $0.operation?.kind = "recover" },
-            { $0.operation?.arguments = ["--override=QUORUM"] },
+            { $0.operation?.arguments = ["kv1"] }, { $0.operation?.options = .init(overriddenChecks: ["QUORUM"]) },
+            { $0.operation?.options = .init(distrusted: ["kv2"]) },
         ]
         for (index, change) in changes.enumerated() {
             var next = basis.proposal

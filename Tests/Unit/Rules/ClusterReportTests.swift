@@ -287,6 +287,7 @@ import Testing
         ("kv2: disk full", .checkDisk(host: "kv2"), { $0.agents["kv2"]?.recordProblem = "disk full" }),
         ("kv2: its data is gone", .rebuild(host: "kv2"), { $0.erase("kv2") }),
         ("kv2 may be down", .replace(host: "kv2", with: "kv4"), { $0.disconnect("kv2") }),
+        ("kv2 cannot renew", .renewCertificates(host: "kv2"), { $0.agents["kv2"]?.intermediates[0].problem = "does not cover 10.0.0.2" }),
         ("kv3 is not connected to all other voters", .show(.connections), { $0.members["kv3"]?.peers = [] }),
         ("kv4 is no longer a member, but its server is running", .apply, { try $0.leaveFormerMember(on: "kv4") }),
     ]

@@ -2,6 +2,7 @@ import AgentProtocol
 import BackupModel
 import Inventory
 import InventorySupport
+import Protobuf
 import Testing
 
 @testable import Rules
@@ -244,12 +245,13 @@ import Testing
 
     @Test func `an override needs an overridable check and a reason`() throws {
         #expect(
-            try SafetyCheckOverrides(["g-disk"], reason: "slow on purpose").arguments == ["--override=DISK", "--reason=slow on purpose"])
+            try SafetyCheckOverrides(["g-disk"], reason: "slow on purpose").words == ["--override=DISK", "--reason=slow on purpose"])
         #expect(throws: SafetyCheckOverrides.UsageError.self) { try SafetyCheckOverrides(["DISK"], reason: "") }
         for firm in ["MEMBERS", "HASH", "IDENTITY", "LEDGER", "FENCE", "ALL"] {
             #expect(throws: SafetyCheckOverrides.UsageError.self) { try SafetyCheckOverrides([firm], reason: "please") }
         }
-        let recorded = SafetyCheckOverrides(recorded: ["kv1", "--override=DISK", "--reason=why not"])
+        let recorded = try OperationOptions(decoding: OperationOptions(SafetyCheckOverrides(["disk"], reason: "why not")).encoded())
+            .overrides
         #expect(recorded.checks == ["DISK"] && recorded.reason == "why not")
     }
 }
