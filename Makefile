@@ -34,7 +34,7 @@ RELEASE := $(RELEASE_BUILD) --pkg-config-path .build/link -Xlinker $(LINK_OBJECT
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps test-deps build link-inputs release release-arm64 tools up check test qualify reference-deployment previous-release bench bench-faults simulate simulate-coverage simulate-operations attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
+.PHONY: help deps test-deps build link-inputs release release-arm64 tools up check test qualify reference-deployment previous-release bench bench-faults simulate simulate-coverage opsim simulate-operations simulate-operations-coverage attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
 
 help:
 	@grep -E '^[-a-z0-9]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
@@ -101,10 +101,16 @@ release-arm64: ## cross-build for tests under emulation: .build/arm64/covey
 	COMMIT=$(COMMIT) DEV_PACKAGES='$(filter %-dev,$(BUILD_PACKAGES))' STATIC_LIBRARIES='$(STATIC_LIBRARIES)' \
 		Units/package/cross-arm64 $(RELEASE_BUILD)
 
-tools: $(LINK_OBJECT) ## build the simulators and the generator of random requests
+tools: $(LINK_OBJECT) ## build the server's simulator and the generator of random requests
 	$(RELEASE) --product covey-sim
-	$(RELEASE) --product covey-opsim
 	$(RELEASE) --product covey-fuzz
+
+# Only this build has the planted defects (ADR 47). It is optimized file by file, so that a change rebuilds little.
+OPSIM := swift build --product covey-opsim -debug-info-format none --disable-index-store -Xswiftc -O \
+	-Xswiftc -enforce-exclusivity=unchecked -Xswiftc -DPLANTED_DEFECTS
+
+opsim: .deps/libraries ## build the operations simulator: .build/simulation/debug/covey-opsim
+	$(OPSIM) --scratch-path .build/simulation
 
 up: release ## build, and run a cluster on this machine
 	@.build/release/covey up
@@ -142,8 +148,15 @@ simulate-coverage: .deps/libraries ## report which lines of the replica the simu
 	$(TOOLCHAIN)llvm-profdata merge -o .build/coverage/profile .build/coverage/raw
 	$(TOOLCHAIN)llvm-cov report .build/coverage/debug/covey-sim -instr-profile .build/coverage/profile Sources/Server/Replica
 
-simulate-operations: tools ## simulate operators and agents with faults: make simulate-operations SEEDS=1..1000
-	.build/release/covey-opsim --seeds $(or $(SEEDS),1..1000)
+simulate-operations: opsim ## simulate operators and agents with faults: make simulate-operations SEEDS=1..1000
+	.build/simulation/debug/covey-opsim --seeds $(or $(SEEDS),1..1000)
+
+simulate-operations-coverage: .deps/libraries ## report which lines of the agent and the procedures that simulator reaches
+	$(OPSIM) --enable-code-coverage --scratch-path .build/simulation-coverage
+	cd .build/simulation-coverage && rm -f *.raw && export LLVM_PROFILE_FILE=%p.raw && \
+		debug/covey-opsim --seeds $(or $(SEEDS),1..200) && debug/covey-opsim --seeds 1 --unattended 30 && \
+		$(TOOLCHAIN)llvm-profdata merge -o profile *.raw && \
+		$(TOOLCHAIN)llvm-cov report debug/covey-opsim -instr-profile profile $(CURDIR)/Sources/Cluster/*/{Operations,Host,Agent}
 
 attack: deps release ## attack Covey and etcd as a hostile client would: make attack ONLY=random_bytes
 	$(PYTEST) -sv Tests/Adversary --tier=all --compare-etcd --seed=$(or $(SEED),random) $(if $(ONLY),-k '$(ONLY)')

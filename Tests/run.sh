@@ -133,6 +133,11 @@ check_fuzz_targets() {
     done
 }
 
+has_no_planted_defects() {
+    # The first search shows that the binary has the names of its types.
+    grep -qa ClusterRecord .build/release/covey && ! grep -qaE 'PlantedDefect|deleteInsteadOfQuarantine' .build/release/covey
+}
+
 drills() { COLUMNS=200 .deps/venv/bin/pytest -sv --durations=5 Tests/Lab --maxfail=3 --seed=random; }
 lifecycle() { COLUMNS=200 .deps/venv/bin/pytest -sv --durations=5 Tests/Lifecycle; }
 
@@ -204,8 +209,10 @@ wait_for() {
 
 part "formatting" make --no-print-directory lint
 required_part "release build and package" make --no-print-directory package tools
+part "the release has no planted defects" has_no_planted_defects
 part "documents and their links" make --no-print-directory docs
 start_when_idle build swift build --build-tests
+start_when_idle operations Tests/simulate-operations.sh
 part "integration tests in Python" concurrently python_fault_tests python_background_tests
 part "the lifecycle of the reference deployment" lifecycle
 part "drills: the package on systemd hosts" drills
@@ -214,11 +221,8 @@ part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/
 part "fuzz targets compile" check_fuzz_targets
 part "unit tests" swift test --skip-build --parallel --skip "$external"
 start_when_idle simulation .build/release/covey-sim --seeds "${SEEDS:-1..$(thorough && echo 1000 || echo 200)}"
-start_when_idle operations .build/release/covey-opsim --seeds "${SEEDS:-1..$(thorough && echo 500 || echo 100)}"
-start_when_idle year .build/release/covey-opsim --seeds 1 --unattended 100
 part "integration tests in Swift" concurrently swift_operations_tests swift_background_tests
 part "simulation" wait_for simulation
 part "simulation of operations" wait_for operations
-part "simulation of an unattended year" wait_for year
 
 finish

@@ -94,7 +94,7 @@ import Rules
 
         /// A seed counts only if it passes without the defect.
         private static func find(_ defect: PlantedDefect, _ seeds: ClosedRange<UInt64>) -> Bool {
-            let faults = [.replaceOnOneVote, .uncoordinatedReboots].contains(defect) ? 10 : nil
+            let faults = [.replaceOnOneVote, .uncoordinatedReboots].contains(defect) ? 6 : nil
             for seed in seeds {
                 PlantedDefect.plant(defect)
                 let failure = simulate(seed, unattendedFaults: faults).failure

@@ -39,15 +39,8 @@ KUBERNETES_UPGRADE = {**KUBERNETES_FOR_ETCD35, "KUBERNETES_NEXT": KUBERNETES["KU
 SERVICES = {"TEST_MINIO": Conda("minio-server=2025.01.20.14.49.07", "bin/minio"), "TEST_VAULT": Conda("vault=2.0.1", "bin/vault")}
 OLDEST_GLIBC = {"TEST_OLDEST_GLIBC": Conda("sysroot_linux-64=2.34 libstdcxx-ng=11 libsystemd0", ".")}
 
-SIMULATION = """
-.build/release/covey-sim --seeds $SEED..$((SEED + 4999))
-.build/release/covey-opsim --seeds $SEED..$((SEED + 2999))
-.build/release/covey-opsim --seeds $SEED --unattended 1000
-"""
-PLANTED_DEFECTS = """
-Tests/planted-defects.sh .build/release/covey-sim 1..2000
-.build/release/covey-opsim --seeds 1..1000 --break all
-"""
+SIMULATION = ".build/release/covey-sim --seeds $SEED..$((SEED + 4999))"
+OPSIM = ".build/simulation/debug/covey-opsim"
 
 SHARDS = {
     "lifecycle-1": Shard(DRILLS, conda=KUBERNETES),
@@ -81,7 +74,9 @@ SHARDS = {
     "soak": Shard(DRILLS + " --seconds=600 --io-threads=3", is_in_memory=True),
     "memory": Shard(PYTEST + " -s --seconds=1500", is_in_memory=True),
     "simulation": Shard(SIMULATION, make_targets="tools"),
-    "planted-defects": Shard(PLANTED_DEFECTS, make_targets="tools"),
+    "simulation-operations": Shard(f"{OPSIM} --seeds $SEED..$((SEED + 999)) --complete", make_targets="opsim", minutes=45),
+    "simulation-unattended": Shard(f"{OPSIM} --seeds $SEED --unattended 500", make_targets="opsim", minutes=45),
+    "planted-defects": Shard("Tests/planted-defects.sh .build/release/covey-sim 1..2000", make_targets="tools"),
     "fuzz": Shard("Tests/Fuzz/run.sh all 60", make_targets="tools", is_in_memory=True),
     "address-sanitizer": Shard("Tests/Sanitizers/run.sh address", is_in_memory=True),
     "thread-sanitizer": Shard("Tests/Sanitizers/run.sh thread", is_in_memory=True),

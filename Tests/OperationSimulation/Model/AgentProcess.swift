@@ -126,7 +126,9 @@ extension AgentProcess: HostNetwork {
         else { throw .init(description: "cannot load \(probe.certificate)") }
         guard let other = reach(address) else { throw .init(description: "handshake timed out", isTimeout: true) }
         guard let theirs = other.identity(onPort: port) else { throw .init(description: "connection refused", isRefused: true) }
-        if let failure = own.objection(to: theirs, at: now) ?? theirs.objection(to: own, at: other.now) { throw .init(description: failure) }
+        if let failure = own.objection(to: theirs, at: now) ?? theirs.objection(to: own, at: other.now) {
+            throw .init(description: failure)
+        }
         let leaf = theirs.chain.certificates[0]
         guard leaf.isValid(forHost: name) else { throw .init(description: "the certificate is not valid for \(name)") }
         return .init(certificate: leaf, acceptedCAs: theirs.trusted.certificates.map(\.subject))

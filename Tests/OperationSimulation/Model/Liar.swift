@@ -17,7 +17,10 @@ final class Liar {
     /// Genuine records that it has seen, to replay them.
     private var seen: [AgentPB.SignedRecord] = []
 
-    init(_ host: SimulatedHost) { self.host = host }
+    /// Half of its false observations are of this kind, so that each kind is told often in some seeds.
+    private let favoriteLie: Int
+
+    init(_ host: SimulatedHost) { (self.host, favoriteLie) = (host, host.world.dice.below(9)) }
 
     private func number() -> UInt64 { world.dice.pick([0, 1, 1 << 63, .max, world.dice.next()] + world.timelines.flatMap(\.voters)) ?? 0 }
 
@@ -30,7 +33,7 @@ final class Liar {
 
     private func forgedBallot() -> AgentPB.SignedBallot {
         let coordinator = world.dice.oneIn(2) ? "operator" : host.signatures.principal.description
-        let epoch = world.dice.oneIn(2) ? .max : host.record?.ballot.epoch ?? 0
+        let epoch = world.dice.pick([.max, 1 << 40, host.record?.ballot.epoch ?? 0])!
         let ballot = AgentPB.Ballot(epoch: epoch, round: number(), nonce: .max, coordinator: coordinator)
         var signed = (try? ballot.signed(by: host.signatures, uid: host.uid)) ?? .init()
         signed.signature?.certificate = Array(coordinator.utf8)
@@ -74,9 +77,9 @@ final class Liar {
         guard let honest, !world.dice.oneIn(6) else { return world.dice.oneIn(2) ? Response() : nil }
         switch honest {
         case var report as AgentPB.ObserveResponse:
-            switch world.dice.below(9) {
-            case 0, 1: report.record = record(insteadOf: report.record)
-            case 2: report.promise = forgedBallot()
+            switch world.dice.oneIn(2) ? favoriteLie : world.dice.below(9) {
+            case 0: report.record = record(insteadOf: report.record)
+            case 1, 2: report.promise = forgedBallot()
             case 3: report.data = .init(state: world.dice.pick([.absent, .present, .unknown])!, clusterId: number(), memberId: number())
             case 4: report.unit = .init(active: world.dice.pick(["active", "inactive"])!, mainProcess: Int32(truncatingIfNeeded: number()))
             case 5: (report.wallClock, report.lastStep) = (Int64(bitPattern: number()), Int64(bitPattern: number()))
@@ -115,9 +118,12 @@ final class Liar {
 
     /// Lies about its etcd process while an inventory is generated for it. Nothing executable may result.
     func attackAdoption() {
+        for field in ["name", "data-dir", "wal-dir", "auto-compaction-retention", "snapshot-count", "binary", "unit"] { lie(about: field) }
+    }
+
+    private func lie(about field: String) {
         let hook = "hooks: {beforeStep: [\(Self.poison)]}"
         let lie = world.dice.pick(["x}\n  \(hook)\n  #", "x\"}\n  \(hook)\n  #", "x'}\r  \(hook) #", "-oProxyCommand=\(Self.poison)"])!
-        let field = world.dice.pick(["name", "data-dir", "wal-dir", "auto-compaction-retention", "snapshot-count", "binary", "unit"])!
         func member(lyingIn field: String) -> AdoptionDraft.Member {
             func value(_ name: String, _ honest: String) -> String { name == field ? honest + lie : honest }
             let flags = ["data-dir": "/data", "wal-dir": "/wal", "auto-compaction-retention": "1", "snapshot-count": "10000"]

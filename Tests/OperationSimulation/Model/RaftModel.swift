@@ -52,7 +52,9 @@ final class RaftModel {
         let (running, voters) = (running(hosts), voters)
         if let sole = running.first(where: { voters == [$0.disk?.member] }), sole.isPartitioned { return [sole] }
         let reachable = running.filter { !$0.isPartitioned }
-        func accepted(by host: SimulatedHost) -> [SimulatedHost] { reachable.filter { $0 === host || host.server!.accepts(peer: $0.server!) } }
+        func accepted(by host: SimulatedHost) -> [SimulatedHost] {
+            reachable.filter { $0 === host || host.server!.accepts(peer: $0.server!) }
+        }
         // Each member is checked against one other, which is enough to find one that the rest reject.
         var largest: [SimulatedHost] = []
         for host in reachable where largest.count < reachable.count {

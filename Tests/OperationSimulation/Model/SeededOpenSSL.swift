@@ -60,7 +60,8 @@ private func decode(_ der: [UInt8], with decoder: (UnsafeMutablePointer<UnsafePo
 }
 
 @_cdecl("PEM_read_bio_X509") public func readCertificateOnce(_ bio: OpaquePointer) -> OpaquePointer? {
-    guard let der = nextBlock("CERTIFICATE", in: bio), let certificate = parsedCertificates[der] ?? decode(der, with: { d2i_X509(nil, $0, $1) })
+    guard let der = nextBlock("CERTIFICATE", in: bio),
+        let certificate = parsedCertificates[der] ?? decode(der, with: { d2i_X509(nil, $0, $1) })
     else { return nil }
     parsedCertificates[der] = certificate
     X509_up_ref(certificate)

@@ -39,7 +39,9 @@ struct SimulatedMember: MemberAPI, @unchecked Sendable {
 
     func probe(isDetailed: Bool) async -> AgentPB.MemberReport {
         guard let server else { return AgentPB.MemberReport(state: .down, reason: "connection refused") }
-        guard let failure = handshakeFailure(server) else { return server.data.cluster.report(of: host, world.hosts, isDetailed: isDetailed) }
+        guard let failure = handshakeFailure(server) else {
+            return server.data.cluster.report(of: host, world.hosts, isDetailed: isDetailed)
+        }
         var report = AgentPB.MemberReport(state: .unknown, reason: failure)
         report.rejection = .handshake
         return report

@@ -37,6 +37,8 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
 
     /// After this many calls and file changes it crashes, or pauses for `pauseLength`.
     var callsUntilFault = Int.max
+    /// The path of a method, before whose first call the same happens.
+    var faultsAt: String?
     var pauseLength: Duration?
     /// Whether the operator accepts losses.
     var confirms = true
@@ -89,9 +91,16 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
 
     private func countTowardsFault(_ what: @autoclosure () -> String) {
         callsUntilFault -= 1
-        guard callsUntilFault == 0, world.injectsFaults else { return }
-        world.trace("\(principal) \(pauseLength == nil ? "crashes" : "pauses") before \(what())")
-        if let pauseLength { pausedUntil = world.scheduler.now + UInt64(pauseLength.components.seconds) * 1_000_000_000 } else { hasCrashed = true }
+        if callsUntilFault == 0, world.injectsFaults { fail(before: what()) }
+    }
+
+    private func fail(before what: String) {
+        world.trace("\(principal) \(pauseLength == nil ? "crashes" : "pauses") before \(what)")
+        if let pauseLength {
+            pausedUntil = world.scheduler.now + UInt64(pauseLength.components.seconds) * 1_000_000_000
+        } else {
+            hasCrashed = true
+        }
     }
 
     private func waitWhilePaused() async {
@@ -104,6 +113,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
     func call<Request: WireMessage, Response: WireMessage>(
         _ agent: AgentAddress, _ method: MethodDescriptor, _ request: Request, seconds: Int, policy: CallPolicy
     ) async throws(OperationError) -> Response {
+        if method.path == faultsAt { fail(before: faultsAt.take() ?? "") }
         // Faults are more likely at the calls that change something.
         if !World.isObservation(method) || world.dice.oneIn(8) { countTowardsFault("\(method.path) on \(agent.host)") }
         if (request as? AgentPB.ProbeMemberRequest)?.isDetailed == true, world.scheduler.now > observedAt {
@@ -120,7 +130,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
                     case .timeout: false
                     }
                 guard mayRetry, monotonic + 1_000_000_000 < end else { throw GRPCAgentTransport.error(error, host: agent.host) }
-                await sleep(.seconds(1))
+                await self.sleep(.seconds(1))
             }
         }
     }
@@ -129,11 +139,11 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
         _ address: AgentAddress, _ method: MethodDescriptor, _ request: Request, until end: UInt64
     ) async throws(GRPCChannel.Failure) -> Response {
         func timeout() async -> GRPCChannel.Failure {
-            await sleep(.nanoseconds(end - min(end, monotonic)))
+            await self.sleep(.nanoseconds(end - min(end, monotonic)))
             return .timeout
         }
         await waitWhilePaused()
-        await sleep(.microseconds(200 + world.dice.below(3_000)))
+        await self.sleep(.microseconds(200 + world.dice.below(3_000)))
         guard let host = reach(address), !world.losesMessage() else { throw await timeout() }
         guard host.isResponsive, let theirs = host.process?.identity else { throw .refused("connection refused") }
         guard let own = agent == nil ? world.operatorIdentity : agent?.identity else { throw .notConnected("there is no certificate") }

@@ -193,7 +193,9 @@ final class Storage: Disk, @unchecked Sendable {
         return !foreign.isEmpty
     }
 
-    private func create(_ path: String, _ kind: Inode.Kind, mode: UInt32, _ bytes: [UInt8] = [], replacing: Bool = false) throws(SystemError) {
+    private func create(_ path: String, _ kind: Inode.Kind, mode: UInt32, _ bytes: [UInt8] = [], replacing: Bool = false)
+        throws(SystemError)
+    {
         let place = try entry(path)
         if isFull(path) { throw SystemError("create", path, code: ENOSPC) }
         if let old = place.directory.entries[place.name], !replacing || old.kind == .directory {

@@ -45,14 +45,16 @@ extension World {
         }
     }
 
-    /// Makes a change, which must not lower the fault tolerance below what the operation's plan said. Without the record of a step, the agent acts on its
-    /// own, which it may do only in a timeline whose end was confirmed.
+    /// Makes a change, which must not lower the fault tolerance below what the operation's plan said. Without the record of a step, the
+    /// agent acts on its own, which it may do only in a timeline whose end was confirmed.
     func checkingTolerance(of cluster: RaftModel?, _ record: ClusterRecord?, _ what: String, _ change: () -> Void) {
         let before = cluster?.tolerance(hosts) ?? 0
         change()
         guard let cluster, case let after = cluster.tolerance(hosts), after < before, before >= 0 else { return }
         if hasConfirmedEnd(of: cluster) { return }
-        guard let record, let operation = record.operation, let process = coordinators[record.ballot.nonce] else { return violation("a host \(what) on its own") }
+        guard let record, let operation = record.operation, let process = coordinators[record.ballot.nonce] else {
+            return violation("a host \(what) on its own")
+        }
         guard faultCount == process.faultsAtObservation.previous, !mayHaveForked,
             confirmed[operation.id]?.contains(Loss.outage.key) != true
         else { return }
@@ -110,7 +112,8 @@ extension World {
         let members = honestHosts.filter { record.membership?.member(named: $0.name) != nil }
         for host in hosts where record.evicted.contains(host.name) && !mayHaveForked {
             let serials = pemFiles.file(SimulatedHost.paths.intermediatesDirectory + "/peer.crt", in: host.storage)?.serials.prefix(1) ?? []
-            if members.contains(where: { member in serials.contains { member.identity(onPort: 2380)?.revocations?.contains($0) == false } }) {
+            if members.contains(where: { member in serials.contains { member.identity(onPort: 2380)?.revocations?.contains($0) == false } })
+            {
                 violation("the intermediate CA of the evicted \(host.name) is still accepted")
             }
         }

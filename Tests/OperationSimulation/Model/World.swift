@@ -23,6 +23,7 @@ final class World: @unchecked Sendable {
     let scheduler = Scheduler()
     let pemFiles = PEMFiles()
     private let isTracing: Bool
+    private let seed: UInt64
     var dice: Dice
     private(set) var layout = Layout()
     private(set) var hosts: [SimulatedHost] = []
@@ -63,7 +64,11 @@ final class World: @unchecked Sendable {
     /// An honest host was left out while a liar or a recovery took its place in the majority, which ADR 30 lists as the protocol's limit.
     var mayHaveForked = false
 
+    /// Goes through the choices from seed to seed of a scenario, so that a few seeds are sure to make each of them.
+    func rotating(among count: Int) -> Int { Int(seed / 2 % UInt64(count)) }
+
     init(seed: UInt64, isTracing: Bool) {
+        self.seed = seed
         (dice, self.isTracing) = (Dice(state: seed), isTracing)
         SeededOpenSSL.seed(seed)
     }
@@ -121,7 +126,9 @@ final class World: @unchecked Sendable {
             _ = try ClusterCAs.creatingIfMissing(stateDirectory(on: operatorStorage), document.inventory, now: Self.epoch)
         }
         hosts = document.inventory.hosts.map { SimulatedHost(self, name: $0.name, address: $0.address, uid: Self.uid) }
-        if withForeignHost { foreignHosts = [SimulatedHost(self, name: "kv2", address: "10.9.0.2", uid: String(repeating: "f", count: 32))] }
+        if withForeignHost {
+            foreignHosts = [SimulatedHost(self, name: "kv2", address: "10.9.0.2", uid: String(repeating: "f", count: 32))]
+        }
         for host in hosts + foreignHosts { host.install() }
         if layout.isAdopted { startEtcd(document.inventory.voters) }
         return document
@@ -142,7 +149,9 @@ final class World: @unchecked Sendable {
         }
     }
 
-    func stateDirectory(on disk: any Disk) throws -> StateDirectory { try StateDirectory("/covey", cluster: Self.name, uid: Self.uid, on: disk) }
+    func stateDirectory(on disk: any Disk) throws -> StateDirectory {
+        try StateDirectory("/covey", cluster: Self.name, uid: Self.uid, on: disk)
+    }
 
     func certificateAuthorities() throws -> ClusterCAs {
         try ClusterCAs(stateDirectory(on: operatorStorage), inventory!, now: wall / 1_000_000_000)
@@ -235,7 +244,18 @@ final class World: @unchecked Sendable {
             if header.ballot ?? .init() < promised { violation("\(host.name) obeyed a coordinator that had lost the lock") }
             if host.record?.target.text.isPoisoned == true { violation("\(host.name) acts on an inventory that a host has forged") }
         }
+        if (response as? AgentPB.ObserveResponse)?.data?.state == .absent, host.record != nil,
+            host.storage.inode(layout.member)?.data != nil
+        {
+            violation("\(host.name) reports that it has no data, but it has")
+        }
         noteAcknowledgement(request, response, by: host)
+        // The next record would sync the same directory, so a random moment would rarely test the promise.
+        if pausesCalls, response is AgentPB.PromiseResponse, layout.policy == Layout().policy, dice.oneIn(20) {
+            noteFault("power loss after a promise", of: host)
+            host.powerOff()
+            scheduler.after(.seconds(2), host.powerOn)
+        }
         return result
     }
 

@@ -26,7 +26,7 @@ final class ManyFaults: @unchecked Sendable {
 
     func run() async {
         let voters = world.layout.voters
-        if world.dice.oneIn(3) { Liar(world.hosts[0]).attackAdoption() }
+        if world.dice.oneIn(2) { Liar(world.hosts[0]).attackAdoption() }
         if !world.dice.oneIn(5), let error = await operators[0].run(.remedy(.apply)) {
             world.violation("the bootstrap failed without any fault: \(error)")
         }
@@ -51,20 +51,21 @@ final class ManyFaults: @unchecked Sendable {
     private func injectFaults(_ voters: Int) async {
         (world.injectsFaults, world.pausesCalls) = (true, true)
         world.messageLossRate = world.dice.pick([0, 0, 0, 400, 60])!
-        if voters >= 3, world.dice.oneIn(4) {
+        if voters >= 3, world.dice.oneIn(3) {
             let host = world.hosts[world.dice.below(4)]
             host.liar = Liar(host)
             world.trace("\(host.name) lies")
         }
-        for _ in 0..<2 + world.dice.below(5) where !world.hasEnded {
+        for index in 0..<2 + world.dice.below(5) where !world.hasEnded {
             let user = operators[world.dice.below(2)]
             if world.dice.oneIn(3) { makeMistake(user.machine) }
-            if world.dice.oneIn(2) { injectFault() }
+            if index == 1 || world.dice.oneIn(3) { injectFault(isRotating: index == 1) }
             if let liar = world.hosts.compactMap(\.liar).first, let victim = world.dice.pick(world.honestHosts) {
                 await liar.attack(victim)
             }
             if world.dice.oneIn(3) {
-                world.dice.pick(world.hosts)!.fileFault = FileFault(kind: world.dice.pick(FileFault.Kind.allCases)!, countdown: world.dice.below(120))
+                world.dice.pick(world.hosts)!.fileFault = FileFault(
+                    kind: world.dice.pick(FileFault.Kind.allCases)!, countdown: world.dice.below(120))
             }
             start(randomCommand(user.machine), by: user)
             // Faults strike in the middle of the command, too.
@@ -87,12 +88,13 @@ final class ManyFaults: @unchecked Sendable {
         }
     }
 
-    private func injectFault() {
+    private func injectFault(isRotating: Bool = false) {
         let (host, machine) = (world.dice.pick(world.hosts)!, world.dice.pick(operators)!.machine)
         let skew = Int64(world.dice.pick([-3_600, 25 * 86_400])!) * 1_000_000_000
         let faults: [(name: String, inject: () -> Void, heal: () -> Void)] = [
             ("power loss", host.powerOff, host.powerOn),
             ("destruction", host.destroy, {}),
+            ("destruction of a site", { for one in self.world.hosts[1...2] { one.destroy() } }, {}),
             ("reinstallation", { if host.isPoweredOn { host.install() } }, {}),
             ("agent crash", host.stopAgent, host.restartAgent),
             ("server stop", host.stopServer, {}),
@@ -119,7 +121,7 @@ final class ManyFaults: @unchecked Sendable {
             ("operator's clock jump", { machine.clockOffset = skew }, { machine.clockOffset = 0 }),
             ("unreadable disks everywhere, and a new laptop", { self.makeAllDisksUnreadable(machine) }, {}),
         ]
-        let fault = faults[world.dice.below(faults.count)]
+        let fault = faults[isRotating ? world.rotating(among: faults.count) : world.dice.below(faults.count)]
         world.trace("FAULT: \(fault.name) of \(host.name)")
         func apply(_ change: () -> Void) {
             change()
@@ -237,7 +239,7 @@ final class ManyFaults: @unchecked Sendable {
 
     private func checkOutcome(_ view: ClusterView) async {
         world.checkNothingWasLost(view)
-        guard world.dice.oneIn(8) else { return }
+        guard world.rotating(among: 8) == 3 else { return }
         // Two months pass without an operator.
         let members = world.honestHosts.filter { view.ledger?.member(named: $0.name) != nil }
         for _ in 0..<30 { await world.skip(days: 2, keepingCertificatesOf: members) }

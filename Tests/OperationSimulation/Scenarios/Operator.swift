@@ -28,7 +28,9 @@ struct Operator: @unchecked Sendable {
     func status() async -> (report: ClusterReport, view: ClusterView) {
         let (process, version, began) = (newProcess(), world.version, world.hosts.map(\.isServerReady))
         var view = ClusterView()
-        do { view = try await process.coordinator(withCAs: false).reader.observe(.full) } catch { world.violation("status fails: \(error)") }
+        do { view = try await process.coordinator(withCAs: false).reader.observe(.full) } catch {
+            world.violation("status fails: \(error)")
+        }
         let report = ClusterReport(machine.file.inventory, view, file: Remedy.defaultFile, now: process.wall)
         world.trace("$ status\n\(report.text)")
         if report.text.isPoisoned { world.violation("a host's advice was printed") }

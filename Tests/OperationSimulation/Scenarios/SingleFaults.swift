@@ -2,9 +2,11 @@
 // the first remedy that is printed, each time, and must reach a healthy cluster within five commands.
 
 import Advice
+import AgentProtocol
 import IO
 import Inventory
 import Operations
+import Protobuf
 import Rules
 
 final class SingleFaults: @unchecked Sendable {
@@ -13,6 +15,7 @@ final class SingleFaults: @unchecked Sendable {
     private let world: World
     private let user: Operator
     private var releases = 2
+    private var isLaptopBusy = false
 
     init(_ world: World) {
         var layout = Layout()
@@ -30,19 +33,42 @@ final class SingleFaults: @unchecked Sendable {
     }
 
     private var voters: [SimulatedHost] { user.machine.file.inventory.voters.map { world.host($0.name) } }
-    private var spares: [String] { user.machine.file.inventory.hosts.filter { $0.role == .spare && !world.host($0.name).isDestroyed }.map(\.name) }
+    private var spares: [String] {
+        user.machine.file.inventory.hosts.filter { $0.role == .spare && !world.host($0.name).isDestroyed }.map(\.name)
+    }
 
     func run() async {
         await world.scheduler.sleep(.seconds(1))
         await episode(world.layout.isAdopted ? .remedy(.adopt) : .remedy(.apply), hasFault: world.dice.oneIn(3), isRepeated: true)
-        for _ in 0..<3 where !world.hasEnded {
-            if world.dice.oneIn(4) {
-                await strikeAtRest()
+        let (firstFile, fixed) = (user.machine.file, world.dice.below(3))
+        for index in 0..<3 where !world.hasEnded {
+            if index == fixed || world.dice.oneIn(8) {
+                await strikeAtRest(choosing: index == fixed ? world.rotating : { self.world.dice.below($0) })
             } else {
                 for command in await prepareCommands() where !world.hasEnded { await episode(command, hasFault: !world.dice.oneIn(5)) }
             }
         }
+        await makeMistakes(with: firstFile)
+        if world.dice.oneIn(3) { await takeOverFromSuspendedLaptop() }
         if world.dice.oneIn(8) { await expectSuccess(of: .remedy(.decommission)) }
+    }
+
+    /// A colleague with an old checkout and a bad network can neither change the cluster nor misjudge it, nor ignore a pause.
+    private func makeMistakes(with old: InventoryDocument) async {
+        let colleague = Operator(world: world, machine: Workstation(.operator(""), old))
+        if old.inventory.generation < user.machine.file.inventory.generation, old.inventory.digest != user.machine.file.inventory.digest {
+            let error = await colleague.run(.remedy(.apply)).map(OperationError.init)
+            if error?.kind != .refused { world.violation("an outdated inventory was not refused") }
+        }
+        colleague.machine.file = user.machine.file
+        colleague.machine.record = user.machine.record
+        colleague.machine.cutOff = Set(world.hosts.map(\.name)).subtracting(voters.prefix(world.dice.below(2)).map(\.name))
+        await colleague.status()
+        colleague.machine.cutOff = []
+        await expectSuccess(of: .remedy(.pause))
+        let error = await colleague.run(.remedy(.renewCertificates(host: nil))).map(OperationError.init)
+        if error?.kind != .locked { world.violation("a pause did not block an operation") }
+        await expectSuccess(of: .remedy(.unpause))
     }
 
     // MARK: Episodes
@@ -59,7 +85,8 @@ final class SingleFaults: @unchecked Sendable {
             process.callsUntilFault = 1 + world.dice.below(world.dice.pick([30, 150])!)
         } else if hasFault, !host.isDestroyed {
             let kind = world.dice.pick(FileFault.Kind.allCases)!
-            host.fileFault = FileFault(kind: kind, countdown: world.dice.below(kind == .readError ? 4_000 : world.dice.pick([40, 100, 250])!))
+            host.fileFault = FileFault(
+                kind: kind, countdown: world.dice.below(kind == .readError ? 4_000 : world.dice.pick([40, 100, 250])!))
         }
         let faults = world.faultCount
         world.injectsFaults = true
@@ -67,19 +94,22 @@ final class SingleFaults: @unchecked Sendable {
         (world.injectsFaults, host.fileFault) = (false, nil)
 
         let hadFault = world.faultCount > faults || process.hasCrashed
-        if let error, !hadFault, !world.packagedReleaseIsBroken { return world.violation("\(command.name) failed without any fault: \(error)") }
+        if let error, !hadFault, !world.packagedReleaseIsBroken {
+            return world.violation("\(command.name) failed without any fault: \(error)")
+        }
         if world.packagedReleaseIsBroken { installPackage() }
         await followFirstRemedies(after: process.hasCrashed ? nil : error, else: isRepeated ? command : nil)
     }
 
-    private func strikeAtRest() async {
+    private func strikeAtRest(choosing choose: (Int) -> Int) async {
         let (host, isAlone) = (world.dice.pick(voters)!, voters.count < 3)
         let paths = SimulatedHost.paths
         var faults: [(name: String, inject: () -> Void)] = [
             ("power loss", host.powerOff), ("agent stop", host.stopAgent), ("server stop", host.stopServer),
             ("full state disk", { host.storage.isStateDiskFull = true }),
             ("unreadable disks", { host.areDisksUnreadable = true }),
-            ("clock jump", { host.clockOffset = Int64(self.world.dice.pick([-3_600, 25 * 86_400])!) * 1_000_000_000 }),
+            ("clock set back", { host.clockOffset = -3_600 * 1_000_000_000 }),
+            ("clock set ahead", { host.clockOffset = 25 * 86_400 * 1_000_000_000 }),
             ("lost state directory", host.loseStateDirectory),
             ("lost configuration file", { host.storage.destroy(paths.configuration + "/server.yaml") }),
             ("lost certificate", { host.storage.destroy(paths.tls + "/server.crt") }),
@@ -87,7 +117,7 @@ final class SingleFaults: @unchecked Sendable {
         ]
         // The last copy of a cluster comes back only from a backup, on hosts that the operator has to name.
         if !isAlone, !world.layout.isAdopted { faults += [("destruction", host.destroy), ("reinstallation", host.install)] }
-        let fault = faults[world.dice.below(faults.count)]
+        let fault = faults[choose(faults.count)]
         world.noteFault(fault.name, of: host)
         fault.inject()
         await followFirstRemedies(after: nil, else: nil)
@@ -107,7 +137,11 @@ final class SingleFaults: @unchecked Sendable {
     }
 
     private func edit(_ change: (String) -> String) {
-        world.expectingSuccess("editing the inventory") { user.machine.file = try InventoryDocument(parsing: change(user.machine.file.text)) }
+        world.expectingSuccess("editing the inventory") {
+            let changed = try InventoryDocument(parsing: change(user.machine.file.text))
+            let generation = changed.inventory.generation
+            user.machine.file = try changed.withGeneration(generation == 0 ? 0 : generation + 1)
+        }
     }
 
     private func prepareUpgrade() {
@@ -119,6 +153,29 @@ final class SingleFaults: @unchecked Sendable {
             text.split(separator: "\n").filter { !$0.hasPrefix("    artifact:") }.map { $0 + "\n" }.joined()
                 .replacing("  server:\n", with: "  server:\n    artifact: {file: \(path), allowUnsigned: true}\n")
         }
+    }
+
+    /// A coordinator is suspended just before a step, and sends it after its operation was aborted.
+    private func takeOverFromSuspendedLaptop() async {
+        let (process, host) = (user.newProcess(), voters[0].name)
+        (process.faultsAt, process.pauseLength) = (RPC.Agent.control.path, .seconds(10))
+        isLaptopBusy = true
+        world.scheduler.spawn {
+            await self.user.run(.remedy(.restart(host: host)), in: process)
+            self.isLaptopBusy = false
+        }
+        while process.faultsAt != nil, isLaptopBusy, !world.hasEnded { await world.scheduler.sleep(.seconds(1)) }
+        if isLaptopBusy { await expectSuccess(of: .remedy(.abort(operation: nil))) }
+        await followFirstRemedies(after: nil, else: nil)
+    }
+
+    /// The operator's machine crashes early in a restore, and the operator changes their mind.
+    private func abandonRestore() async {
+        let process = user.newProcess()
+        process.faultsAt = RPC.Agent.stageData.path
+        await user.run(.remedy(.restore), in: process)
+        await expectSuccess(of: .remedy(.abort(operation: nil)))
+        await followFirstRemedies(after: nil, else: nil)
     }
 
     /// Chooses commands that must work on this cluster, and does what precedes them.
@@ -143,10 +200,14 @@ final class SingleFaults: @unchecked Sendable {
         case 3: if mayUpgrade, !layout.usesArtifacts { return [migration] }
         case 4, 5, 6:
             let role = world.dice.pick(CAKind.allCases.filter { CARotationProcedure.obstacle($0, inventory) == nil })!
-            if world.hosts.allSatisfy({ !$0.isDestroyed }) { return [.remedy(.rotateCA(role: role.rawValue, isCompromised: world.dice.oneIn(4)))] }
+            if world.hosts.allSatisfy({ !$0.isDestroyed }) {
+                return [.remedy(.rotateCA(role: role.rawValue, isCompromised: world.dice.oneIn(4)))]
+            }
         case 7: if let spare = spares.first { return [.remedy(.replace(host: voter, with: spare))] }
         case 8: if !isAlone { return [.remedy(.rebuild(host: voter))] }
-        case 9: return [.remedy(.restore)]
+        case 9:
+            if world.dice.oneIn(2) { await abandonRestore() }
+            return [.remedy(.restore)]
         case 10: if !layout.isAdopted { return [.remedy(.renewCertificates(host: voter))] }
         case 11: if !isAlone { return [world.dice.oneIn(2) ? .drain(voter) : .reboot(voter), .remedy(.moveLeader)] }
         case 12: if voters.count > 3 { return [.remedy(.evict(host: voter))] }

@@ -47,7 +47,8 @@ final class UnattendedYear: @unchecked Sendable {
 
     private func episode() async {
         world.messageLossRate = world.dice.pick([0, 0, 400])!
-        if world.dice.oneIn(10) { await accuse(by: world.dice.pick(voters)!) }
+        if injected == 0 || world.dice.oneIn(10) { await accuse(by: world.dice.pick(voters)!) }
+        guard !world.hasEnded else { return }
         for _ in 0...world.dice.below(size / 2) { injectFault(world.dice.pick(voters)!) }
         if world.dice.oneIn(2) {
             // The second fault strikes at any time, or just when an operation has begun.
