@@ -33,6 +33,16 @@ def start_fake_etcd(host):
     until(lambda: host.run(["pgrep", "-x", "-u", "nobody", "etcd"], check=False).returncode == 0, 10, "the fake etcd does not run")
 
 
+def give_certificates(fleet, host):
+    """Installs the externally issued files that a member needs under Covey's unit."""
+    names = [f"DNS:{host.name}", f"IP:{host.address}", "DNS:localhost", "IP:127.0.0.1", "IP:::1"]
+    for kind, ca, role in (("server", fleet.clients, "client"), ("client", fleet.clients, "client"), ("peer", fleet.peers, "peer")):
+        certificate, key = ca.issue(f"{host.name}-{kind}", host.name, names)
+        host.put(certificate, f"/etc/covey/{NAME}/given/{kind}.crt", mode=0o644)
+        host.put(key, f"/etc/covey/{NAME}/given/{kind}.key", mode=0o600)
+        host.put(ca.certificate, f"/etc/covey/{NAME}/given/{role}-ca.crt", mode=0o644)
+
+
 def adopt_and_check(fleet):
     """Adopts the cluster, and checks that no member restarts. Returns the duration of each step."""
     with ThreadPoolExecutor() as pool:
@@ -98,15 +108,24 @@ def test_the_cluster_is_backed_up_and_a_member_is_replaced(testbed, adopted):
     fleet = testbed.cluster
     backup_host = enable_backups(fleet)
     old, new = fleet.followers()[0], fleet.host("h4")
-    names = [f"DNS:{new.name}", f"IP:{new.address}", "DNS:localhost", "IP:127.0.0.1", "IP:::1"]
-    for kind, ca, role in (("server", fleet.clients, "client"), ("client", fleet.clients, "client"), ("peer", fleet.peers, "peer")):
-        certificate, key = ca.issue(f"{new.name}-{kind}", new.name, names)
-        new.put(certificate, f"/etc/covey/{NAME}/given/{kind}.crt", mode=0o644)
-        new.put(key, f"/etc/covey/{NAME}/given/{kind}.key", mode=0o600)
-        new.put(ca.certificate, f"/etc/covey/{NAME}/given/{role}-ca.crt", mode=0o644)
+    give_certificates(fleet, new)
     fleet.operate("member", "replace", old.name, new.name, "--yes")
     fleet.set_members(*fleet.others(old), new)
     old.run(["systemctl", "start", ETCD], check=False)
     expect(old.property(ETCD, "ConditionResult") == "no", f"{old.name}: the replaced member could be started again")
     expect(new.property(UNIT, "ActiveState") == "active", f"{new.name}: {UNIT} does not run")
     print(f"{backup_host.name} takes verified backups; {new.name} replaced {old.name}")
+
+
+@under_load
+@pytest.mark.qualify("drills-etcd")
+def test_an_adopted_member_that_lost_its_data_is_rebuilt_under_coveys_unit(testbed, adopted):
+    fleet = testbed.cluster
+    host = next(host for host in fleet.followers() if host.property(ETCD, "ActiveState") == "active")
+    host.run(["systemctl", "stop", ETCD])
+    host.run(["rm", "-r", f"{ETCD_DATA}/member"])
+    give_certificates(fleet, host)
+    fleet.operate("member", "rebuild", host.name, "--yes")
+    states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
+    expect(states == ("active", "inactive"), f"{host.name}: {UNIT} and {ETCD} are {states}")
+    fleet.wait_status_healthy()

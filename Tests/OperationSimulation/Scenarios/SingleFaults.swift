@@ -165,6 +165,7 @@ final class SingleFaults: @unchecked Sendable {
             self.isLaptopBusy = false
         }
         while process.faultsAt != nil, isLaptopBusy, !world.hasEnded { await world.scheduler.sleep(.seconds(1)) }
+        await user.status()
         if isLaptopBusy { await expectSuccess(of: .remedy(.abort(operation: nil))) }
         await followFirstRemedies(after: nil, else: nil)
     }
