@@ -17,7 +17,7 @@ final class Liar {
     /// Genuine records that it has seen, to replay them.
     private var seen: [AgentPB.SignedRecord] = []
 
-    /// Half of its false observations are of this kind, so that each kind is told often in some seeds.
+    /// Half of its false observations are of this kind, so that each kind is frequent in some seeds.
     private let favoriteLie: Int
 
     init(_ host: SimulatedHost) { (self.host, favoriteLie) = (host, host.world.dice.below(9)) }

@@ -112,7 +112,7 @@ final class SimulatedHost: @unchecked Sendable {
     func enroll() {
         let paths = Self.paths
         world.expectingSuccess("enrolling \(name)") {
-            let (cas, key) = (try world.certificateAuthorities(), try PrivateKey.generate())
+            let (cas, key) = (try world.clusterCAs(), try PrivateKey.generate())
             var entry = cas.inventory.hosts[0]
             (entry.name, entry.address) = (name, address)
             let request = try CertificateSigningRequest.create(key: key, commonName: AgentIdentity.commonName(name))

@@ -153,7 +153,7 @@ final class World: @unchecked Sendable {
         try StateDirectory("/covey", cluster: Self.name, uid: Self.uid, on: disk)
     }
 
-    func certificateAuthorities() throws -> ClusterCAs {
+    func clusterCAs() throws -> ClusterCAs {
         try ClusterCAs(stateDirectory(on: operatorStorage), inventory!, now: wall / 1_000_000_000)
     }
 
