@@ -13,4 +13,4 @@ def expect(condition, what, detail=""):
     """Fails with the message `what`, followed by the end of `detail`, such as a log."""
     __tracebackhide__ = True
     if not condition:
-        raise Failure("%s\n%s" % (what, str(detail)[-4000:]) if detail != "" else what)
+        raise Failure("%s\n%s" % (what, str(detail)[-8000:]) if detail != "" else what)

@@ -132,6 +132,8 @@ package struct CARotationProcedure: Procedure {
 
     /// Members end the connections that a distrusted CA had certified, and the next command would find them disconnected.
     private func waitForReconnection(_ operation: OpenOperation) async {
+        // A member notices within a second, and gives open calls one more. Until then, the old connections look like new ones.
+        await operation.runtime.sleep(.milliseconds(2_500))
         let ids = operation.record.membership?.voters.map(\.memberID) ?? []
         do throws(OperationError) {
             try await operation.wait(seconds: 10, "not all members have reconnected to each other") {
