@@ -30,7 +30,7 @@ struct Program {
 
 struct StartFailure: Error {
     var reason: String
-    /// The exit status tells systemd not to restart the server.
+    /// With this exit status, systemd does not restart the server.
     var isFinal = false
 }
 

@@ -7,7 +7,7 @@
     package enum PlantedDefect: String, CaseIterable, Sendable {
         /// A host serves requests for another cluster of the same name.
         case sharedIdentity
-        /// A record is believed whoever has signed it.
+        /// A record is accepted without a valid signature.
         case unsignedRecords
         /// A host can claim any lock epoch, up to 2^64-1.
         case unsignedEpochs
