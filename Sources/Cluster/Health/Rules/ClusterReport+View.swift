@@ -44,6 +44,8 @@ extension ClusterReport {
         remedies = []
         assessRecord(inventory, view)
         assessHosts(inventory, view, time: time)
+        // A restore loses data, so it comes after everything that may bring a host back.
+        if rows.filter(\.isVoter).allSatisfy(\.isUnknown) { advise("if all hosts are lost", [.restore]) }
         let all = remedies + general.filter { !remedies.contains($0) }
         remedies = all.filter(\.isOnHost) + all.filter { !$0.isOnHost }
     }

@@ -60,6 +60,9 @@ package struct ClusterReport: Sendable, Equatable {
         /// The file system with its data; nil when unknown.
         package var disk: DiskCapacity?
 
+        /// Neither the member nor its agent says whether it runs.
+        var isUnknown: Bool { view?.isUnknown ?? true && unit == nil }
+
         package var role: String {
             if !isMember { return "spare" }
             guard let facts = view?.facts else { return "voter" }
@@ -372,7 +375,7 @@ package struct ClusterReport: Sendable, Equatable {
         if voting.isMajority({ $0.view?.isLoginRefused == true }) {
             return worsen(.unknown, "authentication is on, and Covey cannot log in to the members. \(MemberView.loginAdvice(name))")
         }
-        let unknown = voting.filter { $0.view?.isUnknown ?? true && $0.unit == nil }
+        let unknown = voting.filter(\.isUnknown)
         let missing = voting.filter { $0.view?.isReachable != true }.map(\.host.name)
         let needed = quorum - (voters - missing.count)
         let candidates = missing.filter { !evicted.contains($0) }
@@ -388,8 +391,8 @@ package struct ClusterReport: Sendable, Equatable {
         if votersHealthy > 0 {
             return worsen(.unknown, "only \(votersHealthy) of \(voters) voters are known to serve, so the fault tolerance is unknown")
         } else if unknown.count == voters {
-            worsen(.unknown, "no member is reachable, so the cluster's state is unknown: check this machine's network and certificates")
-            return worsen(.unknown, "if all hosts are lost", .restore)
+            return worsen(
+                .unknown, "no member is reachable, so the cluster's state is unknown: check this machine's network and certificates")
         } else if unknown.count >= quorum {
             worsen(
                 .unknown,
