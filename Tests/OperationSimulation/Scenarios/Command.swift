@@ -82,8 +82,10 @@ struct CommandRunner {
         case .distributeCAs: try await coordinator.run(CADistribution())
         case .rotateCA(let name, let isCompromised): try await rotate(name.flatMap(CAKind.init) ?? .peer, isCompromised: isCompromised)
         case .backUpNow:
-            let host = coordinator.inventory.voters[0].name
-            try await coordinator.run(BackupRequest(host: host, archive: [1], pins: false, number: 1))
+            let view = await coordinator.reader.observe(.health)
+            coordinator.agents.exclude(view.unreachable.keys)
+            let host = view.agents.keys.min() ?? coordinator.inventory.voters[0].name
+            try await coordinator.run(BackupRequest(host: host, archive: [1], pins: false, number: 1), view: view)
         case .planRecovery(let excluded, _): try await recover(excluding: excluded)
         case .restoreBackup: try await restoreBackup()
         case .restoreQuarantine(let host, _):
