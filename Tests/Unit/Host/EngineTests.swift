@@ -69,4 +69,9 @@ struct EngineTests {
         #expect(EngineMigrationCheck.toCovey("3.4.0").notes.first?.contains("not to 3.4") == true)
         #expect(EngineMigrationCheck.toCovey("3.6.0").notes.first?.contains("the cluster version stays 3.6") == true)
     }
+
+    @Test(arguments: ["", "not_decided"]) func `an unknown cluster version prevents a migration in either direction`(_ version: String) {
+        #expect(EngineMigrationCheck.toCovey(version).obstacle != nil)
+        #expect(EngineMigrationCheck.toEtcd(version, ["kv1": "3.7.1"], path: "/usr/bin/etcd").obstacle != nil)
+    }
 }
