@@ -139,7 +139,9 @@ package enum FileSystem {
         package var isMountedNoexec: Bool
 
         package init(freeBytes: UInt64, sizeBytes: UInt64, isMountedNoexec: Bool) {
-            (self.freeBytes, self.sizeBytes, self.isMountedNoexec) = (freeBytes, sizeBytes, isMountedNoexec)
+            self.freeBytes = freeBytes
+            self.sizeBytes = sizeBytes
+            self.isMountedNoexec = isMountedNoexec
         }
     }
 

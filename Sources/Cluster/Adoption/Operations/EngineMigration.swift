@@ -16,13 +16,15 @@ package struct EngineMigration: Procedure {
     private var otherEngine: String { engine == "covey" ? "etcd" : "covey" }
 
     package init(to engine: String, _ overrides: SafetyCheckOverrides) {
-        (self.engine, options) = (engine, OperationOptions(overrides))
+        self.engine = engine
+        options = OperationOptions(overrides)
         options.isInventoryEdited = true
     }
 
     package init(_ arguments: [String], _ options: OperationOptions) throws(OperationError) {
         guard let engine = arguments.first else { throw OperationError(.refused, text: "the migration's record names no engine") }
-        (self.engine, self.options) = (engine, options)
+        self.engine = engine
+        self.options = options
     }
 
     /// The members that do not match the inventory, or were left halfway.

@@ -73,7 +73,8 @@ struct StopAPIServerStep: SynchronousStep {
     private let places: APIServerPaths
 
     init(_ request: AuthorizedRequest<AgentPB.APIServerRequest>, _ host: ManagedHost) {
-        (self.host, places) = (host, APIServerPaths(host.machine))
+        self.host = host
+        places = APIServerPaths(host.machine)
     }
 
     func alreadyDone() throws(AgentError) -> String? {
@@ -96,7 +97,8 @@ struct StartAPIServerStep: SynchronousStep {
     private let places: APIServerPaths
 
     init(_ request: AuthorizedRequest<AgentPB.APIServerRequest>, _ host: ManagedHost) {
-        (self.host, places) = (host, APIServerPaths(host.machine))
+        self.host = host
+        places = APIServerPaths(host.machine)
     }
 
     func alreadyDone() throws(AgentError) -> String? {

@@ -17,7 +17,10 @@ package struct BackupRequest: Procedure {
     package var arguments: [String] { [host] }
 
     package init(host: String, archive: [UInt8]?, pins: Bool, number: Int64) {
-        (self.host, self.archive, self.pins, self.number) = (host, archive, pins, number)
+        self.host = host
+        self.archive = archive
+        self.pins = pins
+        self.number = number
     }
 
     package init(_ arguments: [String], _ options: OperationOptions) { host = arguments.first ?? "" }

@@ -21,7 +21,8 @@ struct StoreEncryptedCAsStep: SynchronousStep {
     let host: ManagedHost
 
     init(_ request: AuthorizedRequest<AgentPB.StoreCAArchiveRequest>, _ host: ManagedHost) {
-        (self.request, self.host) = (request, host)
+        self.request = request
+        self.host = host
     }
 
     func act() throws(AgentError) -> String {

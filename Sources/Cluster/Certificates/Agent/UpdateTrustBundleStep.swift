@@ -29,7 +29,9 @@ struct UpdateTrustBundleStep: SynchronousStep {
 
     init(_ request: AuthorizedRequest<AgentPB.TrustCAsRequest>, _ host: ManagedHost) {
         guard let kind = CAKind(rawValue: request.role) else { unreachable("the request was validated") }
-        (self.host, self.kind, pem) = (host, kind, request.bundle)
+        self.host = host
+        self.kind = kind
+        pem = request.bundle
     }
 
     mutating func alreadyDone() throws(AgentError) -> String? {

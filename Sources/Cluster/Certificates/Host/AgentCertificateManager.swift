@@ -67,7 +67,8 @@ package final class AgentCertificateManager {
         let own = state()
         var warning = CertificateExpiryWarning()
         if !own.problem.isEmpty {
-            (warning.level, warning.text) = (.fail, "agent certificate \(own.problem); run: \(Remedy.enroll(host: machine.name))")
+            warning.level = .fail
+            warning.text = "agent certificate \(own.problem); run: \(Remedy.enroll(host: machine.name))"
         } else if case let left = own.notAfter - machine.now, left < 90 * 86_400 {
             warning.level = .warn
             warning.text = "agent certificate expires in \(CertificateExpiryWarning.span(left)), run: \(Remedy.rotateCA(role: "agent"))"

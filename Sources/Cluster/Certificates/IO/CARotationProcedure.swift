@@ -48,8 +48,12 @@ package struct CARotationProcedure: Procedure {
         guard let role = arguments.first.flatMap({ CAKind(rawValue: $0) }), let rotation = options.rotation else {
             throw OperationError(text: "the recorded arguments of the CA rotation are invalid")
         }
-        (self.role, from, quietPeriod) = (role, rotation.from, rotation.quietSeconds)
-        (waived, isCompromised, overrides) = (Set(rotation.waived), rotation.isCompromised, options.overrides)
+        self.role = role
+        from = rotation.from
+        quietPeriod = rotation.quietSeconds
+        waived = Set(rotation.waived)
+        isCompromised = rotation.isCompromised
+        overrides = options.overrides
     }
 
     package static func store(_ role: CAKind, in directory: StateDirectory) throws(OperationError) -> CAStore {

@@ -45,7 +45,8 @@ package struct ExternalCertificate: Sendable {
         let chain: [Certificate]
         let own: PrivateKey
         do throws(PKIError) {
-            (bundle, certificate) = (try disk.pki.read("\(directory)/\(kind.ca.bundle)"), try disk.pki.read(path + ".crt"))
+            bundle = try disk.pki.read("\(directory)/\(kind.ca.bundle)")
+            certificate = try disk.pki.read(path + ".crt")
             trusted = try Certificate.chain(pem: bundle, source: "\(directory)/\(kind.ca.bundle)")
             chain = try Certificate.chain(pem: certificate, source: path + ".crt")
             own = try disk.pki.key(path + ".key", mustBePrivate: true)

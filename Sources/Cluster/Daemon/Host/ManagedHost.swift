@@ -133,7 +133,8 @@ package final class ManagedHost {
         }
         if isUnitKnown {
             let unit = health.withLastError(try machine.unit())
-            (seen.unit, seen.problems) = (unit, health.findings(machine.inventory, unit))
+            seen.unit = unit
+            seen.problems = health.findings(machine.inventory, unit)
         }
         seen.problems += maintenanceFindings
         seen.bootId = errors.reporting(else: "") { try bootID() }

@@ -42,7 +42,8 @@ extension AgentPB.ObserveResponse {
         (copy.host, copy.address, copy.recordProblem) = (host.reported, address.reported, recordProblem.reported)
         (copy.engine, copy.renewal, copy.auditDamage) = (engine.reported, renewal.reported, auditDamage.reported)
         (copy.activeRelease, copy.runningRelease) = (activeRelease.reported, runningRelease.reported)
-        (copy.bootId, copy.progress) = (bootId.reported, progress?.sanitized)
+        copy.bootId = bootId.reported
+        copy.progress = progress?.sanitized
         copy.data?.reason = data?.reason.reported ?? ""
         if let unit {
             (copy.unit!.active, copy.unit!.sub, copy.unit!.lastError) = (unit.active.reported, unit.sub.reported, unit.lastError.reported)

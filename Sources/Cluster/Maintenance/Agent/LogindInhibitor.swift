@@ -43,7 +43,8 @@ actor LogindInhibitor: ShutdownInhibitor {
             // until logind reboots both.
             let earlier = AgentInstance.all.prefix(instance.number).map(Self.owner)
             if !earlier.isEmpty, try bus.inhibitorOwners().contains(where: earlier.contains) { return nil }
-            (controller.isShutdownPending, lastPending) = (true, .now)
+            controller.isShutdownPending = true
+            lastPending = .now
             return nil
         }
         // An approved shutdown keeps the reboot slot until it has evidently failed.

@@ -17,7 +17,8 @@ struct RebootStep: SynchronousStep {
     let host: ManagedHost
 
     init(_ request: AuthorizedRequest<AgentPB.RebootRequest>, _ host: ManagedHost) {
-        (bootID, self.host) = (request.bootId, host)
+        bootID = request.bootId
+        self.host = host
     }
 
     func alreadyDone() throws(AgentError) -> String? {

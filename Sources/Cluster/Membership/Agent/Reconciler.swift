@@ -27,7 +27,10 @@ struct Reconciler: Controller {
     private var status = ReconcileStatus()
 
     init(_ agent: HostActor, _ cluster: ClusterAccess, path: String, soak: Duration) {
-        (self.agent, self.cluster, self.path, self.soak) = (agent, cluster, path, soak)
+        self.agent = agent
+        self.cluster = cluster
+        self.path = path
+        self.soak = soak
     }
 
     mutating func runRound() async -> Duration {
@@ -97,7 +100,8 @@ struct Reconciler: Controller {
             }
             clearFailure()
             // The pause prevents a busy loop if the next observation asks for the same change.
-            (nextPoll, nextTry) = (0, agent.runtime.monotonic + Self.shortInterval)
+            nextPoll = 0
+            nextTry = agent.runtime.monotonic + Self.shortInterval
             await publish(ReconcileStatus(message: "done, checking again"))
         } catch {
             failure = "\(error)"

@@ -16,7 +16,8 @@ package struct ClusterDecommission: Procedure {
         try view.record?.inventory.inventory.refuseToStop(members)
         var proposal = Proposal(impact: .endingTimelines(view, clearing: members))
         let revision = view.members.values.filter(\.isHealthy).compactMap(\.facts?.revision).min() ?? 0
-        (proposal.requiresAllHosts, proposal.change) = (true, { $0.raiseRevisionFloor(to: revision) })
+        proposal.requiresAllHosts = true
+        proposal.change = { $0.raiseRevisionFloor(to: revision) }
         return proposal
     }
 

@@ -12,14 +12,18 @@ package struct RecordUpdate: Procedure {
 
     /// `words` describe the change in the audit log. An emergency update ends an open operation instead of being refused.
     package init(_ words: [String], isEmergency: Bool = false, _ change: @escaping @Sendable (inout ClusterRecord) -> Void) {
-        (arguments, self.isEmergency, self.change) = (words, isEmergency, change)
+        arguments = words
+        self.isEmergency = isEmergency
+        self.change = change
     }
 
     package init(_ arguments: [String], _ options: OperationOptions) { self.init(arguments) { _ in } }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) -> Proposal {
         var proposal = Proposal()
-        (proposal.ignoresPause, proposal.isEmergency, proposal.change) = (true, isEmergency, change)
+        proposal.ignoresPause = true
+        proposal.isEmergency = isEmergency
+        proposal.change = change
         return proposal
     }
 

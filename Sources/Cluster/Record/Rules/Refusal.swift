@@ -9,7 +9,10 @@ package struct Refusal: Error, Equatable {
     package var remedies: [Remedy]
 
     package init(_ check: String, _ what: String, _ advice: String, _ remedies: Remedy...) {
-        (self.check, self.what, self.advice, self.remedies) = (check, what, advice, remedies)
+        self.check = check
+        self.what = what
+        self.advice = advice
+        self.remedies = remedies
     }
 
     package func text(file: String) -> String {

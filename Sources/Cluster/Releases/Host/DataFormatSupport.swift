@@ -21,7 +21,9 @@ package struct DataFormatSupport: Sendable {
 
     package init(_ machine: Machine) {
         let selector = MemberReleaseSelector(machine)
-        (host, store, environment) = (machine.name, selector.releases, machine.environment)
+        host = machine.name
+        store = selector.releases
+        environment = machine.environment
         formatFile = machine.paths.data(machine.inventory) + "/member/covey.json"
         selected = [selector.activeRelease(), selector.previousRelease()]
     }

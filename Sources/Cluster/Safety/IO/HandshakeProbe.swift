@@ -39,7 +39,10 @@ package struct HandshakeProbe: Sendable {
         package var isTimeout = false
 
         package init(description: String, isLost: Bool = false, isRefused: Bool = false, isTimeout: Bool = false) {
-            (self.description, self.isLost, self.isRefused, self.isTimeout) = (description, isLost, isRefused, isTimeout)
+            self.description = description
+            self.isLost = isLost
+            self.isRefused = isRefused
+            self.isTimeout = isTimeout
         }
     }
 
