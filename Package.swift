@@ -49,7 +49,7 @@ let subjects: KeyValuePairs = [
 /// A module that consists of the directory with its name in each subject.
 func layer(_ name: String, _ dependencies: [Target.Dependency]) -> Target {
     let others = subjects.flatMap { subject, directories in directories.filter { $0 != name }.map { "\(subject)/\($0)" } }
-    return module(name, "Sources/Cluster", dependencies, exclude: others + ["Advice", "AgentProtocol", "Console", "Inventory"])
+    return module(name, "Sources/Cluster", dependencies, exclude: others + ["AgentProtocol", "Console", "Inventory"])
 }
 
 /// An executable.
@@ -102,12 +102,13 @@ let package = Package(
 
         // Base
         module("Primitives", "Sources/Base/Primitives", []),
+        module("Advice", "Sources/Base/Advice", []),
         module("Digest", "Sources/Base/Digest", ["COpenSSL", "Primitives"]),
         module("Protobuf", "Sources/Base/Protobuf", ["Primitives"], exclude: ["Protos"]),
         module("JSON", "Sources/Base/JSON", ["Primitives", "Protobuf"]),
         module("CLI", "Sources/Base/CLI", ["Primitives"]),
         module("Linux", "Sources/Base/Linux", ["CLinux", "CResolver", "Primitives"]),
-        module("Telemetry", "Sources/Base/Telemetry", ["CLI", "JSON", "Linux", "Primitives"]),
+        module("Telemetry", "Sources/Base/Telemetry", ["Advice", "CLI", "JSON", "Linux", "Primitives"]),
         module("Crypto", "Sources/Base/Crypto", ["CCrypt", "COpenSSL", "Digest", "JSON", "Linux", "Primitives"]),
         module("Systemd", "Sources/Base/Systemd", ["CSystemd", "Linux", "Primitives"]),
         module("YAML", "Sources/Base/YAML", ["CYAML", "Primitives"]),
@@ -129,7 +130,7 @@ let package = Package(
             ["CLI", "Compatibility", "Digest", "GRPC", "JSON", "MVCC", "Primitives", "Protobuf"]),
         module("Compatibility", "Sources/Store/Compatibility", []),
         module("Formats", "Sources/Store/Formats", ["Digest", "Primitives"]),
-        module("WAL", "Sources/Store/WAL", ["Formats", "Linux", "Primitives"]),
+        module("WAL", "Sources/Store/WAL", ["Advice", "Formats", "Linux", "Primitives"]),
         module("LMDB", "Sources/Store/LMDB", ["CLMDB", "CLinux", "Digest", "Formats", "Linux", "MVCC", "Primitives", "Zstandard"]),
 
         // Server
@@ -143,13 +144,13 @@ let package = Package(
         module(
             "Replica", "Sources/Server/Replica",
             [
-                "Compatibility", "Formats", "GRPC", "Linux", "MVCC", "Primitives", "Protobuf", "Raft", "RaftTransport", "StateMachine",
-                "Telemetry", "Transport",
+                "Advice", "Compatibility", "Formats", "GRPC", "Linux", "MVCC", "Primitives", "Protobuf", "Raft", "RaftTransport",
+                "StateMachine", "Telemetry", "Transport",
             ]),
         module(
             "API", "Sources/Server/API",
             [
-                "CLI", "Compatibility", "CoveyClient", "Crypto", "GRPC", "Linux", "MVCC", "Primitives", "Protobuf", "Raft",
+                "Advice", "CLI", "Compatibility", "CoveyClient", "Crypto", "GRPC", "Linux", "MVCC", "Primitives", "Protobuf", "Raft",
                 "RaftTransport", "Replica", "StateMachine", "Telemetry", "Transport",
             ]),
         module(
@@ -161,13 +162,12 @@ let package = Package(
         module(
             "Daemon", "Sources/Server/Daemon",
             [
-                "API", "CLI", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "HTTP2", "HTTPAPI", "JSON", "LMDB",
-                "Linux", "MVCC", "Primitives", "Protobuf", "Raft", "RaftTransport", "Replica", "StateMachine", "Systemd", "TLS",
+                "API", "Advice", "CLI", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "HTTP2", "HTTPAPI", "JSON",
+                "LMDB", "Linux", "MVCC", "Primitives", "Protobuf", "Raft", "RaftTransport", "Replica", "StateMachine", "Systemd", "TLS",
                 "Telemetry", "Transport", "WAL", "YAML",
             ]),
 
         // Cluster
-        module("Advice", "Sources/Cluster/Advice", []),
         module("AgentProtocol", "Sources/Cluster/AgentProtocol", ["Primitives", "Protobuf"], exclude: ["agent.proto"]),
         module(
             "Inventory", "Sources/Cluster/Inventory", ["Advice", "BackupModel", "CLI", "Digest", "Formats", "JSON", "Primitives", "YAML"]),
@@ -235,8 +235,8 @@ let package = Package(
         module(
             "Etcdutl", "Sources/Tools/Etcdutl",
             [
-                "CLI", "CLinux", "Compatibility", "Crypto", "Digest", "EtcdToolSupport", "Formats", "JSON", "LMDB", "Linux", "MVCC",
-                "Primitives", "Protobuf", "RecoveryModel", "StateMachine", "Telemetry", "WAL",
+                "Advice", "CLI", "CLinux", "Compatibility", "Crypto", "Digest", "EtcdToolSupport", "Formats", "JSON", "LMDB", "Linux",
+                "MVCC", "Primitives", "Protobuf", "RecoveryModel", "StateMachine", "Telemetry", "WAL",
             ]),
         module(
             "CoveyCLI", "Sources/Tools/CoveyCLI",

@@ -1,6 +1,12 @@
 // The journal catalog entries for the agent's messages. The agent logs each message by its ID, so the texts may change freely.
 
+import Advice
+
 extension JournalMessage {
+    // The journal replaces these with the fields of an entry.
+    private static let member = "@COVEY_MEMBER@"
+    private static let operation = "@COVEY_OP@"
+
     package static let agentMessages: [JournalMessage] = [
         JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a10", text: "agent: step done",
@@ -8,7 +14,7 @@ extension JournalMessage {
             explanation: """
                 The agent on @COVEY_MEMBER@ completed a step of an operation on cluster @COVEY_CLUSTER@.
 
-                No action is needed. To list the operation's steps: covey op show @COVEY_OP@
+                No action is needed. To list the operation's steps: \(Remedy.show(.operation(operation)))
                 """),
         JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a11", text: "agent: step failed",
@@ -16,7 +22,7 @@ extension JournalMessage {
             explanation: """
                 The agent on @COVEY_MEMBER@ failed to run a step for cluster @COVEY_CLUSTER@; the message gives the cause.
 
-                Fix the cause, then resume: covey op resume @COVEY_OP@. To abort instead: covey op abort @COVEY_OP@
+                Fix the cause, then resume: \(Remedy.resume(operation: operation)). To abort instead: \(Remedy.abort(operation: operation))
                 """),
         JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a12", text: "agent: server start refused",
@@ -25,7 +31,7 @@ extension JournalMessage {
                 The data on @COVEY_MEMBER@ does not match the cluster record. Starting an existing member with an empty data
                 directory, or with another member's data, could corrupt the cluster.
 
-                Put the correct data back, or rebuild the member from the others: covey member rebuild @COVEY_MEMBER@
+                Put the correct data back, or rebuild the member from the others: \(Remedy.rebuild(host: member))
                 """),
         JournalMessage(
             id: "c2f1a9d47be04b6e8a35d90e6f7b1c48", text: "agent: records recovered",
@@ -50,7 +56,7 @@ extension JournalMessage {
             explanation: """
                 The member on @COVEY_MEMBER@ reports a change in its health.
 
-                To check the whole cluster: covey status. To diagnose a problem: covey doctor
+                To check the whole cluster: \(Remedy.show(.status)). To diagnose a problem: \(Remedy.show(.diagnosis))
                 """),
         JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a15", text: "agent: units reloaded",
@@ -68,8 +74,8 @@ extension JournalMessage {
                 The member on @COVEY_MEMBER@ was the leader, and its fsync latency exceeded 2.5 times storage.maxFsyncP99, which delays
                 every write. The message names the member chosen as the new leader, whose disk is fast enough.
 
-                Find out why the disk of @COVEY_MEMBER@ is slow: covey doctor. To disable these transfers: policy.leaderOffSlowDisk:
-                false
+                Find out why the disk of @COVEY_MEMBER@ is slow: \(Remedy.show(.diagnosis)).
+                To disable these transfers: policy.leaderOffSlowDisk: false
                 """),
         JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17", text: "agent: problem on a host",
@@ -78,7 +84,7 @@ extension JournalMessage {
                 The member's disk is full, its data directory is missing, or its server keeps crashing. The message gives the problem
                 and the remedy. The member may still be serving, because a running server keeps using deleted files.
 
-                To check the whole cluster: covey status. Covey never deletes data.
+                To check the whole cluster: \(Remedy.show(.status)). Covey never deletes data.
                 """),
         JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18", text: "agent: drift",
@@ -87,8 +93,8 @@ extension JournalMessage {
                 A file that Covey manages, the member's unit, or its certificates were changed outside Covey. The message gives the
                 details.
 
-                To preview the repair: covey apply --dry-run. To repair it: covey apply, which restarts the member only if its running
-                settings differ. Put overrides for this host in /etc/covey/@COVEY_CLUSTER@/server.d/
+                To preview the repair: \(Remedy.apply) --dry-run. To repair it: \(Remedy.apply), which restarts the member only if its
+                running settings differ. Put overrides for this host in /etc/covey/@COVEY_CLUSTER@/server.d/
                 """),
         JournalMessage(
             id: "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61", text: "agent: cluster recreated",
@@ -98,7 +104,7 @@ extension JournalMessage {
                 @COVEY_MEMBER@ belongs to the old cluster, and a majority of such members would serve the old data again. Its server was
                 therefore stopped and masked. Its data is still there.
 
-                To quarantine the old data and rejoin @COVEY_MEMBER@ to the cluster: covey apply
+                To quarantine the old data and rejoin @COVEY_MEMBER@ to the cluster: \(Remedy.apply)
                 """),
         JournalMessage(
             id: "5e1d70c94b3a4d1f8c26a0f7e9b31c01", text: "agent: inventory file refused",
@@ -107,16 +113,16 @@ extension JournalMessage {
                 The message gives the file, line and column. No host is changed until the file is fixed, because all hosts must have the
                 same inventory.
 
-                To check a file before you deploy it: covey inventory validate FILE
+                To check a file before you deploy it: \(Remedy.show(.inventoryProblems("FILE")))
                 """),
         JournalMessage(
             id: "5e1d70c94b3a4d1f8c26a0f7e9b31c02", text: "agent: reconciliation",
             subject: "Reconciliation status of the agent on @COVEY_MEMBER@",
             explanation: """
                 When all hosts in the inventory file have the same file, the first of them reconciles the cluster with it, using the
-                same plan, safety checks and steps as covey apply. Until then, the message shows which host differs or what failed.
+                same plan, safety checks and steps as \(Remedy.apply). Until then, the message shows which host differs or what failed.
 
-                To see the current state: covey status. To list the steps of the last operation: covey op show
+                To see the current state: \(Remedy.show(.status)). To list what was done: \(Remedy.show(.audit(operation: nil)))
                 """),
         JournalMessage(
             id: "5e1d70c94b3a4d1f8c26a0f7e9b31c03", text: "agent: reconciliation needs an operator",
@@ -125,14 +131,15 @@ extension JournalMessage {
                 The inventory file requires a change that agents do not make on their own: it is irreversible, conflicts with another
                 generation, or needs a CA that no host has. Nothing was changed.
 
-                The message gives the next step. Usually, run covey apply with the same inventory on the operator's machine.
+                The message gives the next step. Usually, run \(Remedy.apply) with the same inventory on the operator's machine.
                 """),
         JournalMessage(
             id: "5e1d70c94b3a4d1f8c26a0f7e9b31c04", text: "agent: self-healing",
             subject: "The agent on @COVEY_MEMBER@ is maintaining cluster @COVEY_CLUSTER@",
             explanation: """
                 Agents replace dead members, reclaim space, move the leadership and coordinate reboots, as far as the inventory allows.
-                The message says what was done, or what the agent is waiting for. Failures are retried. See: covey status, covey op audit.
+                The message says what was done, or what the agent is waiting for. Failures are retried.
+                See: \(Remedy.show(.status)), \(Remedy.show(.audit(operation: nil))).
                 """),
         JournalMessage(
             id: "b1f4d6a07c3e4f52a9c81e0d35f7a201", text: "agent: certificates are expiring",
@@ -141,8 +148,8 @@ extension JournalMessage {
                 The agent reports a certificate from when it is due for renewal until it is renewed, with higher priority in the last
                 tenth of its lifetime.
 
-                To list all certificates: covey certs ls. To renew them: covey certs renew @COVEY_MEMBER@. If they have expired: covey
-                certs repair @COVEY_MEMBER@.
+                To list all certificates: \(Remedy.show(.certificates)). To renew them: \(Remedy.renewCertificates(host: member)).
+                If they have expired: \(Remedy.repairCertificates(host: member)).
                 """),
         JournalMessage(
             id: "b1f4d6a07c3e4f52a9c81e0d35f7a202", text: "agent: certificates renewed",
@@ -158,7 +165,7 @@ extension JournalMessage {
             explanation: """
                 The message gives the cause. The old certificates remain in use, and the agent retries every few minutes.
 
-                To renew them from an operator's machine, and give the host new intermediate CAs: covey certs renew @COVEY_MEMBER@
+                To renew them from an operator's machine, and give the host new intermediate CAs: \(Remedy.renewCertificates(host: member))
                 """),
         JournalMessage(
             id: "b1f4d6a07c3e4f52a9c81e0d35f7a205", text: "agent: agent certificate is expiring",
@@ -167,7 +174,7 @@ extension JournalMessage {
                 This certificate identifies the agent to operators and to other agents. Members keep running without it, but once it has
                 expired the host cannot be managed. It lasts as long as the agent CA.
 
-                To replace the CA before it expires: covey certs rotate-ca agent
+                To replace the CA before it expires: \(Remedy.rotateCA(role: "agent"))
                 """),
         JournalMessage(
             id: "b1f4d6a07c3e4f52a9c81e0d35f7a206", text: "agent: agent certificate renewed",

@@ -1,6 +1,8 @@
 // Messages of the server that may need a person's attention. Each has an id that never changes: `journalctl MESSAGE_ID=...` finds
 // it in any version, and `journalctl -x` explains it and names the remedy. The package's catalog is generated from this table.
 
+import Advice
+
 package struct JournalMessage: Sendable {
     /// The journal's MESSAGE_ID: a random 128-bit number, which must never be reused for another message.
     package var id: String
@@ -80,7 +82,7 @@ package struct JournalMessage: Sendable {
             The data directory was restored from an old copy, the machine was reset to a snapshot, or its disk lost writes. With
             this member's vote a leader could be elected that lacks acknowledged data, so it is fenced and does not vote. It
             catches up from a leader, then logs "member has caught up and is no longer fenced". Without a leader, start the other
-            members: they have the missing data. If it does not recover by itself: covey member rebuild HOST.
+            members: they have the missing data. If it does not recover by itself: \(Remedy.rebuild(host: "HOST")).
             """)
 
     package static let unfenced = JournalMessage(
@@ -120,7 +122,7 @@ package struct JournalMessage: Sendable {
         id: "82cb0a1453eb4a1eada6a2af606244d9", text: "raised alarm", subject: "Alarm @COVEY_ALARM@",
         explanation: """
             NOSPACE: a member's store has reached its quota. Writes that need space are refused; reads still work. Compact old
-            revisions, delete what is not needed, or raise the quota, then: covey ctl alarm disarm.
+            revisions, delete what is not needed, or raise the quota, then: \(Remedy.client(.disarmAlarms)).
 
             CORRUPT: members hold different data; see "found hash mismatch".
             """)
@@ -138,7 +140,7 @@ package struct JournalMessage: Sendable {
         explanation: """
             The member cannot keep up: @COVEY_ERROR@. Its clients wait, and its /readyz fails. The other members go on without it
             if they are a majority. Check for disk errors in the kernel's log, and for other processes that use the disk. The
-            member recovers by itself when the disk does. Otherwise replace it: covey member replace.
+            member recovers by itself when the disk does. Otherwise replace it: \(Remedy.replace(host: "OLD", with: "NEW")).
             """)
 
     package static let handingOver = JournalMessage(
@@ -154,7 +156,7 @@ package struct JournalMessage: Sendable {
         explanation: """
             @COVEY_CHANGE@
 
-            An operator or the agent requested this. "covey ctl member list" shows the current members.
+            An operator or the agent requested this. To see the current members: \(Remedy.client(.listMembers))
             """)
 
     package static let peerInactive = JournalMessage(

@@ -8,6 +8,7 @@
 // Only one process at a time can use a directory; it holds a lock on DATA/member/lock. A directory written by etcd (it has snap/db
 // and no covey.json) is refused, unless --import-etcd-data converts it.
 
+import Advice
 import Formats
 import Glibc
 import Linux
@@ -31,11 +32,12 @@ package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvert
             "another etcd process is using \"\(path)\" and holds the file lock. Stop it, or choose another data directory."
         case .writtenByEtcd(let path):
             "\(path) was written by etcd, and nothing was changed. To continue as the same member, start with --import-etcd-data: "
-                + "a copy of etcd's data is kept. To convert into a new directory instead: covey util import \(path) --data-dir NEW"
+                + "a copy of etcd's data is kept. To convert into a new directory instead: "
+                + "\(Remedy.offline(.importIntoNewDirectory, directory: path))"
         case .newerFormat(let path, let found, let known, let program):
             "\(path) has format \(found), and this release supports formats up to \(known). Start it with covey "
                 + (program.isEmpty ? "of a newer release" : "\(program) or newer")
-                + ". An upgrade can be undone until covey release finalize, which raises the format; "
+                + ". An upgrade can be undone until \(Remedy.finalize), which raises the format; "
                 + "after that an older release can only start "
                 + "from a backup, or as a new member"
         case .notRaised(let path, let from, let to, let newest):

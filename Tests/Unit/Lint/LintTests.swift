@@ -51,7 +51,7 @@ private let pureModules = [
     "Primitives": "Base/Primitives", "Protobuf": "Base/Protobuf", "JSON": "Base/JSON", "CLI": "Base/CLI", "HTTP1": "Net/HTTP1",
     "GRPC": "Net/GRPC", "Raft": "Store/Raft", "MVCC": "Store/MVCC", "StateMachine": "Store/StateMachine",
     "Compatibility": "Store/Compatibility", "Formats": "Store/Formats", "RaftWire": "Server/RaftWire",
-    "Advice": "Cluster/Advice", "AgentProtocol": "Cluster/AgentProtocol", "Inventory": "Cluster/Inventory",
+    "Advice": "Base/Advice", "AgentProtocol": "Cluster/AgentProtocol", "Inventory": "Cluster/Inventory",
     "RecoveryModel": "Cluster/Recovery/Model", "BackupModel": "Cluster/Backup/Model", "Rules": "Cluster/*/Rules",
     "Operations": "Cluster/*/Operations",
 ]
@@ -113,7 +113,7 @@ private func imports(_ line: Substring) -> String? {
         for (index, layer) in layers.prefix(3).enumerated() { allowed["Cluster/*/" + layer] = Array(layers[..<index]) }
         let outside = [
             "Base", "Net", "Store", "Server", "Client", "Tools/EtcdToolSupport", "Tools/Etcdctl", "Tools/Etcdutl", "Tools/Proxies",
-            "Tools/protogen", "Cluster/Advice", "Cluster/AgentProtocol", "Cluster/Inventory", "Cluster/*/Model", "Cluster/Backup/Archive",
+            "Tools/protogen", "Cluster/AgentProtocol", "Cluster/Inventory", "Cluster/*/Model", "Cluster/Backup/Archive",
             "Cluster/Backup/Targets",
         ]
         for directory in outside { allowed[directory] = [] }
@@ -140,19 +140,20 @@ private func imports(_ line: Substring) -> String? {
         #expect(offenders(agent) { $0.contains(direct) } == [])
     }
 
-    /// Help texts mention commands in backquotes. Everything else that names one is advice.
+    /// Help texts mention commands in backquotes, and the tools know their names. Everything else that names one is advice.
     @Test func `only a remedy spells a command line`() throws {
         let overview = try #require(files("Sources/Tools/covey").first { $0.path.hasSuffix("/Help.swift") }).text
         let names = overview.matches(of: #/\n {10}([a-z][-a-z]*)  /#).map(\.output.1)
         #expect(names.count > 30)
         let command = try Regex("(^|[^`/])covey (\(names.joined(separator: "|")))\\b(?!:)")
-        let exempt = ["/Remedy.swift", "/UnitFiles.swift", "/StaticPodRestoreGuide.swift"]
-        let code = controlPlane.flatMap(files).filter { file in file.text.contains("covey ") && !exempt.contains(where: file.path.hasSuffix)
+        let exempt = ["/Remedy.swift", "/UnitFiles.swift", "/StaticPodRestoreGuide.swift", "/covey/Help.swift"]
+        let code = files("Sources").filter { file in
+            file.path.hasPrefix("Sources/") && file.text.contains("covey ") && !exempt.contains(where: file.path.hasSuffix)
         }
         #expect(
             offenders(code) {
                 $0.contains("covey ") && !$0.drop { $0 == " " }.hasPrefix("//") && !$0.contains("source: ") && !$0.contains(".utf8")
-                    && $0.contains(command)
+                    && $0.contains(command) && !$0.contains(#/"covey (server|util|ctl)"/#)
             } == [])
     }
 

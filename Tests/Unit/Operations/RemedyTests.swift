@@ -32,15 +32,19 @@ import Testing
         .requestGrant(name: "ann"), .grantOperator(request: "a"), .acceptGrant("a"), .revokeOperator("ann"), .writeInventory,
         .useContext("main"), .removeContext("main"),
     ]
-    private static let ofClients: [Remedy.ClientCommand] = [.disarmAlarms, .firstWrite, .enableDowngrade(version: "3.5"), .addUser("ann")]
-    private static let all = changes + reports.map(Remedy.show) + onAgent.map { Remedy.onAgent($0) } + ofClients.map(Remedy.client)
+    private static let ofClients: [Remedy.ClientCommand] = [
+        .disarmAlarms, .firstWrite, .listMembers, .setQuota, .enableDowngrade(version: "3.5"), .addUser("ann"),
+    ]
+    private static let offline = [.verify, .acceptDamage, .importIntoNewDirectory].map { Remedy.offline($0, directory: "data") }
+    private static let all =
+        changes + offline + reports.map(Remedy.show) + onAgent.map { Remedy.onAgent($0) } + ofClients.map(Remedy.client)
 
     @Test(arguments: all) func `a remedy can be run as it is printed`(_ remedy: Remedy) throws {
         let line = remedy.command(file: "a.yaml")
         let words = line.replacing("\"$(command -v covey)\"", with: "covey").split(separator: " ").prefix { $0 != ">" }.map(String.init)
         try #require(words.first == "covey")
-        guard words[1] != "ctl" else {
-            // Its parser refuses an unknown command or flag before it shows the help.
+        guard !["ctl", "util"].contains(words[1]) else {
+            // Their parser refuses an unknown command or flag before it shows the help.
             return #expect(Subprocess.run(ExternalTools.covey, words.dropFirst() + ["--help"]).status == 0, "\(line)")
         }
         let parser = CommandLineParser(Self.tree.command, prefixMatching: false, isStrict: true)
@@ -49,7 +53,7 @@ import Testing
     }
 
     @Test func `the list above has every remedy that is a command of Covey`() throws {
-        let source = String(decoding: try FileSystem.read(ExternalTools.root + "/Sources/Cluster/Advice/Remedy.swift"), as: UTF8.self)
+        let source = String(decoding: try FileSystem.read(ExternalTools.root + "/Sources/Base/Advice/Remedy.swift"), as: UTF8.self)
         let own = String(decoding: try FileSystem.read(#filePath), as: UTF8.self)
         let cases = Set(source.matches(of: #/\n        case \.(\w+)/#).map(\.output.1))
         #expect(cases.count > 60)

@@ -1,5 +1,6 @@
 // Per-prefix quotas. The member that receives a write enforces them before proposing it, and counts in-flight writes as already applied.
 
+import Advice
 import GRPC
 import MVCC
 import Primitives
@@ -44,7 +45,7 @@ final class QuotaService {
             throw GRPCStatus(
                 .failedPrecondition,
                 "covey: quota exceeded: keys below \(AccessLogKeyEscaping.text(full.prefix)) take \(full.used) of \(full.limit) bytes; "
-                    + "delete some, or see: covey ctl quota set")
+                    + "delete some, or raise the limit: \(Remedy.client(.setQuota))")
         }
         member.applier.quotas.reserve(growth)
         return .intercepted(QuotaReservation(member.applier.quotas, growth, reply))

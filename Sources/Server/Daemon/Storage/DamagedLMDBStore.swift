@@ -1,5 +1,6 @@
 // A closed store in which `StoreVerifier` has found damage.
 
+import Advice
 import LMDB
 import Linux
 import Primitives
@@ -17,10 +18,11 @@ struct DamagedLMDBStore: DamagedStore {
 
     var advice: String {
         let rebuild =
-            "if another member has intact data, start it, or rebuild this member (covey member rebuild); "
-            + "otherwise restore a backup (covey restore, etcdutl snapshot restore)"
+            "if another member has intact data, start it, or rebuild this member (\(Remedy.rebuild(host: "HOST"))); "
+            + "otherwise restore a backup (\(Remedy.restore), etcdutl snapshot restore)"
         guard findings.unacceptable == nil else { return rebuild }
-        return rebuild + ", or stop this member and review the damaged keys with: covey util accept-damage \(directory.root)"
+        let accept = Remedy.offline(.acceptDamage, directory: directory.root)
+        return rebuild + ", or stop this member and review the damaged keys with: \(accept)"
     }
 
     func revisions(from: Bytes, to: Bytes, bytesMax: Int) throws -> Bytes? {

@@ -8,6 +8,7 @@
 // member may restart with another name and address, as in etcd. It is refused only if its own member list assigns this name and address to
 // another member.
 
+import Advice
 import Formats
 import Primitives
 import StateMachine
@@ -27,7 +28,8 @@ package struct DataOwnershipCheck: Sendable {
         guard isForeign(found, owner, members) else { return nil }
         return "\(directory) holds the data of \(Self.describe(found.member, owner)) in cluster \(found.cluster), and this server is to be "
             + "\(own(members)). Nothing was changed. Put each member's data back in its own place; if that of \(name) is gone, have it "
-            + "fetch everything from the others: covey member rebuild \(name), or remove it and add it again with an empty directory"
+            + "fetch everything from the others: \(Remedy.rebuild(host: name)), or remove it and add it again with an empty "
+            + "directory"
     }
 
     private func isForeign(_ found: WALMemberIdentity, _ owner: MemberRecord?, _ members: Membership) -> Bool {

@@ -1,6 +1,7 @@
 // Opens a member's log and store, and checks that they agree. If the log is ahead, the replica applies the missing entries once it knows
 // that they are committed.
 
+import Advice
 import Compatibility
 import Formats
 import Linux
@@ -104,13 +105,13 @@ package struct RecoveredStorage {
             throw .dataLoss(
                 "\(log.directory) ends at entry \(last), but entry \(restart.hardState.commit) was committed: "
                     + "the log was restored without the rest of the data, or its disk lost writes. Nothing was changed. Restore the whole "
-                    + "directory, or let the member fetch all data from the others: covey member rebuild, or remove it and add it "
-                    + "again with an empty directory")
+                    + "directory, or let the member fetch all data from the others: \(Remedy.rebuild(host: "HOST")), or remove it "
+                    + "and add it again with an empty directory")
         }
         guard hard.term <= RaftNode.counterMax else {
             throw .dataLoss(
                 "\(log.directory) has the impossible term \(hard.term), which an earlier release took from a malformed "
-                    + "message. Rebuild the member (covey member rebuild), or restore the cluster from a backup")
+                    + "message. Rebuild the member (\(Remedy.rebuild(host: "HOST"))), or restore the cluster from a backup")
         }
     }
 

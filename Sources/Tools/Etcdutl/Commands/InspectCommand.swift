@@ -1,6 +1,7 @@
 // inspect: shows what data a member has, from its files alone, even while its server runs. Disaster recovery uses this to find the
 // surviving member with the most data, and any entries that exist on only one member.
 
+import Advice
 import EtcdToolSupport
 import Formats
 import Glibc
@@ -139,7 +140,9 @@ extension OfflineMemberState {
         ]
         all += members.map { "\($0.isLearner ? "learner" : "voter") \($0.id) \($0.name) \($0.peerURLs.joined(separator: ","))" }
         all += acknowledged.filter { $0.end > end }.map { "member \($0.member) had acknowledged \($0.end), which is not in this log" }
-        if isDamaged { all.append("the store is damaged and has not been repaired: see covey util verify") }
+        if isDamaged {
+            all.append("the store is damaged and has not been repaired: see \(Remedy.offline(.verify, directory: "DIRECTORY"))")
+        }
         if isFenced { all.append("the member is fenced and does not vote: its data is older than what it had acknowledged") }
         return all
     }

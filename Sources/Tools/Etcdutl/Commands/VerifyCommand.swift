@@ -1,6 +1,7 @@
 // verify: checks a snapshot file, or a Covey or etcd data directory, without a server. It prints a line for each intact part, and exits
 // with code 1 at the first damage.
 
+import Advice
 import EtcdToolSupport
 import Formats
 import LMDB
@@ -78,7 +79,7 @@ enum VerifyCommand {
         if findings.hasChecksums {
             console.line("\(directory.data.store): all checksums are correct")
         } else {
-            console.line("\(directory.data.store): its records have no checksums yet; covey release finalize adds them")
+            console.line("\(directory.data.store): its records have no checksums yet; \(Remedy.finalize) adds them")
         }
         let store = try directory.store()
         let view = store.view()

@@ -1,6 +1,7 @@
 // A locked Covey data directory whose member is stopped. Every offline command except `inspect` opens its directory through this type. A
 // damaged store is refused, because data copied from damaged records would get valid checksums.
 
+import Advice
 import EtcdToolSupport
 import Formats
 import LMDB
@@ -16,7 +17,8 @@ struct CoveyDataDirectory {
 
     static func exists(_ path: String) throws(ToolError) -> Bool { try GoFileErrors.entryExists(DataDirectory(path).formatFile) }
 
-    static let restoreAdvice = "rebuild the member from the others (covey member rebuild), or restore a backup (covey restore)"
+    static let restoreAdvice =
+        "rebuild the member from the others (\(Remedy.rebuild(host: "HOST"))), or restore a backup (\(Remedy.restore))"
 
     init(_ path: String, wal: String? = nil) throws(ToolError) {
         try self.init(unexamined: path, wal: wal)
@@ -42,7 +44,8 @@ struct CoveyDataDirectory {
     func requireIntactStore() throws(ToolError) -> StoreDamageReport {
         let findings = StoreVerifier.run(data.store)
         if findings.isGood { return findings }
-        let accept = findings.unacceptable == nil ? ", or review the damaged keys with: covey util accept-damage \(data.root)" : "."
+        let review = Remedy.offline(.acceptDamage, directory: data.root)
+        let accept = findings.unacceptable == nil ? ", or review the damaged keys with: \(review)" : "."
         throw ToolError(
             .error, "\(data.store) is damaged: \(findings.summary)",
             advice: "Start the member: it repairs itself from the others. If that is not possible, " + Self.restoreAdvice + accept)

@@ -1,6 +1,7 @@
 // Converts etcd's data directory in place, so that a Covey server continues as the same member with the same log, term and vote. etcd's
 // files are kept in `DATA/member.etcd`. This happens only on request (--import-etcd-data, `covey util import --in-place`).
 
+import Advice
 import EtcdToolSupport
 import Formats
 import Linux
@@ -71,7 +72,8 @@ enum InPlaceImport {
         guard free < needed else { return }
         throw ToolError(
             .error, "\(data.root) has \(free >> 20) MiB free, but importing etcd's data may need \(needed >> 20) MiB",
-            advice: "Free some space, or build the new directory on another disk: covey util import \(data.root) --data-dir NEW")
+            advice: "Free some space, or build the new directory on another disk: "
+                + "\(Remedy.offline(.importIntoNewDirectory, directory: data.root))")
     }
 
     /// Holds the database lock until this process exits. An etcd that was started in the meantime is blocked on that lock, and must stay

@@ -59,6 +59,8 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     case show(Report)
     /// A command of etcdctl.
     case client(ClientCommand)
+    /// A command that works on the data directory of a stopped member.
+    case offline(OfflineCommand, directory: String)
 
     // These are carried out on the host.
     case startAgent(host: String, unit: String)
@@ -79,15 +81,19 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case status, diagnosis, statusPage, preflight, connections, diskUsage, schema, contexts, operators, certificates, quarantine
         case backups, backupIntegrity, prunableBackups, auditIntegrity
         case operation(String)
-        case audit(operation: String)
+        case audit(operation: String?)
         case inventoryProblems(String)
         case clientEnvironment(inventory: String)
     }
 
     package enum ClientCommand: Sendable, Hashable {
-        case disarmAlarms, firstWrite
+        case disarmAlarms, firstWrite, listMembers, setQuota
         case enableDowngrade(version: String)
         case addUser(String)
+    }
+
+    package enum OfflineCommand: Sendable, Hashable {
+        case verify, acceptDamage, importIntoNewDirectory
     }
 
     package enum AgentCommand: Sendable, Hashable {
@@ -165,6 +171,9 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .removeContext(let name): return "covey context rm \(name)"
         case .show(let report): return report.takesFile ? covey(report.words) : "covey \(report.words)"
         case .client(let command): return "covey ctl \(command.words)"
+        case .offline(.verify, let directory): return "covey util verify \(directory)"
+        case .offline(.acceptDamage, let directory): return "covey util accept-damage \(directory)"
+        case .offline(.importIntoNewDirectory, let directory): return "covey util import \(directory) --data-dir NEW"
         case .startAgent(let host, let unit): return "systemctl restart \(unit) (on \(host))"
         case .synchronizeClock(let host): return "timedatectl set-ntp true (on \(host))"
         case .checkDisk(let host): return "df -h /var/lib/covey /var/lib/covey-agent /etc/covey (on \(host))"
@@ -199,7 +208,7 @@ extension Remedy.Report {
         case .prunableBackups: "backup prune --dry-run"
         case .auditIntegrity: "op audit --verify"
         case .operation(let id): "op show \(id)"
-        case .audit(let id): "op audit --op \(id)"
+        case .audit(let id): "op audit" + (id.map { " --op \($0)" } ?? "")
         case .inventoryProblems(let path): "inventory validate \(path)"
         case .clientEnvironment(let inventory): "env \(inventory)"
         }
@@ -211,6 +220,8 @@ extension Remedy.ClientCommand {
         switch self {
         case .disarmAlarms: "alarm disarm"
         case .firstWrite: "put greeting hello"
+        case .listMembers: "member list"
+        case .setQuota: "quota set PREFIX SIZE"
         case .enableDowngrade(let version): "downgrade enable \(version)"
         case .addUser(let name): "user add \(name) --no-password"
         }
