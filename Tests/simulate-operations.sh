@@ -6,10 +6,12 @@ cd "$(dirname "$0")/.."
 
 make --no-print-directory opsim
 simulator=.build/simulation/debug/covey-opsim
+# A simulation uses one core, so two run at a time.
 if [ "${THOROUGH:-}" = true ]; then
-    $simulator --seeds "${SEEDS:-1..150}" --complete
+    $simulator --seeds "${SEEDS:-1..150}" --complete &
     $simulator --seeds "${SEEDS:-1..150}" --break all
 else
-    $simulator --seeds "${SEEDS:-1..50}"
+    $simulator --seeds "${SEEDS:-1..50}" &
 fi
 $simulator --seeds 1 --unattended 20
+wait $!
