@@ -65,6 +65,10 @@ package struct Drift {
             seen.differences.append(.init(kind: .file, what: "\(client.dropFirst(machine.paths.root.utf8.count)) is incomplete"))
         }
         seen.differences += certificateDifferences(inventory)
+        let binary = machine.linkTarget(machine.paths.binaryLink)
+        if !binary.isEmpty, !machine.disk.mayExist(FileSystem.parent(of: binary)) {
+            seen.differences.append(.init(kind: .unit, what: "the server's release is missing, so it cannot start"))
+        }
         seen.differences += unitDifferences(unit).map { .init(kind: .unit, what: $0) }
     }
 

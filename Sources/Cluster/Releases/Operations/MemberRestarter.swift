@@ -134,7 +134,8 @@ package struct MemberRestarter: Sendable {
         if isRecovering || report.certificates.isEmpty { try await CertificateProvisioner(operation).provision([name]) }
         // An interrupted migration may have left a release of Covey active on a host that recovers with etcd.
         let mayHaveWrongRelease = report.activeRelease.isEmpty || operation.inventory.engine.binary != nil
-        if isRecovering ? mayHaveWrongRelease : report.activeRelease.isEmpty && operation.inventory.installedBinary == nil {
+        let hasRelease = report.releases.contains { $0.name == report.activeRelease }
+        if operation.inventory.installedBinary == nil && !hasRelease || isRecovering && mayHaveWrongRelease {
             try await ReleaseDistributor(operation).stageAndActivate([name])
         }
         if isRecovering || report.inventoryDigest.isEmpty { try await HostSteps(operation).render([name]) }
@@ -276,6 +277,8 @@ package struct MemberRestarter: Sendable {
             ? ", but refuses to start because its data differs from the other members'" : dataDiffers ? ". Its data still differs" : ""
         let advice = data.isEmpty ? "" : ". Rebuild it: \(Remedy.rebuild(host: name).command(file: operation.coordinator.file))"
         let state = isDown ? "was rolled back to its previous release" : "runs its previous release again"
-        throw OperationError(text: "\(reason). \(name) \(state)\(data)\(rest)\(advice)", cause: .rolledBack)
+        let warning =
+            operation.inventory.artifact.file == nil ? "" : "\nRevert spec.server.artifact, or the next change installs that release again."
+        throw OperationError(text: "\(reason). \(name) \(state)\(data)\(rest)\(advice)\(warning)", cause: .rolledBack)
     }
 }

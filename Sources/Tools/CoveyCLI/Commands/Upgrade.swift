@@ -58,10 +58,13 @@ extension Subcommand {
         let ledger = try session.membership(view)
         let members = ledger.members
         let binaries = Set(members.compactMap { view.agents[$0.name]?.runningRelease })
-        guard binaries.count == 1, members.allSatisfy({ view.members[$0.name]?.isHealthy == true }) else {
+        if let member = members.first(where: { view.members[$0.name]?.isHealthy != true }) {
+            throw OperationError(.refused, text: "all members must be healthy, but \(member.name) is not. See: \(Remedy.show(.status))")
+        }
+        guard binaries.count == 1 else {
             throw OperationError(
                 .refused,
-                text: "all members must be healthy and run the same release, but they run "
+                text: "all members must run the same release, but they run "
                     + "\(binaries.sorted().joined(separator: ", ")). See: \(Remedy.show(.status))")
         }
         var formats: [String: StorageFormat] = [:]
