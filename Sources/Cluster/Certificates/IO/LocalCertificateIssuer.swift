@@ -90,6 +90,8 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 
     package func evictedHosts() throws(OperationError) -> [String] { try cas.directory.evictedHosts() }
 
+    package func isInherited() throws(OperationError) -> Bool { try cas.directory.isInherited() }
+
     package func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole] {
         var retired: [CARole] = []
         do {

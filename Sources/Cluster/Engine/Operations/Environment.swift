@@ -157,6 +157,8 @@ package protocol CertificateIssuer: Sendable {
     func backupCAs() throws(OperationError) -> [AgentPB.CertificateFile]
     /// The hosts whose eviction this machine knows of, also if it has only a recovery kit.
     func evictedHosts() throws(OperationError) -> [String]
+    /// Whether this machine was set up from a recovery kit or a backup.
+    func isInherited() throws(OperationError) -> Bool
     /// Retires the CAs that the record lists as replaced, as those of an old recovery kit are, and returns their roles.
     func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole]
     /// Every unexpired certificate that this machine has issued.

@@ -132,6 +132,7 @@ package final class ApplyProcedure: Procedure {
         desired.overrides = options.overrides
         desired.rebuilds = Set(options.rebuilds)
         desired.acceptsEvenCount = options.acceptsEvenCount || target.inventory.allowsEvenVoters
+        desired.hadData = try coordinator.environment.certificates?.isInherited() ?? false
         // Agents cannot upload a release, so members keep theirs.
         if coordinator.environment.signatures.principal.isOperator, let release = try coordinator.release(of: target.inventory) {
             desired.release = .init(

@@ -27,6 +27,8 @@ package struct DesiredState: Sendable, Equatable {
     /// The IDs of members to remove and add again on the same host.
     package var rebuilds: Set<UInt64> = []
     package var acceptsEvenCount = false
+    /// The cluster is known to have had data, whatever the record says.
+    package var hadData = false
 
     package init(inventory: Inventory) { self.inventory = inventory }
 }
@@ -165,7 +167,7 @@ package struct ChangePlanner {
         plan.kind = .bootstrap
         // The steps so far concern no working cluster.
         for index in plan.steps.indices { plan.steps[index].tolerance = inventory.tolerance }
-        let hadData = view.ledger == nil && view.record?.endedTimelines.contains { $0.clusterId != 0 } == true
+        let hadData = view.ledger == nil && (desired.hadData || view.record?.endedTimelines.contains { $0.clusterId != 0 } == true)
         voters = names.indices.map { UInt64($0) }
         healthy = voters
         append(.bootstrap(names), losses: hadData ? [.emptyCluster] : [])
@@ -236,7 +238,8 @@ package struct ChangePlanner {
                 "QUORUM", "all reachable members have new addresses, so they cannot find each other",
                 "Recreate the cluster from the most recent data, which loses nothing if every host is reachable", .recover)
         }
-        if changesMembers || !moving.isEmpty {
+        // A stopped member runs no release, so it would be restarted into the inventory's, which needs a quorum.
+        if changesMembers || !moving.isEmpty || tolerance < 0 && desired.release != nil {
             planRepairs(needed.filter { !moving.contains($0) })
             // Without a quorum, the members that have moved are needed, too.
             if listed == nil, changesMembers || !plan.steps.isEmpty { for member in moving { try planMove(member) } }

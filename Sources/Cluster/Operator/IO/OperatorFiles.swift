@@ -1,6 +1,7 @@
 // The operator's inventory file, known record and releases.
 
 import AgentProtocol
+import Crypto
 import Inventory
 import Linux
 import Operations
@@ -61,6 +62,15 @@ package struct OperatorFiles: LocalFiles {
 
 extension StateDirectory {
     /// A file among the CAs that a recovery kit brings along, with one host name a line.
+    private var inheritanceMarker: String { root + "/inherited" }
+
+    /// Whether this state comes from a recovery kit or a backup. The cluster then had data, even if no host has a record of it.
+    package func isInherited() throws(OperationError) -> Bool {
+        do { return try disk.exists(inheritanceMarker) } catch { throw OperationError(error) }
+    }
+
+    package func markAsInherited() throws(PKIError) { try disk.pki.write([], to: inheritanceMarker, mode: 0o600) }
+
     package static let evictedHostsFile = "evicted"
 
     /// According to the known record, and to the recovery kit or the backup from which this machine was restored.

@@ -31,6 +31,18 @@ struct FetchedBackup: Sendable {
     func remove() { FileSystem.removeBestEffort(path) }
 }
 
+extension StateDirectory {
+    /// A new path for a backup that is fetched from a target. The file is not encrypted.
+    func fetchedBackupPath(_ name: String) -> String { "\(root)/fetched-\(name)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db" }
+
+    /// Also removes those of commands that were killed. Call it only when no operation is open, because one may need its file.
+    func removeFetchedBackups() {
+        for name in bestEffort({ try FileSystem.names(in: root) }) ?? [] where name.hasPrefix("fetched-") && name.hasSuffix(".db") {
+            FileSystem.removeBestEffort("\(root)/\(name)")
+        }
+    }
+}
+
 struct BackupDownloader {
     /// Replaced when the inventory file gets its UID.
     private(set) var command: ClusterCommand
@@ -62,7 +74,7 @@ struct BackupDownloader {
         let chain = first.chain
         let isSameCluster = try checkOrigin(files, of: chain.base.name.short, isForAll: isForAll)
         try FileSystem.makeDirectories(directory.root)
-        let path = "\(directory.root)/backup-\(chain.base.name.short)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
+        let path = directory.fetchedBackupPath(chain.base.name.short)
         // The hosts are enrolled during the download.
         let enrollment = isForAll ? try beginEnrollment(isSameCluster ? files : nil) : nil
         let began = Clock.monotonic()
@@ -208,6 +220,7 @@ struct BackupDownloader {
         // For a cluster that this machine knows, hosts may be off and are then left out. New hosts must all be there.
         let isNew = !hasOperatorIdentity || command.values.isSet("to")
         try directory.create()
+        try directory.markAsInherited()
         let hadCAs = ClusterCAs.areOnThisMachine(directory)
         try restoreCAs(files)
         try restoreCertificateIndexes(files, verifying: hadCAs)

@@ -43,10 +43,11 @@ extension Subcommand {
             let recovery = try await planner.recovery(plan, view)
             session.console.show(notice)
             try await session.coordinator.run(recovery, view: view)
+            command.directory.removeFetchedBackups()
             return 0
         }
         try await planner.checkIsCurrent(plan, view)
-        let file = "\(command.directory.root)/backup-\(backup.revision)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
+        let file = command.directory.fetchedBackupPath("\(backup.revision)")
         do throws(OperationError) {
             try await backup.fetch(command.values, command.file, to: file, excluding: session.agents.excluded.sorted())
             let (snapshot, seen) = (try SnapshotFileInfo(file), await planner.lastRevision(view) ?? 0)
@@ -61,7 +62,7 @@ extension Subcommand {
             if error.kind != .stopped { FileSystem.removeBestEffort(file) }
             throw error
         }
-        FileSystem.removeBestEffort(file)
+        command.directory.removeFetchedBackups()
         return 0
     }
 }

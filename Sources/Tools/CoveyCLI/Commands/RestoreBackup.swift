@@ -183,6 +183,7 @@ private struct RestoreBackupCommand {
         (spec.parent, spec.branchRevision) = (fetched?.timeline.id ?? 0, backup.revision)
         if view.record == nil { spec.ended = fetched?.token ?? "" }
         try await session.coordinator.run(DisasterRecovery(spec), view: view)
+        command.directory.removeFetchedBackups()
         session.console.log(
             "\(cluster) was restored \(ProgressLog.seconds(Clock.monotonic() - began)) after the command was started")
         return 0

@@ -14,6 +14,7 @@ extension Subcommand {
             ])
     ) { command, session throws(OperationError) in
         try await session.coordinator.resume(command.words.first, overrides: try command.overrides(), among: ProcedureRegistry.all)
+        command.directory.removeFetchedBackups()
         command.writeKitIfCreated(session)
         EvictionChecklist(session).printAfterResume()
         return 0
@@ -25,6 +26,7 @@ extension Subcommand {
             options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
         try await session.coordinator.abort(command.words.first, among: ProcedureRegistry.all)
+        command.directory.removeFetchedBackups()
         return 0
     }
 }

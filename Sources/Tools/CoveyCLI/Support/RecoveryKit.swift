@@ -146,6 +146,7 @@ struct RecoveryKit {
         let staging = "\(directory.pki).\(Hexadecimal.encode(SecureRandom.bytes(4)))"
         defer { bestEffort { try FileSystem.removeFlatDirectory(staging) } }
         try directory.create()
+        try directory.markAsInherited()
         try PKIFileSystem.local.makeDirectories(staging)
         for file in files where file.name.hasPrefix(OperatorBundleFile.caDirectory) {
             let name = String(file.name.dropFirst(OperatorBundleFile.caDirectory.count))
