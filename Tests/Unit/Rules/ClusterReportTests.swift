@@ -285,6 +285,13 @@ import Testing
         ("which a second recovery started", .apply, { $0.forks = [.init(token: "other", clusterId: 8)] }),
         ("the clock of kv2 is 25 d ahead", .synchronizeClock(host: "kv2"), { $0.agents["kv2"]?.wallClock += 25 * 86_400_000_000_000 }),
         ("kv2: disk full", .checkDisk(host: "kv2"), { $0.agents["kv2"]?.recordProblem = "disk full" }),
+        (
+            "kv2: bad lock", .apply,
+            {
+                $0.agents["kv2"]?.recordProblem = "bad lock"
+                $0.agents["kv2"]?.isRecordDamaged = true
+            }
+        ),
         ("kv2: its data is gone", .rebuild(host: "kv2"), { $0.erase("kv2") }),
         ("kv2 may be down", .replace(host: "kv2", with: "kv4"), { $0.disconnect("kv2") }),
         ("kv2 cannot renew", .renewCertificates(host: "kv2"), { $0.agents["kv2"]?.intermediates[0].problem = "does not cover 10.0.0.2" }),
@@ -304,6 +311,21 @@ import Testing
             #expect(report.level > .healthy && report.level < .noQuorum && report.remedies.contains(remedy), "\(report.text)")
             #expect(report.reasons.contains { $0.contains(reason) }, "\(report.text)")
         }
+    }
+
+    @Test func `an unfinished recovery is reported first, and its consequences are not offered for repair`() throws {
+        var view = try Fixture.view()
+        try view.edit {
+            $0.open()
+            $0.operation?.kind = AgentPB.Operation.recoveryKind
+            $0.membership?.members.removeLast(2)
+        }
+        view.members = view.members.mapValues { _ in Self.down }
+        view.agents["kv1"]?.problems = [.init(name: HealthProblem.foreignData.rawValue, verdict: .fail, evidence: "other data")]
+        let report = ClusterReport(
+            try Fixture.document().inventory, view, file: Remedy.defaultFile, now: UInt64(Fixture.now) * 1_000_000_000)
+        #expect(report.reasons.first?.contains("covey op resume op") == true, "\(report.text)")
+        #expect(!report.remedies.contains(.rebuild(host: "kv1")), "\(report.text)")
     }
 
     @Test func `watch output has one line per change`() throws {

@@ -1643,6 +1643,7 @@ package enum AgentPB {
         package var activeRelease: String = ""
         package var runningRelease: String = ""
         package var needsMove: Bool = false
+        package var isRecordDamaged: Bool = false
         package var auditCount: UInt64 = 0
         package var auditHead: String = ""
         package var auditDamage: String = ""
@@ -1659,7 +1660,7 @@ package enum AgentPB {
             agentCertificate: AgentPB.CertificateState? = nil, intermediates: [AgentPB.CertificateState] = [], renewal: String = "",
             isRenewalFailing: Bool = false, clientTrustDigests: [String] = [], peerTrustDigests: [String] = [],
             releases: [AgentPB.ReleaseState] = [], activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false,
-            auditCount: UInt64 = 0, auditHead: String = "", auditDamage: String = ""
+            isRecordDamaged: Bool = false, auditCount: UInt64 = 0, auditHead: String = "", auditDamage: String = ""
         ) {
             self.host = host
             self.address = address
@@ -1697,6 +1698,7 @@ package enum AgentPB {
             self.activeRelease = activeRelease
             self.runningRelease = runningRelease
             self.needsMove = needsMove
+            self.isRecordDamaged = isRecordDamaged
             self.auditCount = auditCount
             self.auditHead = auditHead
             self.auditDamage = auditDamage
@@ -1741,6 +1743,7 @@ package enum AgentPB {
                 case 41: try reader.read(&activeRelease)
                 case 42: try reader.read(&runningRelease)
                 case 43: try reader.read(&needsMove)
+                case 44: try reader.read(&isRecordDamaged)
                 case 50: try reader.read(&auditCount)
                 case 51: try reader.read(&auditHead)
                 case 52: try reader.read(&auditDamage)
@@ -1753,6 +1756,7 @@ package enum AgentPB {
             writer.field(52, auditDamage)
             writer.field(51, auditHead)
             writer.field(50, auditCount)
+            writer.field(44, isRecordDamaged)
             writer.field(43, needsMove)
             writer.field(42, runningRelease)
             writer.field(41, activeRelease)
@@ -1830,6 +1834,7 @@ package enum AgentPB {
                 FieldDescriptor(41, "active_release", .string),
                 FieldDescriptor(42, "running_release", .string),
                 FieldDescriptor(43, "needs_move", .bool),
+                FieldDescriptor(44, "is_record_damaged", .bool),
                 FieldDescriptor(50, "audit_count", .uint64),
                 FieldDescriptor(51, "audit_head", .string),
                 FieldDescriptor(52, "audit_damage", .string),

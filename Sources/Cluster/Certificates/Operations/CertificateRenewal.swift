@@ -20,7 +20,7 @@ package struct CertificateRenewal: Procedure {
     package func phases(_ operation: OpenOperation) -> [Phase] {
         let provisioner = CertificateProvisioner(operation)
         let renewals = arguments.map { host in
-            Phase("renew \(host)", "the member presents the new certificate") {
+            Phase("renew \(host)", "the new certificates are in place") {
                 try await provisioner.provision([host], isForced: true)
                 try await provisioner.updateOwnCABundles(on: host)
                 try await provisioner.verifyServedCertificates(host)

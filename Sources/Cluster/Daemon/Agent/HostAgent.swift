@@ -33,7 +33,11 @@ package struct HostAgent: Sendable {
         supervisor: @Sendable () throws -> any ServiceBackend, connect: () throws -> ClusterAccess
     ) throws {
         paths.recoverInterruptedRenewal(on: environment.disk)
-        let cluster = try connect()
+        let cluster: ClusterAccess
+        do { cluster = try connect() } catch {
+            throw AgentError(
+                .failed, "cannot load the agent's identity: \(error). On the operator's machine, run: \(Remedy.enroll(host: host.name))")
+        }
         let actor = try HostActor(environment) {
             let machine = Machine(paths, host, try supervisor(), environment)
             machine.validateConfiguration = settings.validateConfiguration

@@ -161,6 +161,9 @@ package struct Coordinator: Sendable {
         do throws(OperationError) { try await procedure?.abort(operation) } catch { failure = error }
         try await operation.close("aborted", "by \(environment.owner)", isAborted: true)
         console.log("operation \(open.id) was aborted")
+        if open.options == nil, open.maintenance == nil {
+            console.log("! an older release has started it, so nothing was undone. Repeat its command, or see: \(Remedy.show(.status))")
+        }
         if open.maintenance != nil { console.log("the agents will try again; to prevent that: \(Remedy.pause)") }
         guard let failure else { return }
         throw OperationError(
@@ -283,8 +286,15 @@ package struct Coordinator: Sendable {
         let view = await reader.observe(.health, policy: .probe)
         let report = ClusterReport(operation.inventory, view, file: file, now: environment.runtime.wall)
         let isDown = report.level >= .noQuorum && view.record?.activeMembership != nil && !operation.record.allows(.outage)
-        let state = isDown ? "current state: \(report.level.name): \(report.reasons.prefix(2).joined(separator: "; "))\n" : ""
-        return OperationError(.stopped, text: "STOPPED: \(error.text)\n\(state)next: \(remedies.text(file: file))")
+        var lines = ["STOPPED: \(error.text)"]
+        if isDown {
+            lines.append("current state: \(report.level.name): \(report.votersHealthy) of \(report.voters) voters are known to serve")
+        }
+        // Resuming is pointless until the voters' agents are back.
+        let absent = view.unreachable.keys.filter { !agents.excluded.contains($0) && operation.inventory.voters.map(\.name).contains($0) }
+        if let host = absent.min() { lines.append("first: \(Remedy.startAgent(host: host, unit: agents.instance.unit))") }
+        lines.append("next: \(remedies.text(file: file))")
+        return OperationError(.stopped, text: lines.joined(separator: "\n"))
     }
 
     // MARK: The inventory file

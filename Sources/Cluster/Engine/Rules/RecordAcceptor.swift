@@ -41,6 +41,7 @@ package final class RecordAcceptor {
     private var readFailure: String? { readFailures.promise ?? readFailures.record }
     /// No copy of the record is intact, and reading one has failed. It may be newer than any that arrives, so it is not overwritten.
     private var isRecordInaccessible = false
+    private var isPromiseInaccessible = false
     /// Why the last write failed.
     private var writeFailure: String?
     /// Whether `stored` is on the disk.
@@ -63,6 +64,7 @@ package final class RecordAcceptor {
         load()
         (report.host, report.address) = (host.name, host.address)
         (report.record, report.promise, report.recordProblem) = (stored?.signed, promised, readFailure ?? writeFailure ?? "")
+        report.isRecordDamaged = readFailure != nil && !isRecordInaccessible && !isPromiseInaccessible
     }
 
     private var ballot: AgentPB.Ballot { max(promised?.ballot ?? .init(), stored?.ballot ?? .init()) }
@@ -344,11 +346,13 @@ package final class RecordAcceptor {
     private func load() {
         if readFailures.record != nil { readFailures.record = loadRecord() }
         guard readFailures.promise != nil else { return }
+        isPromiseInaccessible = false
         do {
             promised = try system.read(.promise).map { try AgentPB.SignedBallot(decoding: $0) }
             readFailures.promise = nil
         } catch {
             readFailures.promise = "cannot read the operation lock: \(error)"
+            isPromiseInaccessible = error is AgentError
         }
     }
 

@@ -13,7 +13,9 @@ extension ClusterReport {
         var evidence = Observations(ledger: view.ledger, source: "agents of \(view.agents.keys.sorted().joined(separator: ", "))")
         (evidence.file, evidence.applyCommand, evidence.observed) = (file, Remedy.apply.command(file: file), now)
         evidence.generationInEffect = view.record?.inventory.inventory.generation ?? 0
-        evidence.votersInEffect = view.record?.inventory.inventory.voters.count ?? 0
+        // Until a recovery has ended, voters are missing and hosts have the data of former members. Repairing that would undo it.
+        let isRecovering = view.record?.openOperation?.kind == AgentPB.Operation.recoveryKind
+        evidence.votersInEffect = isRecovering ? 0 : view.record?.inventory.inventory.voters.count ?? 0
         #if PLANTED_DEFECTS
             if PlantedDefect.ignoreMissingVoters.isPlanted { evidence.votersInEffect = 0 }
         #endif
@@ -24,7 +26,8 @@ extension ClusterReport {
         let own = Int64(now / 1_000_000_000)
         let time = max(clocks[(clocks.count - 1) / 2], min(own, clocks[clocks.count / 2]))
         var certificates: [String: Int64] = [:]
-        for (host, agent) in view.agents {
+        for (host, var agent) in view.agents {
+            if isRecovering { agent.problems.removeAll { $0.name == HealthProblem.foreignData.rawValue } }
             certificates[host] = agent.certificates.map { $0.notAfter - time }.min()
             evidence.identities[host] = agent.agentCertificate.map { $0.notAfter - time }
             if !agent.activeRelease.isEmpty, agent.unit?.active == "active" {
@@ -42,12 +45,32 @@ extension ClusterReport {
         self.init(inventory, evidence, view.members)
         let general = remedies
         remedies = []
+        let operation = assessOperation(view)
         assessRecord(inventory, view)
         assessHosts(inventory, view, time: time)
         // A restore loses data, so it comes after everything that may bring a host back.
         if rows.filter(\.isVoter).allSatisfy(\.isUnknown) { advise("if all hosts are lost", [.restore]) }
+        // An open operation explains most other findings, and their remedies are refused or discard its work.
+        if let operation { prioritize(operation) }
         let all = remedies + general.filter { !remedies.contains($0) }
         remedies = all.filter(\.isOnHost) + all.filter { !$0.isOnHost }
+    }
+
+    /// Returns the reason that reports an open operation, unless the agents will end it.
+    private mutating func assessOperation(_ view: ClusterView) -> String? {
+        guard let operation = view.record?.openOperation else { return nil }
+        #if PLANTED_DEFECTS
+            if PlantedDefect.ignoreStoppedOperation.isPlanted { return nil }
+        #endif
+        if let action = operation.maintenance {
+            worsen(.degraded, "\(operation.owner) is \(action.text) (operation \(operation.id))")
+            return nil
+        }
+        let state = operation.outcome.isEmpty ? "is open. If it is no longer running" : "has stopped (\(operation.outcome.reported))"
+        worsen(
+            .degraded, "operation \(operation.id) of \(operation.owner) \(state)", .resume(operation: operation.id),
+            .abort(operation: operation.id))
+        return reasons.last
     }
 
     private mutating func assessRecord(_ inventory: Inventory, _ view: ClusterView) {
@@ -55,18 +78,11 @@ extension ClusterReport {
         if inventory.digest != record.inventory.inventory.digest, inventory.generation < record.inventory.inventory.generation {
             remedies.append(.pull)
         }
-        #if PLANTED_DEFECTS
-            if PlantedDefect.ignoreStoppedOperation.isPlanted, record.openOperation != nil { return }
-        #endif
         notes += record.drained.map { "\($0) is drained, and is not replaced; to bring it back: \(Remedy.apply.command(file: file))" }
-        if let operation = record.openOperation, let action = operation.maintenance {
-            worsen(.degraded, "\(operation.owner) is \(action.text) (operation \(operation.id))")
-        } else if let operation = record.openOperation {
-            let state = operation.outcome.isEmpty ? "is open. If it is no longer running" : "has stopped (\(operation.outcome.reported))"
-            worsen(
-                .degraded, "operation \(operation.id) of \(operation.owner) \(state)", .resume(operation: operation.id),
-                .abort(operation: operation.id))
-        } else if record.membership?.isClosed == true {
+        if record.openOperation == nil, record.membership == nil {
+            worsen(.unknown, "the cluster record has no members", inventory.hasAdoptedUnits ? .adopt : .apply)
+        }
+        if record.openOperation == nil, record.membership?.isClosed == true {
             let isPlaced = record.membership?.voters.contains { view.dataOwner(on: $0.name) == .currentMember } == true
             worsen(.atRisk, "the cluster is closed to clients, because a recovery was not completed", isPlaced ? .apply : .recover)
         }
@@ -132,7 +148,7 @@ extension ClusterReport {
                     advise("other members know \(name) at another address. If it has moved, correct the inventory", [.enroll(host: name)])
                 }
                 // A replacement needs a quorum.
-                let remedies = [.startAgent(host: name, unit: inventory.instance.unit)] + (level == .noQuorum ? [] : replacement)
+                let remedies = [.startAgent(host: name, unit: inventory.instance.unit)] + (votersHealthy < quorum ? [] : replacement)
                 advise("\(name) may be down, or cut off from this machine", remedies)
                 continue
             }
@@ -160,7 +176,9 @@ extension ClusterReport {
             if !isMember, agent.isRunning, view.dataOwner(on: name) == .formerMember {
                 worsen(.degraded, "\(name) is no longer a member, but its server is running", .apply)
             }
-            if !agent.recordProblem.isEmpty {
+            if agent.isRecordDamaged {
+                worsen(isMember ? .atRisk : .degraded, "\(name): \(agent.recordProblem)", .apply)
+            } else if !agent.recordProblem.isEmpty {
                 worsen(isMember ? .atRisk : .degraded, "\(name): \(agent.recordProblem)", .checkDisk(host: name), .apply)
             }
             if isMember, !isBusy, view.lacksRevocations(name) {
@@ -230,11 +248,5 @@ extension ClusterReport {
             let text = "the clock of \(name) is \(Self.age(abs(skew))) \(skew > 0 ? "ahead" : "behind")\(other)"
             worsen(.degraded, text, .synchronizeClock(host: name))
         }
-    }
-
-    /// Adds advice for a problem that already counts towards the health level.
-    private mutating func advise(_ what: String, _ remedies: [Remedy]) {
-        reasons.append("\(what): \(remedies.text(file: file))")
-        self.remedies += remedies.filter { !self.remedies.contains($0) }
     }
 }

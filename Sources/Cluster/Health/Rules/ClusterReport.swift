@@ -88,6 +88,8 @@ package struct ClusterReport: Sendable, Equatable {
     package var reasons: [String] = []
     /// The commands that the reasons recommend, the most urgent first.
     package var remedies: [Remedy] = []
+    /// The reasons whose first remedy repairs a host.
+    private var hostRepairs: Set<String> = []
     /// The path of the inventory, for the commands in the reasons.
     var file = Remedy.defaultFile
     /// How the cluster differs from its inventory.
@@ -265,6 +267,7 @@ package struct ClusterReport: Sendable, Equatable {
         assessUnreachableAgents(evidence.unreachableAgents)
         for (host, problems) in evidence.findings.sorted(by: { $0.key < $1.key }) {
             for problem in problems { worsen(.atRisk, "\(host): \(problem)") }
+            if evidence.remedies[host]?.first?.isOnHost == true { hostRepairs.formUnion(reasons.suffix(problems.count)) }
         }
         for (host, warnings) in evidence.warnings.sorted(by: { $0.key < $1.key }) {
             for warning in warnings { worsen(.degraded, "\(host): \(warning)") }
@@ -333,8 +336,21 @@ package struct ClusterReport: Sendable, Equatable {
 
     mutating func worsen(_ to: HealthLevel, _ reason: String, _ remedies: Remedy...) {
         level = max(level, to)
-        reasons.append(reason + (remedies.isEmpty ? "" : ": \(remedies.text(file: file))"))
+        advise(reason, remedies)
+    }
+
+    /// Adds a reason without changing the health level.
+    mutating func advise(_ reason: String, _ remedies: [Remedy]) {
+        let line = reason + (remedies.isEmpty ? "" : ": \(remedies.text(file: file))")
+        reasons.append(line)
+        if remedies.first?.isOnHost == true { hostRepairs.insert(line) }
         self.remedies += remedies.filter { !self.remedies.contains($0) }
+    }
+
+    /// Moves a reason ahead of all others, except those about hosts that have to be repaired first.
+    mutating func prioritize(_ reason: String) {
+        let others = reasons.filter { $0 != reason }
+        reasons = others.filter(hostRepairs.contains) + [reason] + others.filter { !hostRepairs.contains($0) }
     }
 
     private mutating func assess(_ inventory: Inventory, evicted: [String]) {
@@ -347,10 +363,11 @@ package struct ClusterReport: Sendable, Equatable {
         } else if leader == nil {
             worsen(.degraded, "a leader election is in progress")
         } else if voters > 1, tolerance < inventory.minimumTolerance {
+            let spare = rows.first { !$0.isMember && !evicted.contains($0.host.name) }?.host.name
             worsen(
                 .degraded,
-                "\(tolerance) voters may fail, and spec.policy.minTolerance requires \(inventory.minimumTolerance); add a host to the "
-                    + "inventory, and run: \(Remedy.add(host: "HOST"))")
+                "\(tolerance) voters may fail, and spec.policy.minTolerance requires \(inventory.minimumTolerance); "
+                    + (spare == nil ? "add a host to the inventory, and run" : "add a voter"), .add(host: spare ?? "HOST"))
         }
         for row in rows where row.isMember {
             if !row.isVoter, row.view?.isHealthy != true { worsen(.degraded, "\(row.host.name) has not finished joining") }
@@ -403,8 +420,7 @@ package struct ClusterReport: Sendable, Equatable {
         #if PLANTED_DEFECTS
             if PlantedDefect.noRecoveryAdvice.isPlanted { return }
         #endif
-        reasons.append("\(advice): \(remedies.text(file: file))")
-        self.remedies += remedies
+        advise(advice, remedies)
     }
 
     /// If a member's agent is unreachable, its disk, files and certificates are unchecked, so the cluster is not reported healthy.
@@ -417,6 +433,7 @@ package struct ClusterReport: Sendable, Equatable {
             .degraded,
             "\(who) unreachable, so disks, files and certificates there are not monitored",
             .startAgent(host: unseen[0], unit: rows[0].host.instance.unit))
+        advise("if the agent on \(unseen[0]) does not start", [.enroll(host: unseen[0])])
     }
 
     private mutating func assess(_ row: Row, _ inventory: Inventory) {

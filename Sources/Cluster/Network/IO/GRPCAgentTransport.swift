@@ -99,6 +99,8 @@ package final class GRPCAgentTransport: AgentTransport {
             case .aborted: error.cause = .fenced
             case .failedPrecondition: error.cause = .stepRefused
             case .unauthenticated: error.kind = .refused
+            case .unimplemented:
+                error.text += "; it is older than this command. Upgrade its package, or run: \(Remedy.enroll(host: host, .reinstalling))"
             case .unavailable, .cancelled: error.cause = .unreachable
             default: break
             }

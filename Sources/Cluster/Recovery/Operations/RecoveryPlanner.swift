@@ -110,16 +110,20 @@ package struct RecoveryPlanner: Sendable {
                             + "Otherwise check them", .show(.connections))
                     : Refusal(
                         "QUORUM", "\(what): start \(start.joined(separator: ", "))",
-                        "If one cannot start, add --exclude HOST. Otherwise run", .apply)
+                        "If one cannot start, add --exclude HOST. Otherwise run",
+                        view.record?.openOperation.map { .resume(operation: $0.id) } ?? .apply)
             }
             return ledger
         }
         guard let best = assessment.best, let state = best.offlineState else {
             let away = assessment.unreachable.map(\.name)
-            let wait = away.isEmpty ? "Check" : "Wait for \(away.joined(separator: ", ")), or check"
+            let wait = away.isEmpty ? "Restore" : "Wait for \(away.joined(separator: ", ")), or restore"
+            let latest = coordinator.inventory.backup.map {
+                Remedy.restoreBackup("latest", identity: $0.recipients.isEmpty ? nil : "KEY-FILE")
+            }
             let refusal = Refusal(
-                "DATA", "no reachable host has data of \(ledger.cluster)", "\(wait) \(Remedy.show(.quarantine)), or restore from a backup",
-                .restore)
+                "DATA", "no reachable host has data of \(ledger.cluster)", "\(wait) from a backup or from quarantined data",
+                latest ?? .restore, .show(.quarantine))
             throw OperationError(refusal, file: coordinator.file)
         }
         let lost = ledger.voters.map(\.name).filter { name in !assessment.ranked.contains { $0.name == name } }
@@ -138,6 +142,13 @@ package struct RecoveryPlanner: Sendable {
             survivors: assessment.ranked.compactMap { voter in voter.offlineState.map { .init(name: voter.name, end: $0.end) } },
             lost: lost,
             bump: try Self.bump(restored: restored, seen: states.compactMap(\.revisionMax).max() ?? restored, view), losses: losses)
+    }
+
+    /// What a new recovery loses by taking the place of an unfinished one, whose data may not be in any member's directory yet.
+    package func lossOfUnfinishedRecovery(_ view: ClusterView) -> String? {
+        guard let open = view.record?.openOperation, open.kind == DisasterRecovery.kind else { return nil }
+        return "The restore or recovery \(open.id) is unfinished, and this plan DISCARDS the data that it was to bring back. "
+            + "To finish it, run this INSTEAD of the plan: \(Remedy.resume(operation: open.id).command(file: coordinator.file))"
     }
 
     /// The recovery that a saved plan describes, unless the hosts' data has changed since. Exit code 6 means that the plan is out of date.

@@ -18,7 +18,7 @@ extension Subcommand {
         let doctor = Doctor(file: command.file)
         guard observer.isOnHost else {
             return command.run { command, session in
-                await doctor.checks(session, session.reader.observe(.full)).printOutcome(asJSON: command.values.asJSON)
+                await doctor.checks(session, observer.view(through: session.reader)).printOutcome(asJSON: command.values.asJSON)
             }
         }
         return command.reportingFailureSync { () throws(OperationError) in
@@ -160,7 +160,8 @@ struct Doctor {
             )
             found.append(.init("inventory.file", passes: isFine, "\(state.path): \(state.message)", remedy: remedy, otherwise: .warn))
         }
-        found.append(.init("record", passes: agent.recordProblem.isEmpty, agent.recordProblem, remedy: text(.checkDisk(host: host))))
+        let repair = text(agent.isRecordDamaged ? .apply : .checkDisk(host: host))
+        found.append(.init("record", passes: agent.recordProblem.isEmpty, agent.recordProblem, remedy: repair))
         found.append(
             .init(
                 "audit", passes: agent.auditDamage.isEmpty, agent.auditDamage, remedy: Remedy.show(.auditIntegrity).command(file: file.path)

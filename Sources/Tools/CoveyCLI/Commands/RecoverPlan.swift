@@ -100,6 +100,7 @@ private struct RecoverPlanCommand {
         } else {
             plan = try leastLoss(await RecoverySurvey(command, planner, assessment, view), assessment, view)
         }
+        if let loss = planner.lossOfUnfinishedRecovery(view) { plan.losses.insert(loss, at: 0) }
         plan.excluded = command.values.list("exclude")
         guard case .lacks(let count, let names) = assessment.verdict else { return try show(plan, waitingFor: [], 0) }
         let awaited = names.filter { !plan.excluded.contains($0) && view.record?.evicted.contains($0) != true }

@@ -107,7 +107,8 @@ struct ClusterObserver: Sendable {
     {
         var report: ClusterReport
         if let reader {
-            let view = try await observe(through: reader)
+            let view = await view(through: reader)
+            try checkClusterExists(view)
             memory.operation = view.operation
             report = ClusterReport(inventory, view, file: file.path, now: Clock.wall())
             if view.record?.openOperation == nil { report.notes += unfinishedRotations() }
@@ -141,7 +142,8 @@ struct ClusterObserver: Sendable {
         }
     }
 
-    private func observe(through reader: ClusterReader) async throws(OperationError) -> ClusterView {
+    /// A full view, in which members whose agents are unreachable were probed directly.
+    func view(through reader: ClusterReader) async -> ClusterView {
         // The direct probes start now, so that a dead host costs one timeout and not two. Only those that are needed are awaited.
         let early = (reader.record?.hosts ?? inventory.hosts).filter { !reader.agents.excluded.contains($0.name) }
             .map { host in (host: host, report: Task { await probes.probe(host, credentials) }) }
@@ -161,7 +163,11 @@ struct ClusterObserver: Sendable {
         for (host, report) in direct where view.agents[host] == nil && (report.state != .unknown || isRejected(report)) {
             view.add(report, of: host)
         }
-        guard view.ledger == nil, view.unreachable.isEmpty, view.invalidRecords.isEmpty else { return view }
+        return view
+    }
+
+    private func checkClusterExists(_ view: ClusterView) throws(OperationError) {
+        guard view.ledger == nil, view.record?.openOperation == nil, view.unreachable.isEmpty, view.invalidRecords.isEmpty else { return }
         let notes = view.agents.sorted { $0.key < $1.key }.compactMap { host, agent -> String? in
             guard let state = agent.file, !state.problem.isEmpty || !state.message.isEmpty else { return nil }
             return "\n  - \(host): \(state.path) \(state.problem.isEmpty ? state.message : "ignored: " + state.problem)"
@@ -174,8 +180,12 @@ struct ClusterObserver: Sendable {
                     + "To create an empty cluster: "
                     + Remedy.apply.command(file: file.path))
         }
-        let next =
-            inventory.hasAdoptedUnits ? "finish its adoption: \(Remedy.adopt)" : "create it: " + Remedy.apply.command(file: file.path)
+        let apply = Remedy.apply.command(file: file.path)
+        var next = inventory.hasAdoptedUnits ? "finish its adoption: \(Remedy.adopt)" : "create it: \(apply)"
+        if try directory.isInherited() {
+            let restore = Remedy.restoreBackup("latest", identity: "KEY-FILE").command(file: file.path)
+            next = "restore it: \(restore)\nTo start again without its data: \(apply)"
+        }
         throw OperationError(.refused, text: "no agent has a record of cluster \(inventory.name); \(next)\(notes.joined())")
     }
 
