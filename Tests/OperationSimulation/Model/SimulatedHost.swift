@@ -14,6 +14,7 @@ import Rules
 struct FileFault {
     enum Kind: String, CaseIterable {
         case crash = "agent crash"
+        case stop = "agent stop"
         case powerLoss = "power loss"
         case writeError = "write error"
         case readError = "read error"
@@ -158,6 +159,7 @@ final class SimulatedHost: @unchecked Sendable {
         world.noteFault("\(fault.kind.rawValue) between file operations", of: self)
         switch fault.kind {
         case .crash: crashAgent()
+        case .stop: stopAgent()
         case .writeError, .readError: throw SystemError("access", code: EIO)
         case .powerLoss:
             powerOff()
@@ -166,6 +168,18 @@ final class SimulatedHost: @unchecked Sendable {
                 world.faultCount += 1
             }
         }
+    }
+
+    /// The loss shows when the program that needs the file starts again.
+    func lose(_ path: String, then stop: () -> Void) {
+        storage.destroy(path)
+        stop()
+    }
+
+    func damagePromise() {
+        world.expectingSuccess("damaging a file") { try storage.put([0xff, 0xff], at: Self.paths.promise) }
+        acknowledged.ballot = .init()
+        restartAgent()
     }
 
     // MARK: Power

@@ -1,5 +1,6 @@
 // The invariants that are checked whenever a host acts, and whenever a report is printed.
 
+import Advice
 import AgentProtocol
 import Rules
 
@@ -130,6 +131,7 @@ extension World {
         {
             violation("NO-QUORUM, but the honest members have a quorum")
         }
+        if report.level == .noQuorum, !report.remedies.contains(.recover) { violation("NO-QUORUM without a way to recover") }
         guard report.level == .healthy, hosts.contains(where: { $0.liar == nil && $0.disk?.cluster === cluster }) else { return }
         let working = cluster.connected(hosts).compactMap(\.disk?.member)
         if cluster.members.contains(where: { $0.isLearner || !working.contains($0.id) }) {

@@ -96,9 +96,9 @@ struct CommandRunner {
         case .startAgent(let name, _):
             // An operator who finds the machine switched off switches it on.
             let host = world.host(name)
-            guard !host.isDestroyed else { throw HostIsGone() }
             host.powerOn()
             host.restartAgent()
+            guard host.isResponsive else { throw AgentDoesNotStart() }
         case .synchronizeClock(let name): world.host(name).clockOffset = 0
         case .checkDisk(let name): (world.host(name).storage.isStateDiskFull, world.host(name).areDisksUnreadable) = (false, false)
         default: throw OperationError(text: "that changes nothing")
@@ -178,8 +178,8 @@ struct CommandRunner {
     }
 }
 
-/// A remedy on a host cannot be carried out, because there is no such machine any more.
-struct HostIsGone: Error {}
+/// `systemctl` has reported a failure, or there is no such machine any more.
+struct AgentDoesNotStart: Error {}
 
 extension World {
     /// No reachable voter may have more than the chosen one, and a plan that promises no loss must have every acknowledged write.

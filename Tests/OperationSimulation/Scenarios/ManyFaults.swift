@@ -65,7 +65,7 @@ final class ManyFaults: @unchecked Sendable {
             }
             if world.dice.oneIn(3) {
                 world.dice.pick(world.hosts)!.fileFault = FileFault(
-                    kind: world.dice.pick(FileFault.Kind.allCases)!, countdown: world.dice.below(120))
+                    kind: world.dice.pick(FileFault.Kind.allCases.filter { $0 != .stop })!, countdown: world.dice.below(120))
             }
             start(randomCommand(user.machine), by: user)
             // Faults strike in the middle of the command, too.

@@ -99,6 +99,8 @@ final class SingleFaults: @unchecked Sendable {
         }
         if world.packagedReleaseIsBroken { installPackage() }
         await followFirstRemedies(after: process.hasCrashed ? nil : error, else: isRepeated ? command : nil)
+        // A command that was interrupted before it began has left its edit of the inventory unapplied.
+        if hadFault { await removeDrift() }
     }
 
     private func strikeAtRest(choosing choose: (Int) -> Int) async {
@@ -114,6 +116,9 @@ final class SingleFaults: @unchecked Sendable {
             ("lost configuration file", { host.storage.destroy(paths.configuration + "/server.yaml") }),
             ("lost certificate", { host.storage.destroy(paths.tls + "/server.crt") }),
             ("lost data", host.loseData),
+            ("lost agent key", { host.lose(paths.key, then: host.restartAgent) }),
+            ("lost releases", { host.lose("/var/lib/covey/versions", then: host.stopServer) }),
+            ("damaged operation lock", host.damagePromise),
         ]
         // The last copy of a cluster comes back only from a backup, on hosts that the operator has to name.
         if !isAlone, !world.layout.isAdopted { faults += [("destruction", host.destroy), ("reinstallation", host.install)] }
@@ -123,6 +128,10 @@ final class SingleFaults: @unchecked Sendable {
         await followFirstRemedies(after: nil, else: nil)
         // Some faults do no harm at rest, and would be a second one in the next episode.
         (host.storage.isStateDiskFull, host.areDisksUnreadable, host.clockOffset) = (false, false, 0)
+        await removeDrift()
+    }
+
+    private func removeDrift() async {
         if await !user.status().report.drift.isEmpty { await user.run(.remedy(.apply)) }
     }
 
@@ -223,7 +232,7 @@ final class SingleFaults: @unchecked Sendable {
 
     // MARK: Advice
 
-    /// Waiting and `covey status` are not counted. An alternative is skipped only if its machine no longer exists.
+    /// Waiting and `covey status` are not counted. The only remedy that is passed over is starting an agent that has failed to start.
     private func followFirstRemedies(after failure: (any Error)?, else repeated: Command?) async {
         var (printed, followed, waited) = (failure.map { "\($0)" } ?? "", [String](), 0)
         var impossible: Set<Remedy> = []
@@ -240,7 +249,13 @@ final class SingleFaults: @unchecked Sendable {
                 }
                 printed = report.heading
                 let isCreated = view.record?.activeMembership != nil || view.record?.openOperation != nil
-                first = (isCreated ? nil : repeated) ?? user.remedies(in: printed).first { !impossible.contains($0) }.map(Command.remedy)
+                let remedy = user.remedies(in: printed).first { !impossible.contains($0) }
+                if let open = view.record?.openOperation, open.maintenance == nil, remedy?.isOnHost != true,
+                    remedy != .resume(operation: open.id), impossible.isEmpty
+                {
+                    return world.violation("the first remedy ignores the open operation: \(printed)")
+                }
+                first = (isCreated ? nil : repeated) ?? remedy.map(Command.remedy)
             }
             guard let command = first else {
                 waited += 1
@@ -251,7 +266,7 @@ final class SingleFaults: @unchecked Sendable {
             guard followed.count < Self.commandsMax else { return world.violation("five remedies do not suffice: \(followed): \(printed)") }
             followed.append("\(command)")
             let error = await user.run(command)
-            if error is HostIsGone, case .remedy(let remedy) = command { impossible.insert(remedy) }
+            if error is AgentDoesNotStart, case .remedy(let remedy) = command { impossible.insert(remedy) }
             printed = error.map { "\($0)" } ?? ""
         }
     }
