@@ -165,6 +165,18 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
         #expect(try store.all().first?.problem == "its binary is missing")
     }
 
+    @Test(arguments: [false, true]) func `installing a release again replaces its damaged binary`(isMissing: Bool) throws {
+        let path = try binary(directory)
+        let release = try store.install(try send(path, store).sha256, signer: "", now: 5) { _ in }
+        unlink(store.path(release))
+        if !isMissing { try FileSystem.write(try FileSystem.read(path).reversed(), to: store.path(release), mode: 0o755) }
+        #expect(try store.intactRelease(sha256: release.manifest.sha256) == nil)
+
+        let again = try store.install(try send(path, store).sha256, signer: "", now: 5) { _ in }
+        try store.check(again)
+        #expect(try store.all() == [release])
+    }
+
     @Test func `cleanup keeps the newest three releases and those in use`() throws {
         for number in 1...7 {
             let path = try binary(directory, "1.0.\(number)")

@@ -65,9 +65,10 @@ package struct Drift {
             seen.differences.append(.init(kind: .file, what: "\(client.dropFirst(machine.paths.root.utf8.count)) is incomplete"))
         }
         seen.differences += certificateDifferences(inventory)
-        let binary = machine.linkTarget(machine.paths.binaryLink)
-        if !binary.isEmpty, !machine.disk.mayExist(FileSystem.parent(of: binary)) {
-            seen.differences.append(.init(kind: .unit, what: "the server's release is missing, so it cannot start"))
+        if !seen.activeRelease.isEmpty, !seen.canStartActiveRelease {
+            let source = inventory.artifact.file == nil ? "this host's package" : "the inventory's artifact"
+            let what = "release \(seen.activeRelease) is missing or damaged, so the server cannot start until it gets \(source)"
+            seen.differences.append(.init(kind: .unit, what: what))
         }
         seen.differences += unitDifferences(unit).map { .init(kind: .unit, what: $0) }
     }

@@ -251,3 +251,7 @@ package struct ClusterView: Sendable {
         }
     }
 }
+
+extension AgentPB.ObserveResponse {
+    package var canStartActiveRelease: Bool { releases.contains { $0.name == activeRelease && $0.problem.isEmpty } }
+}

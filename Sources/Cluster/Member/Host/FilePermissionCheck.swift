@@ -53,7 +53,8 @@ package struct FilePermissionCheck {
         let open = try [(own, ".crl"), (tls, ".crt")].flatMap { directory, ending in
             try machine.disk.namesIfExists(in: directory).filter { $0.hasSuffix(ending) }.sorted().map { "\(directory)/\($0)" }
         }
-        let closable = [machine.paths.configurations, own, tls].map { ($0, true) }
+        let releases = [FileSystem.parent(of: machine.paths.versions), machine.paths.versions]
+        let closable = (releases + [machine.paths.configurations, own, tls]).map { ($0, true) }
         let all = closable + (rendered + open + [machine.paths.admission]).map { ($0, false) }
         return try all.filter { try machine.disk.exists($0.0) }
     }

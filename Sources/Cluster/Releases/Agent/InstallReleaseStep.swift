@@ -29,7 +29,7 @@ struct InstallReleaseStep: SynchronousStep {
 
     mutating func act() throws(AgentError) -> String {
         let memberRelease = host.memberRelease
-        let before = Set(try machine.perform { try host.memberRelease.releases.all() }.map(\.name))
+        let before = Set(try machine.perform { try host.memberRelease.releases.all() }.filter(\.problem.isEmpty).map(\.name))
         let found =
             request.sha256.isEmpty
             ? try memberRelease.installPackage(request.inventory) : try memberRelease.installUpload(request.sha256, request.inventory)

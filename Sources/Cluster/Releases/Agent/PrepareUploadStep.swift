@@ -22,9 +22,7 @@ struct PrepareUploadStep: SynchronousStep {
     mutating func alreadyDone() throws(AgentError) -> String? {
         let found = try host.memberRelease.verifyManifest(request.manifest, request.signature, request.inventory)
         admitted = found
-        guard let there = try machine.perform({ try host.memberRelease.releases.release(sha256: found.manifest.sha256) }),
-            there.problem.isEmpty
-        else {
+        guard let there = try machine.perform({ try host.memberRelease.releases.intactRelease(sha256: found.manifest.sha256) }) else {
             return nil
         }
         response.release = there.name

@@ -1,4 +1,4 @@
-// Reports the release that the member ran before.
+// Reports the release that the member ran before, if it is still installed.
 
 import AgentProtocol
 import Host
@@ -12,6 +12,9 @@ enum RollbackTargetQuery: AgentQuery {
     static func respond(_ request: AgentPB.Empty, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
         -> AgentPB.GetRollbackTargetResponse
     {
-        await agent.run { AgentPB.GetRollbackTargetResponse(release: $0.memberRelease.previousRelease() ?? "") }
+        try await agent.run { host throws(AgentError) in
+            let release = try host.machine.perform { try host.memberRelease.releases.release(host.memberRelease.previousRelease() ?? "") }
+            return AgentPB.GetRollbackTargetResponse(release: release?.problem.isEmpty == true ? release?.name ?? "" : "")
+        }
     }
 }

@@ -101,7 +101,7 @@ package struct MemberReleaseSelector {
     }
 
     package func installUpload(_ sha256: String, _ inventory: Inventory) throws(AgentError) -> InstalledRelease {
-        if let there = try machine.perform({ try releases.release(sha256: sha256) }) { return there }
+        if let there = try machine.perform({ try releases.intactRelease(sha256: sha256) }) { return there }
         let place = "\(machine.paths.versions)/.incoming-\(sha256)"
         guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil,
             let manifest = try machine.perform({ try machine.disk.readIfExists(place + "/manifest") })

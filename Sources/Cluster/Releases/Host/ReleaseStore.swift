@@ -6,6 +6,7 @@
 // A release is either complete or absent. Its content is on the disk before it is renamed, and the rename is on the disk before the
 // release is used.
 
+import Advice
 import Crypto
 import Glibc
 import IO
@@ -77,7 +78,10 @@ package struct ReleaseStore: Sendable {
         return release
     }
 
-    package func release(sha256: String) throws(ReleaseError) -> InstalledRelease? { try all().first { $0.manifest.sha256 == sha256 } }
+    /// Nil if the release has to be installed, also if that is because its binary is damaged or unreadable.
+    package func intactRelease(sha256: String) throws(ReleaseError) -> InstalledRelease? {
+        try all().first { release in release.manifest.sha256 == sha256 && bestEffort { try check(release) } != nil }
+    }
 
     /// Verifies the digest of the whole binary.
     package func check(_ release: InstalledRelease) throws(ReleaseError) {
@@ -87,7 +91,8 @@ package struct ReleaseStore: Sendable {
         guard facts.sha256 == release.manifest.sha256 else {
             throw ReleaseError(
                 "release \(release.name) was modified: its binary has SHA-256 \(facts.sha256.prefix(12)), but its manifest "
-                    + "specifies \(release.manifest.sha256.prefix(12)). It will not be used; investigate who changed it")
+                    + "specifies \(release.manifest.sha256.prefix(12)). It will not be used; investigate who changed it. "
+                    + "To install it again, delete \(path(release)), and run: \(Remedy.apply)")
         }
     }
 
@@ -140,7 +145,7 @@ package struct ReleaseStore: Sendable {
 
     /// Installs the uploaded binary if it matches its manifest. `reach` is called at each crash point.
     func install(_ sha256: String, signer: String, now: Int64, reach: (String) -> Void) throws(ReleaseError) -> InstalledRelease {
-        if let there = try release(sha256: sha256) { return there }
+        if let there = try intactRelease(sha256: sha256) { return there }
         let directory = incoming(sha256)
         guard let manifest = try manifest(in: directory), manifest.sha256 == sha256
         else { throw ReleaseError("no binary with SHA-256 \(sha256.prefix(12)) was uploaded") }
@@ -172,7 +177,7 @@ package struct ReleaseStore: Sendable {
     func install(package path: String, now: Int64, reach: (String) -> Void) throws(ReleaseError) -> InstalledRelease {
         let facts: FileDigest
         do throws(PKIError) { facts = try disk.pki.digest(path) } catch { throw ReleaseError("\(error)") }
-        if let there = try release(sha256: facts.sha256) { return there }
+        if let there = try intactRelease(sha256: facts.sha256) { return there }
         guard let info = BinaryInfo.of(path, programs) else { throw ReleaseError("\(path) does not report its version (--version)") }
         let manifest = ArtifactManifest(
             engine: info.engine, version: info.version, platform: BinaryInfo.platform, size: facts.size, sha256: facts.sha256)
@@ -204,6 +209,12 @@ package struct ReleaseStore: Sendable {
         try onDisk { try disk.apply(.sync(binary)) }
         reach("release/written")
         let name = "\(directory)/\(manifest.directoryName)"
+        if try onDisk({ try disk.exists(name) }) {
+            // The damaged copy is kept for an investigation.
+            let aside = "\(directory)/.damaged-\(manifest.directoryName)"
+            if try onDisk({ try disk.exists(aside) }) { try onDisk { try disk.removeTree(aside) } }
+            try onDisk { try disk.rename(name, to: aside) }
+        }
         try onDisk { try disk.rename(place, to: name) }
         reach("release/placed")
         guard let release = try release(manifest.directoryName) else { throw ReleaseError("\(name) cannot be read") }

@@ -134,8 +134,7 @@ package struct MemberRestarter: Sendable {
         if isRecovering || report.certificates.isEmpty { try await CertificateProvisioner(operation).provision([name]) }
         // An interrupted migration may have left a release of Covey active on a host that recovers with etcd.
         let mayHaveWrongRelease = report.activeRelease.isEmpty || operation.inventory.engine.binary != nil
-        let hasRelease = report.releases.contains { $0.name == report.activeRelease }
-        if operation.inventory.installedBinary == nil && !hasRelease || isRecovering && mayHaveWrongRelease {
+        if operation.inventory.installedBinary == nil && !report.canStartActiveRelease || isRecovering && mayHaveWrongRelease {
             try await ReleaseDistributor(operation).stageAndActivate([name])
         }
         if isRecovering || report.inventoryDigest.isEmpty { try await HostSteps(operation).render([name]) }
@@ -264,7 +263,8 @@ package struct MemberRestarter: Sendable {
             // No release serves data that differs from the others', so such a member has to be replaced.
             isDown = error.cause == .dataDiffers || error.cause == .crashLoop && dataDiffers
             guard isDown else {
-                throw OperationError(.stopped, text: "\(reason); the member does not start with its previous release either: \(error.text)")
+                let text = "\(reason); the member does not start with its previous release either: \(error.text)"
+                throw OperationError(.stopped, text: text, cause: error.cause)
             }
         }
         try await ReleaseDistributor(operation).setRollbackTarget(rollback.before, on: name)
