@@ -1,5 +1,6 @@
 // `covey decommission`: ends the timeline, and quarantines the data on every reachable host.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Rules
@@ -21,14 +22,25 @@ package struct ClusterDecommission: Procedure {
         return proposal
     }
 
+    private func hosts(_ operation: OpenOperation) -> [String] {
+        operation.record.hosts.map(\.name).filter { operation.record.allows(.quarantine(host: $0)) }
+    }
+
+    /// The end of a timeline cannot be undone. Its data can come back only from the quarantine, so that is where it goes.
+    package func abort(_ operation: OpenOperation) async throws(OperationError) {
+        guard operation.record.membership == nil else { return }
+        for host in hosts(operation) { try await HostSteps(operation).clearIfPossible(host, reason: "retired") }
+        let list = Remedy.show(.quarantine).command(file: operation.coordinator.file)
+        operation.console.log("! the members had already been stopped for good. To bring the cluster back from their data: \(list)")
+    }
+
     package func phases(_ operation: OpenOperation) -> [Phase] {
-        let hosts = operation.record.hosts.map(\.name).filter { operation.record.allows(.quarantine(host: $0)) }
-        return [
+        [
             Phase("timeline", "the members can never start again") {
                 try await operation.commit { record in if let timeline = record.membership?.timeline { record.end(timeline) } }
             }
         ]
-            + hosts.map { host in
+            + hosts(operation).map { host in
                 Phase("stop \(host)", "stopped, and its data quarantined") { try await HostSteps(operation).clear(host, reason: "retired") }
             }
     }
