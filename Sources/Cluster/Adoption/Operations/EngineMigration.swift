@@ -117,7 +117,7 @@ package struct EngineMigration: Procedure {
             try await retarget(otherEngine, operation)
             try await convert(name, into: release, operation)
         } catch {
-            throw OperationError(.stopped, text: "\(name) does not start with \(otherEngine), either: \(error.text)")
+            throw OperationError(.stopped, text: "\(name) does not start with \(otherEngine), either: \(error.text)", cause: error.cause)
         }
         let (again, back) = (Remedy.migrate(engine: engine), Remedy.migrate(engine: otherEngine))
         throw OperationError(

@@ -494,13 +494,14 @@ package enum AgentPB {
         package var completed: [String] = []
         package var acceptors: [String] = []
         package var options: AgentPB.OperationOptions? = nil
+        package var isBlocked: Bool = false
 
         package init() {}
         package init(
             id: String = "", kind: String = "", arguments: [String] = [], owner: String = "", epoch: UInt64 = 0, state: String = "",
             began: Int64 = 0, changed: Int64 = 0, inventory: String = "", outcome: String = "", plan: String = "", isAborted: Bool = false,
             progress: AgentPB.OperationStatus? = nil, losses: [String] = [], tolerance: Int64 = 0, completed: [String] = [],
-            acceptors: [String] = [], options: AgentPB.OperationOptions? = nil
+            acceptors: [String] = [], options: AgentPB.OperationOptions? = nil, isBlocked: Bool = false
         ) {
             self.id = id
             self.kind = kind
@@ -520,6 +521,7 @@ package enum AgentPB {
             self.completed = completed
             self.acceptors = acceptors
             self.options = options
+            self.isBlocked = isBlocked
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -543,12 +545,14 @@ package enum AgentPB {
                 case 16: try reader.read(&completed)
                 case 17: try reader.read(&acceptors)
                 case 18: try reader.read(&options)
+                case 19: try reader.read(&isBlocked)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(19, isBlocked)
             writer.field(18, options)
             writer.field(17, acceptors)
             writer.field(16, completed)
@@ -590,6 +594,7 @@ package enum AgentPB {
                 FieldDescriptor(16, "completed", .string, .repeated),
                 FieldDescriptor(17, "acceptors", .string, .repeated),
                 FieldDescriptor(18, "options", .message({ AgentPB.OperationOptions.descriptor }), .explicit),
+                FieldDescriptor(19, "is_blocked", .bool),
             ])
     }
 

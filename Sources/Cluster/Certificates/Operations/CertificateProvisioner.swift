@@ -201,7 +201,7 @@ package struct CertificateProvisioner: Sendable {
         }
         try checkOwnClock(view, environment)
         // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.
-        if view.ledger?.isClosed == true, view.record?.openOperation?.kind == AgentPB.Operation.recoveryKind { return issuer }
+        if view.ledger?.isClosed == true, view.record?.openOperation?.isRecovery == true { return issuer }
         let members = (view.record?.activeMembership?.voters ?? []).compactMap { view.agents[$0.name] }
         for role in CARole.issuedByCovey(inventory) {
             guard let own = issuer.fingerprint(role) else { continue }

@@ -75,7 +75,6 @@ package struct Coordinator: Sendable {
                     + "Try again when it has finished, or end it: \(abort.command(file: file))")
         }
         if let open = view.operation, open.state == "open" {
-            let remedies = [Remedy.resume(operation: open.id), .abort(operation: open.id)]
             let idle = max(0, environment.runtime.now - open.changed)
             let state =
                 open.outcome.isEmpty
@@ -83,7 +82,8 @@ package struct Coordinator: Sendable {
                 : "It has stopped: \(open.outcome.reported). Next"
             return OperationError(
                 .locked,
-                text: "cluster is locked by operation \(open.id) (\(open.kind)) of \(open.owner)\n\(state): \(remedies.text(file: file))")
+                text: "cluster is locked by operation \(open.id) (\(open.kind)) of \(open.owner)\n\(state): "
+                    + open.remedies.text(file: file))
         }
         guard let reason = view.record?.pauseReason, !reason.isEmpty else { return nil }
         return OperationError(
@@ -166,8 +166,8 @@ package struct Coordinator: Sendable {
         }
         if open.maintenance != nil { console.log("the agents will try again; to prevent that: \(Remedy.pause)") }
         guard let failure else { return }
-        throw OperationError(
-            text: "the rollback is incomplete: \(failure.text)\nTo complete it: \(Remedy.apply.command(file: file))")
+        let remedy = procedure?.completionOfAbort ?? .apply
+        throw OperationError(text: "the rollback is incomplete: \(failure.text)\nTo complete it: \(remedy.command(file: file))")
     }
 
     private func execute(_ procedure: some Procedure, _ proposal: Proposal, _ view: ClusterView, resuming: AgentPB.Operation?)
@@ -243,6 +243,7 @@ package struct Coordinator: Sendable {
             if resuming != nil, let open = record.openOperation { operation = open } else { record.target = record.inventory }
             (operation.arguments, operation.owner, operation.epoch, operation.outcome) = (arguments, owner, ballot.epoch, "")
             (operation.plan, operation.tolerance) = (proposal.plan, tolerance.map(Int64.init) ?? operation.tolerance)
+            operation.isBlocked = false
             operation.losses += losses
             operation.options = options
             record.operation = operation
@@ -265,6 +266,9 @@ package struct Coordinator: Sendable {
     /// Closes the operation unless it has to be continued, and then says how to do that.
     private func handle(_ error: OperationError, of operation: OpenOperation) async -> OperationError {
         let isUnchanged = !operation.isResumed && !operation.hasMadeChanges
+        // Aborting a recovery repairs no member, and gives up its data.
+        let isRecovery = operation.record.operation?.isRecovery == true
+        let isBlocked = isRecovery ? error.cause == .backupUnreadable : error.isMemberBroken
         do throws(OperationError) {
             if error.cause == .rolledBack {
                 try await operation.close("aborted", error.text)
@@ -276,13 +280,16 @@ package struct Coordinator: Sendable {
                 return OperationError(
                     text: "\(error.text)\nNothing was changed by this operation, and it is closed.")
             }
-            try await operation.commit { $0.operation?.outcome = error.text.reported }
+            try await operation.commit {
+                $0.operation?.outcome = error.text.reported
+                $0.operation?.isBlocked = isBlocked
+            }
         } catch let second where second.cause == .fenced {
             return OperationError(.locked, text: "\(operation.id) was taken over, so this command has stopped: \(second.text)")
         } catch {
             // The operation stays open, which the message below explains.
         }
-        let remedies = [Remedy.resume(operation: operation.id), .abort(operation: operation.id)]
+        let remedies = AgentPB.Operation(id: operation.id, isBlocked: isBlocked).remedies
         let view = await reader.observe(.health, policy: .probe)
         let report = ClusterReport(operation.inventory, view, file: file, now: environment.runtime.wall)
         let isDown = report.level >= .noQuorum && view.record?.activeMembership != nil && !operation.record.allows(.outage)

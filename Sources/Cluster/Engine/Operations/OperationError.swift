@@ -35,6 +35,8 @@ package struct OperationError: Error, Equatable, CustomStringConvertible {
         case crashLoop
         /// A member's data differs from the others'. Its server may be refusing to start for that reason.
         case dataDiffers
+        /// This machine cannot read the backup that is being restored.
+        case backupUnreadable
         /// Everything that the operation had begun was undone.
         case rolledBack
         /// SSH does not know the key of the host, or of the jump host.

@@ -1,6 +1,7 @@
 // A procedure is one kind of operation. It is checked and confirmed before the lock is taken, and then runs as a flat list of phases. Each
 // phase observes before it acts, so `covey op resume` can run the same list again.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Rules
@@ -22,12 +23,15 @@ package protocol Procedure: Sendable {
     func abortImpact(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> Impact
     /// Undoes what can be undone.
     func abort(_ operation: OpenOperation) async throws(OperationError)
+    /// What to run later if that fails.
+    var completionOfAbort: Remedy { get }
 }
 
 extension Procedure {
     package static var kinds: [String] { [kind] }
     package var arguments: [String] { [] }
     package var options: OperationOptions { OperationOptions() }
+    package var completionOfAbort: Remedy { .apply }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         Proposal()

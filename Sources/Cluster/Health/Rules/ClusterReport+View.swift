@@ -14,7 +14,7 @@ extension ClusterReport {
         (evidence.file, evidence.applyCommand, evidence.observed) = (file, Remedy.apply.command(file: file), now)
         evidence.generationInEffect = view.record?.inventory.inventory.generation ?? 0
         // Until a recovery has ended, voters are missing and hosts have the data of former members. Repairing that would undo it.
-        let isRecovering = view.record?.openOperation?.kind == AgentPB.Operation.recoveryKind
+        let isRecovering = view.record?.openOperation?.isRecovery == true
         evidence.votersInEffect = isRecovering ? 0 : view.record?.inventory.inventory.voters.count ?? 0
         #if PLANTED_DEFECTS
             if PlantedDefect.ignoreMissingVoters.isPlanted { evidence.votersInEffect = 0 }
@@ -49,7 +49,10 @@ extension ClusterReport {
         assessRecord(inventory, view)
         assessHosts(inventory, view, time: time)
         // A restore loses data, so it comes after everything that may bring a host back.
-        if rows.filter(\.isVoter).allSatisfy(\.isUnknown) { advise("if all hosts are lost", [.restore]) }
+        if rows.filter(\.isVoter).allSatisfy(\.isUnknown) {
+            advise("if all hosts are lost", [view.record?.openOperation?.repeatedRestore ?? .restore])
+        }
+        if isRecovering { drift = [] }
         // An open operation explains most other findings, and their remedies are refused or discard its work.
         if let operation { prioritize(operation) }
         let all = remedies + general.filter { !remedies.contains($0) }
@@ -67,9 +70,8 @@ extension ClusterReport {
             return nil
         }
         let state = operation.outcome.isEmpty ? "is open. If it is no longer running" : "has stopped (\(operation.outcome.reported))"
-        worsen(
-            .degraded, "operation \(operation.id) of \(operation.owner) \(state)", .resume(operation: operation.id),
-            .abort(operation: operation.id))
+        level = max(level, .degraded)
+        advise("operation \(operation.id) of \(operation.owner) \(state)", operation.remedies)
         return reasons.last
     }
 

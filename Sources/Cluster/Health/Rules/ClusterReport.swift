@@ -238,7 +238,7 @@ package struct ClusterReport: Sendable, Equatable {
         revision = views.values.compactMap { $0.facts?.revision }.max() ?? 0
         level = .healthy
         file = evidence.file
-        assess(inventory, evicted: evidence.evicted)
+        assess(inventory, evicted: evidence.evicted, unreachable: evidence.unreachableAgents)
         if let text = Self.zoneSummary(healthy.map(\.host), quorum: quorum) { notes.append(text) }
         if voters < evidence.votersInEffect {
             worsen(
@@ -256,7 +256,8 @@ package struct ClusterReport: Sendable, Equatable {
         notes += evidence.notes
         for (host, releases) in evidence.releases.sorted(by: { $0.key < $1.key }) where releases.runs != releases.next {
             let runs = releases.runs.isEmpty ? "the packaged binary" : releases.runs
-            notes.append("\(host) runs \(runs) and will run \(releases.next) after its next restart: \(evidence.applyCommand)")
+            let restart = Remedy.restart(host: host).command(file: file)
+            notes.append("\(host) runs \(runs) and will run \(releases.next) after its next restart: \(restart)")
         }
         let running = evidence.releases.filter { !$0.value.runs.isEmpty }.sorted { $0.key < $1.key }
         let binaries = Dictionary(grouping: running, by: \.value.runs).sorted { $0.key < $1.key }
@@ -353,7 +354,7 @@ package struct ClusterReport: Sendable, Equatable {
         reasons = others.filter(hostRepairs.contains) + [reason] + others.filter { !hostRepairs.contains($0) }
     }
 
-    private mutating func assess(_ inventory: Inventory, evicted: [String]) {
+    private mutating func assess(_ inventory: Inventory, evicted: [String], unreachable: Set<String>) {
         let voting = rows.filter(\.isVoter)
         if votersHealthy < quorum {
             assessMissingQuorum(voting, evicted: evicted)
@@ -363,7 +364,7 @@ package struct ClusterReport: Sendable, Equatable {
         } else if leader == nil {
             worsen(.degraded, "a leader election is in progress")
         } else if voters > 1, tolerance < inventory.minimumTolerance {
-            let spare = rows.first { !$0.isMember && !evicted.contains($0.host.name) }?.host.name
+            let spare = rows.filter { !$0.isMember }.map(\.host.name).first { !evicted.contains($0) && !unreachable.contains($0) }
             worsen(
                 .degraded,
                 "\(tolerance) voters may fail, and spec.policy.minTolerance requires \(inventory.minimumTolerance); "

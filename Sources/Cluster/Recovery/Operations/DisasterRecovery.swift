@@ -136,6 +136,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         let kubernetes = apiServers.joined(separator: ", ")
         var phases: [Phase] = []
         if !isSwitched {
+            if let backup = spec.backup, !operation.isResumed { try checkIsReadable(backup.path, operation) }
             // A host that rejects the release must do so while the old members still run.
             if view.agents[spec.host]?.activeRelease.isEmpty == true || operation.inventory.artifact.file != nil {
                 phases.append(.unlisted { try await ReleaseDistributor(operation).stage([spec.host]) })
@@ -149,6 +150,7 @@ package struct DisasterRecovery: EmergencyProcedure {
                 },
                 Phase("data", "\(spec.host) created member \(spec.identity.member) of cluster \(spec.identity.cluster) from \(source)") {
                     do throws(OperationError) { try await stage(operation) } catch var error {
+                        if error.cause == .backupUnreadable { throw error }
                         error.text += "\nIf \(spec.host) is at fault, abort the operation, and start again with: --exclude \(spec.host)"
                         throw error
                     }
@@ -206,10 +208,17 @@ package struct DisasterRecovery: EmergencyProcedure {
             let offset = try await operation.step(
                 "receive-backup", on: spec.host, RPC.Agent.receiveBackup, returning: AgentPB.UploadReleaseResponse.self, request
             ).received
+            if offset < backup.bytes { try checkIsReadable(backup.path, operation) }
             try await HostSteps(operation).upload(backup.path, sha256: backup.sha256, size: backup.bytes, from: offset, to: spec.host)
             operation.console.log("\(spec.host) is checking the backup and building a store from it")
         }
         _ = try await stageData(operation)
+    }
+
+    private func checkIsReadable(_ path: String, _ operation: OpenOperation) throws(OperationError) {
+        do throws(OperationError) { _ = try operation.environment.files.readChunk(path, at: 0) } catch {
+            throw OperationError(text: "this machine cannot read the backup: \(error.text)", cause: .backupUnreadable)
+        }
     }
 
     private func stageData(_ operation: OpenOperation) async throws(OperationError) -> AgentPB.StageDataResponse {
@@ -347,7 +356,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         guard let open = view.record?.openOperation, view.ledger?.token == spec.token else { return Impact() }
         // Once the first member has its data, `covey apply` can do the rest.
         if view.dataOwner(on: spec.host) == .currentMember { return Impact() }
-        let remedies = [Remedy.resume(operation: open.id), .recover]
+        let remedies = [Remedy.resume(operation: open.id), open.repeatedRestore ?? .recover]
         throw OperationError(
             .refused, text: "the old timeline has ended, which cannot be undone. Next: \(remedies.text(file: coordinator.file))")
     }

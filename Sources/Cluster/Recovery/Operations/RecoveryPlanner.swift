@@ -123,7 +123,7 @@ package struct RecoveryPlanner: Sendable {
             }
             let refusal = Refusal(
                 "DATA", "no reachable host has data of \(ledger.cluster)", "\(wait) from a backup or from quarantined data",
-                latest ?? .restore, .show(.quarantine))
+                view.record?.openOperation?.repeatedRestore ?? latest ?? .restore, .show(.quarantine))
             throw OperationError(refusal, file: coordinator.file)
         }
         let lost = ledger.voters.map(\.name).filter { name in !assessment.ranked.contains { $0.name == name } }
@@ -146,9 +146,10 @@ package struct RecoveryPlanner: Sendable {
 
     /// What a new recovery loses by taking the place of an unfinished one, whose data may not be in any member's directory yet.
     package func lossOfUnfinishedRecovery(_ view: ClusterView) -> String? {
-        guard let open = view.record?.openOperation, open.kind == DisasterRecovery.kind else { return nil }
+        guard let open = view.record?.openOperation, open.isRecovery else { return nil }
+        let remedies = [.resume(operation: open.id), open.repeatedRestore].compactMap(\.self)
         return "The restore or recovery \(open.id) is unfinished, and this plan DISCARDS the data that it was to bring back. "
-            + "To finish it, run this INSTEAD of the plan: \(Remedy.resume(operation: open.id).command(file: coordinator.file))"
+            + "To finish it, run this INSTEAD of the plan: \(remedies.text(file: coordinator.file))"
     }
 
     /// The recovery that a saved plan describes, unless the hosts' data has changed since. Exit code 6 means that the plan is out of date.

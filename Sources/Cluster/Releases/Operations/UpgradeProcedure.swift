@@ -45,7 +45,9 @@ package struct UpgradeProcedure: Procedure {
             .unlisted { if let last = changed.last { try await restarter.resumeCanary(last, for: changed.count > 1 ? soak : canary) } },
             .unlisted {
                 guard !behind.isEmpty else {
-                    return operation.console.log("every member already runs \(Set(releases.values).sorted().joined(separator: ", "))")
+                    let names = Set(releases.values).sorted()
+                    let advice = names.count > 1 ? ". The hosts have different packages; install the same one on each" : ""
+                    return operation.console.log("every member already runs \(names.joined(separator: ", "))\(advice)")
                 }
                 try await restarter.roll(behind, into: .staged(releases, canary: changed.isEmpty ? canary : soak))
                 operation.console.log("to revert: \(Remedy.rollBack). To make the upgrade permanent: \(Remedy.finalize)")
@@ -66,6 +68,8 @@ package struct UpgradeProcedure: Procedure {
         }
         try await HostSteps(operation).publish()
     }
+
+    package var completionOfAbort: Remedy { .rollBack }
 
     /// Members that this operation has switched get their old release back.
     package func abort(_ operation: OpenOperation) async throws(OperationError) {

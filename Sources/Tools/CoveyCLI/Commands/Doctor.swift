@@ -86,13 +86,15 @@ struct Doctor {
         let now = session.runtime.now
         let certificates = CertificateChecks(file: file)
         var found = await ClusterPreflight(file: file).hostChecks(session, view)
+        // A recovery that has not ended is about to replace that data.
+        if view.record?.openOperation?.isRecovery == true { found.removeAll { $0.check.name == HealthProblem.foreignData.rawValue } }
         if view.ledger != nil {
             let report = ClusterReport(inventory, view, file: file.path, now: session.runtime.wall)
             found.append(("*", healthCheck(report, remedy: Array(report.remedies.prefix(2)).text(file: file.path))))
         }
-        if let id = view.record?.openOperation?.id {
-            let remedy = text(.resume(operation: id), .abort(operation: id))
-            found.append(("*", .init("operation", passes: false, "\(id) is still open", remedy: remedy, otherwise: .warn)))
+        if let open = view.record?.openOperation {
+            let remedy = open.remedies.text(file: file.path)
+            found.insert(("*", .init("operation", passes: false, "\(open.id) is still open", remedy: remedy, otherwise: .warn)), at: 0)
         }
         if let reason = view.record?.pauseReason, !reason.isEmpty {
             found.append(("*", .init("paused", passes: false, reason, remedy: text(.unpause), otherwise: .warn)))

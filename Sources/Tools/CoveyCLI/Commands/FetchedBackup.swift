@@ -32,13 +32,17 @@ struct FetchedBackup: Sendable {
 }
 
 extension StateDirectory {
-    /// A new path for a backup that is fetched from a target. The file is not encrypted.
-    func fetchedBackupPath(_ name: String) -> String { "\(root)/fetched-\(name)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db" }
+    /// A new path for a backup that is fetched from a target. The file is not encrypted. Its name says which process uses it.
+    func fetchedBackupPath(_ name: String) -> String {
+        "\(root)/fetched-\(getpid())-\(name)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
+    }
 
     /// Also removes those of commands that were killed. Call it only when no operation is open, because one may need its file.
     func removeFetchedBackups() {
         for name in bestEffort({ try FileSystem.names(in: root) }) ?? [] where name.hasPrefix("fetched-") && name.hasSuffix(".db") {
-            FileSystem.removeBestEffort("\(root)/\(name)")
+            guard let process = name.split(separator: "-").dropFirst().first.flatMap({ pid_t($0) }), process > 0 else { continue }
+            let hasEnded = kill(process, 0) != 0 && errno == ESRCH
+            if hasEnded || process == getpid() { FileSystem.removeBestEffort("\(root)/\(name)") }
         }
     }
 }
