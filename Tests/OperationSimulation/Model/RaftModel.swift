@@ -11,6 +11,8 @@ final class MemberDisk {
     var members: [AgentPB.ListedMember] = []
     /// What a defragmentation would return.
     var freeBytes: Int64 = 0
+    /// A running server does not notice that.
+    var hasDamagedLog = false
 
     init(cluster: RaftModel, member: UInt64, revision: Int64) { (self.cluster, self.member, self.revision) = (cluster, member, revision) }
 }

@@ -176,6 +176,13 @@ final class SimulatedHost: @unchecked Sendable {
         stop()
     }
 
+    func loseBinary() {
+        world.expectingSuccess("finding the binary") {
+            let binary = try storage.linkTarget(Self.paths.binaryLink)
+            if !binary.isEmpty { lose(binary, then: stopServer) }
+        }
+    }
+
     func damagePromise() {
         world.expectingSuccess("damaging a file") { try storage.put([0xff, 0xff], at: Self.paths.promise) }
         acknowledged.ballot = .init()

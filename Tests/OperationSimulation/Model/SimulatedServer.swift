@@ -92,6 +92,7 @@ final class SimulatedServer {
         guard let data = storage.inode(layout.member)?.data, try WALMemberIdentity(log: layout.log, on: storage) == data.identity else {
             throw StartFailure(reason: "the log is missing, or belongs to other data")
         }
+        if data.hasDamagedLog { throw StartFailure(reason: "the log is damaged") }
         if try DataDirectoryFormat.engine(layout.data, on: storage) != engine {
             world.violation("\(host.name) started \(engine) on the data of the other engine")
         }

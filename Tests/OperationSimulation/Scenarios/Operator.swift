@@ -56,7 +56,7 @@ struct Operator: @unchecked Sendable {
         var all: [Remedy] = [
             .apply, .pull, .adopt, .recover, .restore, .unpause, .upgrade, .rollBack, .distributeCAs, .restart(host: nil),
             .renewCertificates(host: nil), .migrate(engine: "covey"), .migrate(engine: "etcd"), .show(.connections),
-            .restoreBackup("latest"),
+            .restoreBackup("latest"), .restoreBackup("/backup"),
         ]
         all += operations.flatMap { [.resume(operation: $0), .abort(operation: $0)] }
         all += CAKind.allCases.map { .rotateCA(role: $0.rawValue) }

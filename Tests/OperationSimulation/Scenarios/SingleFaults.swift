@@ -50,7 +50,12 @@ final class SingleFaults: @unchecked Sendable {
         }
         await makeMistakes(with: firstFile)
         if world.dice.oneIn(3) { await takeOverFromSuspendedLaptop() }
-        if world.dice.oneIn(8) { await expectSuccess(of: .remedy(.decommission)) }
+        if voters.count > 1, world.dice.oneIn(6) { await restartDamagedMember() }
+        if world.dice.oneIn(8) {
+            await expectSuccess(of: .remedy(.decommission))
+        } else if world.dice.oneIn(8) {
+            await abandonDecommission()
+        }
     }
 
     /// A colleague with an old checkout and a bad network can neither change the cluster nor misjudge it, nor ignore a pause.
@@ -118,6 +123,7 @@ final class SingleFaults: @unchecked Sendable {
             ("lost data", host.loseData),
             ("lost agent key", { host.lose(paths.key, then: host.restartAgent) }),
             ("lost releases", { host.lose("/var/lib/covey/versions", then: host.stopServer) }),
+            ("lost binary", host.loseBinary),
             ("damaged operation lock", host.damagePromise),
         ]
         // The last copy of a cluster comes back only from a backup, on hosts that the operator has to name.
@@ -188,6 +194,24 @@ final class SingleFaults: @unchecked Sendable {
         await followFirstRemedies(after: nil, else: nil)
     }
 
+    /// The damage shows when a restart reaches the member, and stops that operation for good.
+    private func restartDamagedMember() async {
+        let host = world.dice.pick(voters)!
+        host.disk?.hasDamagedLog = true
+        world.noteFault("damaged log", of: host)
+        await followFirstRemedies(after: await user.run(.remedy(.restart(host: nil))), else: nil)
+    }
+
+    /// The operator notices that this is the wrong cluster, but its timeline has ended.
+    private func abandonDecommission() async {
+        let process = user.newProcess()
+        process.faultsAt = RPC.Agent.quarantine.path
+        await user.run(.remedy(.decommission), in: process)
+        await expectSuccess(of: .remedy(.abort(operation: nil)))
+        await expectSuccess(of: .remedy(.restoreQuarantine(host: voters[0].name, entry: "")))
+        await followFirstRemedies(after: nil, else: nil)
+    }
+
     /// Chooses commands that must work on this cluster, and does what precedes them.
     private func prepareCommands() async -> [Command] {
         let (layout, inventory, voter) = (world.layout, user.machine.file.inventory, world.dice.pick(voters)!.name)
@@ -251,7 +275,7 @@ final class SingleFaults: @unchecked Sendable {
                 let isCreated = view.record?.activeMembership != nil || view.record?.openOperation != nil
                 let remedy = user.remedies(in: printed).first { !impossible.contains($0) }
                 if let open = view.record?.openOperation, open.maintenance == nil, remedy?.isOnHost != true,
-                    remedy != .resume(operation: open.id), impossible.isEmpty
+                    remedy != open.remedies.first, impossible.isEmpty
                 {
                     return world.violation("the first remedy ignores the open operation: \(printed)")
                 }
