@@ -57,6 +57,6 @@ import Testing
         let own = String(decoding: try FileSystem.read(#filePath), as: UTF8.self)
         let cases = Set(source.matches(of: #/\n        case \.(\w+)/#).map(\.output.1))
         #expect(cases.count > 60)
-        #expect(cases.filter { !own.contains(".\($0)") } == ["startAgent", "synchronizeClock", "checkDisk"])
+        #expect(cases.filter { !own.contains(".\($0)") }.sorted() == ["checkDisk", "startAgent", "synchronizeClock"])
     }
 }
