@@ -138,7 +138,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         if !isSwitched {
             if let backup = spec.backup, !operation.isResumed { try checkIsReadable(backup.path, operation) }
             // A host that rejects the release must do so while the old members still run.
-            if view.agents[spec.host]?.activeRelease.isEmpty == true || operation.inventory.artifact.file != nil {
+            if view.agents[spec.host]?.canStartActiveRelease != true || operation.inventory.artifact.file != nil {
                 phases.append(.unlisted { try await ReleaseDistributor(operation).stage([spec.host]) })
             }
             if !apiServers.isEmpty {
@@ -159,7 +159,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             ]
         }
         phases += [
-            Phase("place", (olds.isEmpty ? "" : "old data quarantined on \(shown), ") + "new data activated on \(spec.host)") {
+            Phase("place", "new data activated on \(spec.host)") {
                 for name in olds where name != spec.host { try await hosts.clearIfPossible(name, reason: reason) }
                 // Once others have joined, a fresh copy would be a second cluster with the same IDs.
                 guard operation.record.membership?.members.count == 1 else { return }
@@ -309,6 +309,7 @@ package struct DisasterRecovery: EmergencyProcedure {
     /// If one member fails to join, the others still do, and clients are served.
     private func addOthers(_ operation: OpenOperation) async throws(OperationError) {
         let (members, view) = (MembershipChanger(operation), await operation.observe(.hosts))
+        let release = view.agents[spec.host]?.activeRelease
         for name in operation.inventory.voters.map(\.name) where !operation.voters.contains(name) && view.agents[name] != nil {
             // Without data, that unit would bootstrap the cluster that its settings describe.
             if let unit = operation.inventory.adoptedUnit(of: name) {
@@ -318,7 +319,9 @@ package struct DisasterRecovery: EmergencyProcedure {
             }
             do throws(OperationError) {
                 try await CertificateProvisioner(operation).provision([name])
-                try await ReleaseDistributor(operation).stageAndActivate([name])
+                // A host's package may be newer than what the members run, and a recovery is no time for an upgrade.
+                let isReady = view.agents[name]?.canStartActiveRelease == true && view.agents[name]?.activeRelease == release
+                if !isReady { try await ReleaseDistributor(operation).stageAndActivate([name]) }
                 try await members.add(name, tolerance: 0)
             } catch {
                 if operation.runtime.isInterrupted { throw error }

@@ -135,7 +135,11 @@ package struct MemberRestarter: Sendable {
         // An interrupted migration may have left a release of Covey active on a host that recovers with etcd.
         let mayHaveWrongRelease = report.activeRelease.isEmpty || operation.inventory.engine.binary != nil
         if operation.inventory.installedBinary == nil && !report.canStartActiveRelease || isRecovering && mayHaveWrongRelease {
-            try await ReleaseDistributor(operation).stageAndActivate([name])
+            let release = try await releases.stage([name])[name]
+            if let release, !report.activeRelease.isEmpty, release != report.activeRelease {
+                operation.console.log(name, "! it cannot start \(report.activeRelease), and gets \(release) without a canary period")
+            }
+            try await releases.activate(release, on: name)
         }
         if isRecovering || report.inventoryDigest.isEmpty { try await HostSteps(operation).render([name]) }
     }

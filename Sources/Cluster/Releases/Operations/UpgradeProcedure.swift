@@ -1,6 +1,5 @@
 // `covey upgrade`, `covey release rollback` and `covey release finalize`: give every member another release. The old one can be restored
-// until the upgrade
-// is finalized, which lets the members write their data in the newest format.
+// until the upgrade is finalized, which lets the members write their data in the newest format.
 
 import Advice
 import AgentProtocol
