@@ -611,12 +611,14 @@ package enum AgentPB {
         package var bootId: String = ""
         package var rotation: AgentPB.CARotationOptions? = nil
         package var newCluster: AgentPB.ClusterRebuildSpec? = nil
+        package var soakSeconds: Int64 = 0
 
         package init() {}
         package init(
             overriddenChecks: [String] = [], overrideReason: String = "", isInventoryEdited: Bool = false, distrusted: [String] = [],
             rebuilds: [UInt64] = [], acceptsEvenCount: Bool = false, canarySeconds: Int64 = 0, rollbacks: [AgentPB.HostRelease] = [],
-            bootId: String = "", rotation: AgentPB.CARotationOptions? = nil, newCluster: AgentPB.ClusterRebuildSpec? = nil
+            bootId: String = "", rotation: AgentPB.CARotationOptions? = nil, newCluster: AgentPB.ClusterRebuildSpec? = nil,
+            soakSeconds: Int64 = 0
         ) {
             self.overriddenChecks = overriddenChecks
             self.overrideReason = overrideReason
@@ -629,6 +631,7 @@ package enum AgentPB {
             self.bootId = bootId
             self.rotation = rotation
             self.newCluster = newCluster
+            self.soakSeconds = soakSeconds
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -645,12 +648,14 @@ package enum AgentPB {
                 case 9: try reader.read(&bootId)
                 case 10: try reader.read(&rotation)
                 case 11: try reader.read(&newCluster)
+                case 12: try reader.read(&soakSeconds)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(12, soakSeconds)
             writer.field(11, newCluster)
             writer.field(10, rotation)
             writer.field(9, bootId)
@@ -678,6 +683,7 @@ package enum AgentPB {
                 FieldDescriptor(9, "boot_id", .string),
                 FieldDescriptor(10, "rotation", .message({ AgentPB.CARotationOptions.descriptor }), .explicit),
                 FieldDescriptor(11, "new_cluster", .message({ AgentPB.ClusterRebuildSpec.descriptor }), .explicit),
+                FieldDescriptor(12, "soak_seconds", .int64),
             ])
     }
 

@@ -10,7 +10,7 @@ import Rules
 package struct Coordinator: Sendable {
     /// The inventory file of this machine.
     package let document: InventoryDocument
-    package let environment: Environment
+    package private(set) var environment: Environment
     package let reader: ClusterReader
 
     package init(_ document: InventoryDocument, uid: String, _ environment: Environment) throws(OperationError) {
@@ -103,8 +103,8 @@ package struct Coordinator: Sendable {
         return operation
     }
 
-    /// Continues the open operation with the inventory that it was started with. `overrides` replace the recorded ones.
-    package func resume(_ id: String?, overrides: SafetyCheckOverrides = .init(), among kinds: [any Procedure.Type])
+    /// Continues the open operation with the inventory that it was started with. `overrides` and `soak` replace the recorded ones.
+    package func resume(_ id: String?, overrides: SafetyCheckOverrides = .init(), soak: Duration? = nil, among kinds: [any Procedure.Type])
         async throws(OperationError)
     {
         var view = await reader.observe(.hosts)
@@ -134,8 +134,10 @@ package struct Coordinator: Sendable {
         let procedure = try kind.init(open.arguments, options)
         _ = try openOperation(open.id, view)
         try retireReplacedCAs(view.record?.content)
+        var coordinator = self
+        coordinator.environment.soak = soak ?? (open.isOwnedByAgent ? environment.soak : .seconds(options.soakSeconds))
         do throws(OperationError) {
-            try await execute(procedure, try await procedure.propose(self, view, isResuming: true), view, resuming: open)
+            try await coordinator.execute(procedure, try await procedure.propose(self, view, isResuming: true), view, resuming: open)
         } catch var error {
             guard error.kind == .refused else { throw error }
             let abort = Remedy.abort(operation: open.id)
@@ -174,7 +176,9 @@ package struct Coordinator: Sendable {
         async throws(OperationError)
     {
         let kind = resuming?.kind ?? (environment.signatures.principal.isOperator ? type(of: procedure).kind : ReconcileOperationNames.kind)
-        let operation = try await begin(kind, procedure.arguments, procedure.options, proposal, view, resuming: resuming)
+        var options = procedure.options
+        if kind != ReconcileOperationNames.kind { options.soakSeconds = environment.soak.components.seconds }
+        let operation = try await begin(kind, procedure.arguments, options, proposal, view, resuming: resuming)
         defer { environment.runtime.deferSignals(false) }
         do throws(OperationError) {
             try await operation.run(try await procedure.phases(operation))

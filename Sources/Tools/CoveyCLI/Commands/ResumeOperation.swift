@@ -8,12 +8,14 @@ extension Subcommand {
     static let resumeOperation = Subcommand.onCluster(
         Command(
             "resume", "[ID]", "resume an interrupted operation",
-            description: "The operation continues with the inventory and the options that it was started with.",
+            description: "The operation continues with the inventory and the options that it was started with, including --soak.",
             options: CommonOptions.standard + CommonOptions.overrides + [
                 CommonOptions.catchUpTimeout, CommonOptions.soak, CommonOptions.yes,
             ])
     ) { command, session throws(OperationError) in
-        try await session.coordinator.resume(command.words.first, overrides: try command.overrides(), among: ProcedureRegistry.all)
+        let soak = command.values.isSet("soak") ? session.coordinator.environment.soak : nil
+        try await session.coordinator.resume(
+            command.words.first, overrides: try command.overrides(), soak: soak, among: ProcedureRegistry.all)
         command.directory.removeFetchedBackups()
         command.writeKitIfCreated(session)
         EvictionChecklist(session).printAfterResume()
