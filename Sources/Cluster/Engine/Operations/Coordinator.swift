@@ -272,7 +272,9 @@ package struct Coordinator: Sendable {
         let isUnchanged = !operation.isResumed && !operation.hasMadeChanges
         // Aborting a recovery repairs no member, and gives up its data.
         let isRecovery = operation.record.operation?.isRecovery == true
-        let isBlocked = isRecovery ? error.cause == .backupUnreadable : error.isMemberBroken
+        // A host that still cannot carry out its step needs a repair, and most repairs need the lock.
+        let isRepeated = operation.isResumed && (error.cause == .stepRefused || error.cause == .stepFailed)
+        let isBlocked = isRecovery ? error.cause == .backupUnreadable : error.isMemberBroken || isRepeated
         do throws(OperationError) {
             if error.cause == .rolledBack {
                 try await operation.close("aborted", error.text)

@@ -120,9 +120,10 @@ package final class OpenOperation: Sendable {
             let isChanged = (response as? AgentPB.StepResponse)?.isChanged ?? true
             if changesHost && isChanged { noteChange() }
             return response
-        } catch {
+        } catch var error {
             // The step may have taken effect all the same.
             if changesHost { noteChange() }
+            if error.cause == nil, !runtime.isInterrupted { error.cause = .stepFailed }
             throw error
         }
     }

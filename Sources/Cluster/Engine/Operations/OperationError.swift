@@ -27,6 +27,8 @@ package struct OperationError: Error, Equatable, CustomStringConvertible {
         case unreachable
         /// An agent refused the step, and its host is unchanged.
         case stepRefused
+        /// An agent has tried the step, and reported an error.
+        case stepFailed
         /// Another coordinator has taken the lock over.
         case fenced
         /// A learner took too long, or will never catch up.

@@ -161,7 +161,11 @@ package final class ApplyProcedure: Procedure {
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let target = target ?? view.record?.target ?? coordinator.document
         let plan = try plan(coordinator, target, view)
-        coordinator.console.show(plan, target.inventory)
+        if isResuming, plan.kind == .nothing {
+            coordinator.console.show("No step is left. For the state of the cluster, run: \(Remedy.show(.status))\n")
+        } else {
+            coordinator.console.show(plan, target.inventory)
+        }
         // An unreachable host that will have no member would only cost timeouts.
         coordinator.agents.exclude(view.unreachable.keys.filter { name in !target.inventory.voters.contains { $0.name == name } })
         if plan.kind != .nothing, let release = try coordinator.release(of: target.inventory), release.signature.isEmpty {
