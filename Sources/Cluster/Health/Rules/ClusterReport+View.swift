@@ -167,6 +167,9 @@ extension ClusterReport {
                 advise("if the cause of the crashes on \(name) cannot be repaired", [.rebuild(host: name)] + replacement)
             } else if !agent.isRunning, !isBusy, view.dataOwner(on: name) == .currentMember {
                 advise("the server on \(name) is stopped", [.apply])
+                // A recovery is not needed if starting servers restores the quorum.
+                let intact = voters.count { view.dataOwner(on: $0.name) == .currentMember }
+                if level == .noQuorum, intact >= quorum, let reason = reasons.last { prioritize(reason) }
             } else if !isBusy, votersHealthy >= quorum, !agent.problems.contains(where: { $0.verdict == .fail }),
                 agent.certificates.allSatisfy(\.problem.isEmpty)
             {
