@@ -233,12 +233,12 @@ def test_leadership_moves_away_from_a_slow_disk(testbed):
     """Drill 27, automatic: the agent transfers leadership by policy, and the journal records why."""
     fleet, started_at, since = testbed.cluster, time.monotonic(), time.time()
     slow, original = fleet.leader(), fleet.inventory.read_text()
-    # The check fails at 250 ms, so that the machine's own disk passes.
-    fleet.inventory.write_text(original.replace("maxFsyncP99: 1s", "maxFsyncP99: 100ms"))
+    # The check fails at 150 ms, so that the machine's own disk passes.
+    fleet.inventory.write_text(original.replace("maxFsyncP99: 1s", "maxFsyncP99: 60ms"))
     try:
         fleet.operate("apply")
-        # Slow enough that a minute has fewer than a hundred syncs.
-        slow.slow_sync(UNIT, 700)
+        # From 300 ms on, the server hands over by itself, long before its agent would (ADR 46).
+        slow.slow_sync(UNIT, 180)
         at = time.monotonic()
         until(lambda: fleet.leader().name != slow.name, 150, f"{slow.name} is still the leader", pause=1)
         took = time.monotonic() - at
