@@ -1,6 +1,5 @@
 // `covey agent join` gives an agent its identity. `covey host enroll` runs it twice over ssh: `request` generates a key, which never leaves
-// the
-// host, and `install` delivers the certificate. The input is JSON on standard input, because other users can see a command line.
+// the host, and `install` delivers the certificate. The input is JSON on standard input, because other users can see a command line.
 
 import Advice
 import Crypto
@@ -160,6 +159,8 @@ struct JoinCommand {
         try FileSystem.syncParent(of: directories.key)
         guard SystemdDBusClient.isPresent && directories.root.isEmpty else { return false }
         let bus = try SystemdDBusClient()
+        try InstalledUnits.restoreMissing()
+        try bus.unmask(directories.instance.unit + ".service")
         try bus.enable(directories.instance.unit + ".service")
         try bus.reload()
         try bus.restart(directories.instance.unit + ".service")

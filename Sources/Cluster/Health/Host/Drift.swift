@@ -57,6 +57,8 @@ package struct Drift {
         seen.differences += wanted.compactMap(difference)
         let overriding = machine.fileErrors.reporting(else: []) { try overridingUnits() }
         seen.differences += overriding.map { .init(kind: .file, what: "\($0) overrides the packaged unit") }
+        let masks = machine.fileErrors.reporting(else: []) { try masksOfHelperUnits() }
+        seen.differences += masks.map { .init(kind: .file, what: "\($0) is masked") }
         let problems = machine.fileErrors.reporting(else: []) { try FilePermissionCheck(machine).problems(wanted) }
         seen.differences += problems.map { .init(kind: .file, what: $0) }
         let client = machine.paths.client
@@ -98,6 +100,24 @@ package struct Drift {
         guard machine.backend.name == "systemd" else { return [] }
         return try ["covey-server@\(machine.cluster).service", "covey-server@.service"].map { "\(Self.units)/\($0)" }.filter { path in
             try machine.disk.statusIfExists(machine.paths.root + path, followingLinks: false)?.isRegularFile == true
+        }
+    }
+
+    /// The names of the masks that keep this host from taking backups, or from checking its health.
+    private func masksOfHelperUnits() throws -> [String] {
+        guard machine.backend.name == "systemd" else { return [] }
+        let names = [machine.cluster, ""].flatMap {
+            ["covey-backup@\($0).service", "covey-health@\($0).service", "covey-health@\($0).timer"]
+        }
+        return try names.filter { try machine.disk.linkTarget("\(machine.paths.root)\(Self.units)/\($0)") == "/dev/null" }
+    }
+
+    /// Returns the paths of the masks that were removed.
+    package func unmaskHelperUnits() throws(AgentError) -> [String] {
+        try machine.perform {
+            let paths = try masksOfHelperUnits().map { "\(machine.paths.root)\(Self.units)/\($0)" }
+            for path in paths { try machine.disk.remove(path) }
+            return paths
         }
     }
 

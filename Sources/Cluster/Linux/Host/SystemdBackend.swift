@@ -3,6 +3,7 @@
 import AgentProtocol
 import Crypto
 import Glibc
+import IO
 import Inventory
 import Linux
 import Systemd
@@ -60,6 +61,8 @@ package final class SystemdBackend: ServiceBackend {
         }
     }
 
+    package func missingUnits() throws(SystemError) -> [String] { try InstalledUnits.missing().map(\.path) }
+
     package func reload() throws(SupervisorError) { try withBus { bus throws(DBusError) in try bus.reload() } }
 
     /// To stop the kubelet would stop more than a member.
@@ -104,11 +107,12 @@ package final class SystemdBackend: ServiceBackend {
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
         let (server, timer) = (try unit(cluster), "covey-health@\(cluster).timer")
         try withBus { bus throws(DBusError) in
-            let wasEnabled = try bus.status(timer).isEnabled
+            let before = try bus.status(timer)
+            if on, before.isMasked { try bus.unmask(timer) }
             if on { try bus.enable(timer) } else { try bus.disable(timer) }
             // A reload can take seconds, and blocks the agent. It also refreshes systemd's cached state of the server's unit.
             let isServerEnabled = try bus.status(server).isEnabled
-            if wasEnabled != on || isServerEnabled != on { try bus.reload() }
+            if before.isEnabled != on || isServerEnabled != on { try bus.reload() }
             if on {
                 try bus.start(timer)
             } else {

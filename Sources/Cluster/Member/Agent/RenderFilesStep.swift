@@ -48,10 +48,13 @@ struct RenderFilesStep: SynchronousStep {
         for file in [RenderedFile(path: machine.paths.inventory, text: request.step.record.target.text)] + ofServer
         where try host.files.writeIfChanged(file) { changed.append(file.path) }
         if !ofServer.isEmpty { changed += try host.drift.moveOverridingUnitsAside() + FilePermissionCheck(machine).repair(ofServer) }
+        let unmasked = try host.drift.unmaskHelperUnits()
+        changed += unmasked
         if try machine.exists(machine.paths.tls) { try host.generations.linkClientFiles() }
         machine.crashPoint("render/written")
         try host.files.createDataDirectories(inventory)
         try reload(changed)
+        if !unmasked.isEmpty, unit.isEnabled { try machine.perform { try machine.backend.setHealthTimerEnabled(machine.cluster, true) } }
         try BootstrapAllowlistFile(machine).open(ledger)
         isChanged = !changed.isEmpty
         return "\(host.files.identity(ledger).state.rawValue), \(changed.isEmpty ? "unchanged" : "\(changed.count) files")"
