@@ -594,6 +594,38 @@ def test_hosts_that_are_restored_from_scratch_verify_the_backups_of_earlier_cas(
 
 
 @pytest.mark.qualify("backups")
+def test_new_hosts_of_an_imported_kit_are_not_bootstrapped_by_mistake(env, directory):
+    cluster = BackedUpCluster(env, directory, voters=1)
+    laptop = Machine(env.covey, cluster.directory / "laptop", "cluster.yaml")
+    cluster.operator.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "kit.age")
+    cluster.lose_all_hosts()
+    add_key(laptop)
+    laptop.covey("kit", "import", "kit.age", "-i", "key.txt")
+    laptop.covey("host", "enroll", *cluster.remote_shell)
+    for host in cluster.hosts:
+        host.start()
+
+    until(lambda: "restore it: covey restore latest" in laptop.covey("status", code=(3, 14)), "status does not advise a restore")
+    assert "--yes" in laptop.covey("apply", code=3)
+    laptop.covey("restore", "latest", "--identity", "key.txt", "--yes")
+    assert cluster.hosts[0].server_pid()
+
+
+@pytest.mark.qualify("backups")
+def test_only_abandoned_copies_of_backups_are_deleted(env, directory):
+    """A fetched backup is not encrypted. One that a running command holds must stay, because its restore may be waiting at the prompt."""
+    operator = BackedUpCluster(env, directory, voters=1).operator
+    ended = subprocess.Popen(["true"])
+    ended.wait()
+    state = operator.directory / ".covey/main"
+    held, abandoned = (state / f"fetched-{pid}-backup-00.db" for pid in (os.getpid(), ended.pid))
+    held.touch()
+    abandoned.touch()
+    operator.covey("restore", "latest", "-i", "key.txt", "--yes")
+    assert list(state.glob("fetched-*")) == [held]
+
+
+@pytest.mark.qualify("backups")
 @pytest.mark.parametrize("kit", ["new", "old"])
 def test_an_eviction_outlasts_the_loss_of_all_hosts(env, directory, kit):
     cluster = BackedUpCluster(env, directory)
