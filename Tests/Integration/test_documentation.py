@@ -96,6 +96,14 @@ def test_commands_and_flags_exist(binary, document):
     assert [problem for arguments in lines for problem in problems(binary, arguments)] == []
 
 
+def test_the_commands_of_the_templates_exist(binary):
+    role = (ROOT / "Templates/ansible/roles/covey/tasks/main.yml").read_text()
+    calls = [re.findall(r"[-a-z]+", words) for words in re.findall(r"""\[(?:"{{ )?covey_binary(?: }}")?((?:, '?[-a-z]+'?)+)""", role)]
+    alerts = re.findall(r"\bcovey ((?:[-a-z]+ ?)+)", " ".join(re.findall(r"remedy: (.*)", (ROOT / "Templates/covey-alerts.yaml").read_text())))
+    assert len(calls) == 3 and alerts
+    assert [problem for arguments in calls + [line.split() for line in alerts] for problem in problems(binary, arguments)] == []
+
+
 def test_help_lists_every_command_with_examples_that_exist(binary):
     pages = subprocess.run([binary, "man"], stdout=subprocess.PIPE, text=True, check=True).stdout.split()
     commands = {page[len("covey-"):-2] for page in pages if page.startswith("covey-")}

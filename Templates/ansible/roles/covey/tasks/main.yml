@@ -64,7 +64,7 @@
 
     - name: Read the inventory
       ansible.builtin.command:
-        argv: ["{{ covey_binary }}", validate, "{{ covey_inventory }}", --output, json]
+        argv: ["{{ covey_binary }}", inventory, validate, "{{ covey_inventory }}", --output, json]
       check_mode: false
       changed_when: false
       when: covey_inventory is exists
