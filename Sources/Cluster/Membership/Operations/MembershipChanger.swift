@@ -19,6 +19,8 @@ package struct MembershipChanger: Sendable {
         try await operation.pass("\(step) \(operation.runtime.monotonic)")
     }
 
+    private static let quorumWait = Duration.seconds(60)
+
     private enum Attempt {
         case done
         /// Not now, for this reason.
@@ -33,10 +35,10 @@ package struct MembershipChanger: Sendable {
     ) async throws(OperationError) {
         let runtime = operation.runtime
         let (began, end) = (runtime.monotonic, runtime.deadline(timeout))
-        var (reporter, failures) = (WaitReporter(since: began), 0)
+        var (reporter, failures, lastAgreement) = (WaitReporter(since: began), 0, began)
         while true {
             let view = await operation.probeMembers(isDetailed: true)
-            var attempt = Attempt.wait("too few voters agree on the member list")
+            var attempt = Attempt.wait("too few voters serve, and agree on the member list")
             do { if let list = view.agreedMembers { attempt = try await next(view, list) } } catch { throw OperationError(error) }
             var obstacle: String?
             switch attempt {
@@ -60,6 +62,9 @@ package struct MembershipChanger: Sendable {
             let reason = obstacle ?? "the member list has not changed"
             let now = runtime.monotonic
             guard now < end else { throw OperationError(.stopped, text: "\(what): \(reason)", cause: .catchUpFailed) }
+            // The timeout allows for copying a large store. Without a quorum nothing is copied, and no learner can be removed.
+            if view.agreedMembers != nil { lastAgreement = now }
+            guard now - lastAgreement < Self.quorumWait.nanoseconds else { throw OperationError(.stopped, text: "\(what): \(reason)") }
             if let line = reporter.line("\(what) yet, \(reason)", at: now) { operation.console.log(line) }
             try runtime.checkInterruption(before: "\(step); \(reason)")
             await runtime.sleep(max(.milliseconds(200), min(.seconds(5), .nanoseconds((now - began) / 10))))
