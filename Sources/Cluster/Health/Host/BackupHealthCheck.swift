@@ -26,7 +26,8 @@ enum BackupHealthCheck: HostHealthCheck {
         let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup has been verified yet"
         let problem =
             isStale
-            ? "the backup process on \(machine.name) has not reported for \(reportAge / 60) min; "
+            ? "the backup process on \(machine.name) has not reported for \(reportAge / 60) min"
+                + (report.isTaking ? ", so nothing is uploaded; " : "; ")
                 + "see journalctl -u covey-backup@\(machine.cluster)"
             : report.targets.lazy.compactMap { $0.failure ?? $0.changesFailure }.first
         switch level {

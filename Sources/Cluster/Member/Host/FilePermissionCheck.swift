@@ -1,5 +1,5 @@
-// Checks that the server's user can read its configuration and owns its data. Files that root copied back, or a `chmod -R`, would
-// otherwise go unnoticed until the next start fails.
+// Checks that the user of the server and the backup worker can run its releases, can read its configuration, and owns its data. Files that
+// root copied back, or a `chmod -R`, would otherwise go unnoticed until the next start fails.
 
 import Inventory
 import Linux
@@ -17,7 +17,7 @@ package struct FilePermissionCheck {
     func problems(_ files: [RenderedFile]) throws -> [String] {
         // An adopted unit runs as another user.
         guard let owner = machine.serverOwner, try AdoptedUnit(machine).name == nil else { return [] }
-        let closed = try readable(files).first { try !hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
+        let closed = try closedPlaces(files, owner).first
         let foreign = try dataDirectories().compactMap { try firstForeignOwnedPath(owner, $0) }.first
         return [
             closed.map { "the server cannot read \(machine.displayPath($0.path))" },
@@ -29,11 +29,11 @@ package struct FilePermissionCheck {
     package func repair(_ files: [RenderedFile]) throws(AgentError) -> [String] {
         guard let owner = machine.serverOwner else { return [] }
         var repaired: [String] = []
-        let closed = try machine.perform {
-            try readable(files).filter { try !hasAccess(owner, read: $0.path, isDirectory: $0.isDirectory) }
-        }
-        for place in closed {
-            try machine.perform { try machine.disk.setMode(place.path, place.isDirectory ? 0o755 : 0o644) }
+        for place in try machine.perform({ try closedPlaces(files, owner) }) {
+            try machine.perform {
+                if place.isForGroupOnly { try machine.disk.setOwner(place.path, user: 0, group: owner.group) }
+                try machine.disk.setMode(place.path, place.mode)
+            }
             repaired.append(place.path)
         }
         for directory in dataDirectories() {
@@ -45,18 +45,44 @@ package struct FilePermissionCheck {
         return repaired
     }
 
+    /// A file or a directory, and the mode that a repair gives it.
+    private struct Place {
+        var path: String
+        var mode: UInt32
+        var isExecutable: Bool { mode & 0o100 != 0 }
+        var isForGroupOnly: Bool { mode & 0o007 == 0 }
+    }
+
     /// Parents come first, because nothing below a closed directory can be read.
-    private func readable(_ files: [RenderedFile]) throws -> [(path: String, isDirectory: Bool)] {
+    private func closedPlaces(_ files: [RenderedFile], _ owner: (user: UInt32, group: UInt32)) throws -> [Place] {
+        let all =
+            try directoriesAndBinaries().map { Place(path: $0, mode: 0o755) } + publicFiles(files).map { Place(path: $0, mode: 0o644) }
+        return try (all + credentialsDirectory(owner.user)).filter { try !hasAccess(owner, read: $0.path, isExecutable: $0.isExecutable) }
+    }
+
+    private func directoriesAndBinaries() throws -> [String] {
+        let (paths, store) = (machine.paths, MemberReleaseSelector(machine).releases)
+        let releases = try store.all().flatMap { [FileSystem.parent(of: store.path($0)), store.path($0)] }
+        return [FileSystem.parent(of: paths.versions), paths.versions] + releases + [paths.configurations, paths.configuration, paths.tls]
+    }
+
+    /// The administrator's directory of backup credentials. It may stay closed if systemd passes them on, and root owns them all.
+    private func credentialsDirectory(_ user: UInt32) throws -> [Place] {
+        let directory = FileSystem.parent(of: machine.paths.loginFile)
+        let isUsed = try machine.disk.namesIfExists(in: directory).contains { try !isForeign("\(directory)/\($0)", user) }
+        return isUsed ? [Place(path: directory, mode: 0o750)] : []
+    }
+
+    private func publicFiles(_ files: [RenderedFile]) throws -> [String] {
         let (own, tls) = (machine.paths.configuration, machine.paths.tls)
         let rendered = files.map(\.path).filter { $0.hasPrefix(own + "/") }
         // Keys are checked with their certificates.
         let open = try [(own, ".crl"), (tls, ".crt")].flatMap { directory, ending in
             try machine.disk.namesIfExists(in: directory).filter { $0.hasSuffix(ending) }.sorted().map { "\(directory)/\($0)" }
         }
-        let releases = [FileSystem.parent(of: machine.paths.versions), machine.paths.versions]
-        let closable = (releases + [machine.paths.configurations, own, tls]).map { ($0, true) }
-        let all = closable + (rendered + open + [machine.paths.admission]).map { ($0, false) }
-        return try all.filter { try machine.disk.exists($0.0) }
+        let paths = machine.paths
+        let ofWorker = [paths.inventory, paths.hostNameFile, paths.uidFile, paths.ledgerCopy, paths.recordCopy, paths.encryptedCAs]
+        return rendered + open + [paths.admission] + ofWorker
     }
 
     private func dataDirectories() -> [String] {
@@ -86,10 +112,10 @@ package struct FilePermissionCheck {
         try machine.disk.statusIfExists(path, followingLinks: false).map { $0.user != user } ?? false
     }
 
-    /// As the system decides it: by the first of owner, group and others that fits.
-    func hasAccess(_ owner: (user: UInt32, group: UInt32), read path: String, isDirectory: Bool = false) throws(SystemError) -> Bool {
+    /// As the system decides it: by the first of owner, group and others that fits. True for a file that does not exist.
+    func hasAccess(_ owner: (user: UInt32, group: UInt32), read path: String, isExecutable: Bool = false) throws(SystemError) -> Bool {
         guard let status = try machine.disk.statusIfExists(path) else { return true }
-        let wanted: UInt32 = isDirectory ? 0o1 : 0o4
+        let wanted: UInt32 = isExecutable ? 0o1 : 0o4
         let shift: UInt32 = status.user == owner.user ? 6 : status.group == owner.group ? 3 : 0
         return status.mode >> shift & wanted != 0
     }
