@@ -21,6 +21,7 @@ package final class Machine {
     var serverOwner: (user: UInt32, group: UInt32)?
     package var packagedBinary: String
     private var cachedPackageDigest = CachedFileDigest()
+    private var cachedReleaseDigest = CachedFileDigest()
     /// Returns why a server would refuse a configuration file, or nil.
     package var validateConfiguration: @Sendable ([UInt8]) -> String? = { _ in nil }
     /// Nil if the agent follows no inventory file.
@@ -48,6 +49,8 @@ package final class Machine {
     package var now: Int64 { runtime.now }
     /// The SHA-256 of the packaged binary; empty if it cannot be read.
     package var packageDigest: String { cachedPackageDigest.of(packagedBinary, on: disk) }
+    /// Like `packageDigest`, for the binary with which the member is started.
+    func releaseDigest(at path: String) -> String { cachedReleaseDigest.of(path, on: disk) }
 
     // MARK: The record and the inventory
 

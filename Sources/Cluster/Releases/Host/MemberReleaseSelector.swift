@@ -22,7 +22,11 @@ package struct MemberReleaseSelector {
     func runningRelease(_ unit: AgentPB.UnitState) -> String? {
         guard unit.mainProcess > 0 else { return nil }
         let binary = bestEffort { try machine.disk.linkTarget("/proc/\(unit.mainProcess)/exe") } ?? ""
-        if !binary.isEmpty { return releaseName(binary.hasSuffix(" (deleted)") ? String(binary.dropLast(10)) : binary) }
+        // A process keeps the binary that it was started with, also if that was deleted and the rest of its release was moved aside.
+        if binary.hasSuffix(" (deleted)") {
+            return releaseName(String(binary.dropLast(10)))?.replacing(ReleaseStore.damagedPrefix, with: "")
+        }
+        if !binary.isEmpty { return releaseName(binary) }
         // For hosts that hide the processes of other users from the agent.
         let name = machine.fileErrors.reporting(else: "") { try machine.disk.textOrEmpty(machine.paths.startedReleaseFile) }
         return name.isEmpty ? nil : name
@@ -55,9 +59,13 @@ package struct MemberReleaseSelector {
         seen.runningRelease = runningRelease(seen.unit ?? AgentPB.UnitState()) ?? ""
         let used = machine.fileErrors.reporting(else: []) { try releasesInUse() }
         seen.releases = machine.fileErrors.reporting(else: []) { try releases.all() }.map { release in
-            AgentPB.ReleaseState(
+            // The other releases are checked when they are activated.
+            let isNext = release.problem.isEmpty && release.name == seen.activeRelease
+            let digest = isNext ? machine.releaseDigest(at: releases.path(release)) : release.manifest.sha256
+            let problem = digest == release.manifest.sha256 ? release.problem : "its binary was modified, or cannot be read"
+            return AgentPB.ReleaseState(
                 name: release.name, version: release.manifest.version, sha256: release.manifest.sha256, signer: release.signer,
-                size: release.manifest.size, problem: release.problem, isUsed: used.contains(release.name))
+                size: release.manifest.size, problem: problem, isUsed: used.contains(release.name))
         }
     }
 

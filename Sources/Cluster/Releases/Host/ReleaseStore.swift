@@ -31,6 +31,7 @@ package struct InstalledRelease: Sendable, Equatable {
 package struct ReleaseStore: Sendable {
     let directory: String
 
+    static let damagedPrefix = ".damaged-"
     /// How many unused releases are kept.
     static let unusedReleasesMax = 3
     /// How long an unfinished upload is kept, in seconds.
@@ -211,7 +212,7 @@ package struct ReleaseStore: Sendable {
         let name = "\(directory)/\(manifest.directoryName)"
         if try onDisk({ try disk.exists(name) }) {
             // The damaged copy is kept for an investigation.
-            let aside = "\(directory)/.damaged-\(manifest.directoryName)"
+            let aside = "\(directory)/\(Self.damagedPrefix)\(manifest.directoryName)"
             if try onDisk({ try disk.exists(aside) }) { try onDisk { try disk.removeTree(aside) } }
             try onDisk { try disk.rename(name, to: aside) }
         }

@@ -148,7 +148,7 @@ struct Doctor {
         var found = agent.releases.filter(\.isUsed).map {
             AgentPB.Check(
                 "release \($0.name.reported)", passes: $0.problem.isEmpty, $0.problem.reported,
-                remedy: "\(restart), with the correct binary")
+                remedy: text(.apply))
         }
         let isCurrent = agent.activeRelease.isEmpty || agent.activeRelease == agent.runningRelease || agent.unit?.active != "active"
         let releases = "the member runs \(agent.runningRelease), but will start with \(agent.activeRelease) next"
