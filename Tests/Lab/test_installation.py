@@ -90,6 +90,10 @@ def test_failures_are_explained_and_leave_nothing_half_installed(testbed, shell)
     shell.run("covey apply")
     assert "trial  HEALTHY" in shell.run("covey status --context trial")
 
+    # Neither is a damaged one.
+    h2.run(["sh", "-c", f"systemctl stop {AGENT}; head -c 1M /usr/bin/covey > /run/part; install /run/part /usr/bin/covey"])
+    assert "installed /usr/bin/covey" in shell.run("covey host enroll kv2")
+
     # The documented undo of an uninstallation finds data that is not in the default directory.
     shell.run("covey ctl put kept yes && covey decommission --uninstall --yes && covey host enroll")
     entry = re.search(r"^kv1 +(\d+-retired)", shell.run("covey quarantine ls"), re.M)[1]

@@ -42,7 +42,7 @@ enum HostInstallation {
     /// Prints the files that it writes. The binary comes last, so a host that has it has everything.
     static func install(isDryRun: Bool) throws {
         guard try !FileSystem.entryExists(packageMarker) else {
-            throw Refusal(description: "a package has installed Covey on this host; upgrade it with the package manager")
+            throw Refusal(description: "a package has installed Covey on this host; upgrade or reinstall it with the package manager")
         }
         let content = try FileSystem.read(FileSystem.linkTarget("/proc/self/exe"), bytesMax: 1 << 30)
         let isFirst = try !FileSystem.exists(binary)

@@ -42,7 +42,8 @@ struct HostInstaller: Sendable {
     private static let inspection = """
         echo "kernel $(uname -s)"; echo "architecture $(uname -m)"; echo "libc $(getconf GNU_LIBC_VERSION)"; \
         [ -d /run/systemd/system ] && echo "systemd $(systemctl --version)"; [ -w /usr/bin ] && echo "writable yes"; \
-        [ -x /usr/bin/covey ] && { [ -e /usr/lib/sysusers.d/covey.conf ] || systemctl cat covey-agent.service > /dev/null; } && \
+        /usr/bin/covey version > /dev/null 2>&1 && { [ -e /usr/lib/sysusers.d/covey.conf ] || systemctl cat covey-agent.service > \
+        /dev/null; } && \
         echo "covey $(sha256sum < /usr/bin/covey)"; \
         . /etc/os-release; echo "system $PRETTY_NAME"
         """
