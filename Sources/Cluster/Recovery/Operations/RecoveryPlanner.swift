@@ -210,14 +210,41 @@ package struct RecoveryPlanner: Sendable {
     package func recovery(from entry: String, on host: String, _ view: ClusterView) async throws(OperationError) -> (
         DisasterRecovery, revision: Int64
     ) {
-        guard try await quarantine(on: host).contains(where: { $0.name == entry }) else {
+        guard let chosen = try await quarantine(on: host).first(where: { $0.name == entry }) else {
             throw OperationError(.usage, text: "\(host) has no quarantined data named \(entry); see: \(Remedy.show(.quarantine))")
         }
         let state = try await offlineState(host, quarantined: entry)
+        try await compare(chosen, state, withHosts: view.agents.keys.sorted().filter { $0 != host })
         let revision = state.revisionMax ?? 1
         var spec = try coordinator.newTimeline(
             on: host, view, bump: try Self.bump(restored: revision, seen: await lastRevision(view) ?? 0, view))
         (spec.quarantined, spec.parent, spec.branchRevision) = (entry, state.cluster.rawValue, state.revision ?? 0)
         return (DisasterRecovery(spec), revision)
+    }
+
+    /// An operation that ends a timeline quarantines the data of all members, and some of them may have been behind.
+    private func compare(_ chosen: AgentPB.QuarantinedData, _ state: OfflineMemberState, withHosts hosts: [String])
+        async throws(OperationError)
+    {
+        var best: (host: String, entry: String, state: OfflineMemberState)?
+        for host in hosts {
+            for entry in try await quarantine(on: host)
+            where entry.operation == chosen.operation && entry.data?.clusterId == state.cluster.rawValue {
+                do throws(OperationError) {
+                    let other = try await offlineState(host, quarantined: entry.name)
+                    if (best?.state ?? state).end < other.end { best = (host, entry.name, other) }
+                } catch { coordinator.console.log(host, "! \(entry.name) may have more data, but cannot be read: \(error.text)") }
+            }
+        }
+        guard let best else { return }
+        let remedy = Remedy.restoreQuarantine(host: best.host, entry: best.entry).command(file: coordinator.file)
+        guard let more = best.state.revision, let own = state.revisionMax, more > own else {
+            return coordinator.console.show(
+                "! The data on \(best.host) has a longer log, and may have more writes. To use it instead: \(remedy)\n")
+        }
+        throw OperationError(
+            .refused,
+            text: "DATA: this member was behind. Its data ends at revision \(own), and that on \(best.host) reaches \(more): \(remedy)\n"
+                + "If that data cannot be used, add: --exclude \(best.host)")
     }
 }

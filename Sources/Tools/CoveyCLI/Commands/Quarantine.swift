@@ -16,27 +16,34 @@ extension Subcommand {
     static let listQuarantine = Subcommand.onCluster(
         Command(
             "ls", CommonOptions.inventory, "list the quarantined data on each host",
-            description: "Exit codes: 0 done, 1 a host is unreachable.", options: CommonOptions.standard)
+            description: """
+                REVISION is the highest one that the data may have. Of the entries of one operation, restore the one with the highest.
+                Exit codes: 0 done, 1 a host is unreachable.
+                """, options: CommonOptions.standard)
     ) { command, session throws(OperationError) in
         let (planner, view) = (RecoveryPlanner(session.coordinator), await session.reader.observe(.hosts))
         let hosts = view.agents.keys.sorted()
         var failures = view.unreachable.sorted { $0.key < $1.key }.map { "\($0.key) is unreachable: \($0.value)" }
-        var list = TableOutput(["HOST", "ENTRY", "QUARANTINED", "REASON", "OPERATION", "MEMBER", "SIZE"])
+        var list = TableOutput(["HOST", "ENTRY", "QUARANTINED", "REASON", "OPERATION", "MEMBER", "REVISION", "SIZE"])
         for (host, result) in zip(hosts, await hosts.concurrentResults { try await planner.quarantine(on: $0) }) {
             switch result {
             case .failure(let error): failures.append(error.text)
             case .success(let entries):
                 for entry in entries {
                     let (member, cluster) = (hex16(entry.data?.memberId ?? 0), hex16(entry.data?.clusterId ?? 0))
+                    // Data is often quarantined because it is damaged. `covey quarantine restore` reports the reason.
+                    let revision = try? await planner.offlineState(host, quarantined: entry.name).revisionMax
                     list.add(
                         [
                             host, entry.name, UTCTime.stamp(entry.time), entry.reason, entry.operation, member,
+                            revision.map { "\($0)" } ?? "unknown",
                             ByteSizeFormatter.format(entry.bytes),
                         ],
                         [
                             "host": .string(host), "entry": .string(entry.name), "path": .string(entry.path), "time": .number(entry.time),
                             "reason": .string(entry.reason), "operation": .string(entry.operation), "memberID": .string(member),
-                            "clusterID": .string(cluster), "bytes": .number(entry.bytes),
+                            "clusterID": .string(cluster), "revisionMax": revision.map { .number($0) } ?? .null,
+                            "bytes": .number(entry.bytes),
                         ])
                 }
             }
@@ -45,6 +52,10 @@ extension Subcommand {
             TerminalOutput.json(["entries": list.json, "failures": .array(failures.map { .string($0) })])
         } else {
             TerminalOutput.data(list.isEmpty ? "no reachable host has quarantined data\n" : list.text)
+            if !list.isEmpty, view.record?.activeMembership == nil {
+                let restore = Remedy.restoreQuarantine(host: "HOST", entry: "ENTRY").command(file: command.file.path)
+                TerminalOutput.error("To bring the cluster back from the latest entry with the highest revision: \(restore)\n")
+            }
         }
         for failure in failures { TerminalOutput.problem(failure, of: command.name) }
         return failures.isEmpty ? 0 : 1
