@@ -171,14 +171,16 @@ private struct CARotationSteps: Sendable {
 
     var outcome: String {
         do throws(OperationError) {
-            if let previous = try store().names.previous { return "POSTPONED: clients still need \(previous)" }
+            if let previous = try store().names.previous {
+                let again = Remedy.rotateCA(role: role.rawValue).command(file: operation.coordinator.file)
+                return "POSTPONED: clients still need \(previous). When they have new certificates, run: \(again)"
+            }
             return "\(role == .agent ? "no agent" : "no member") accepts certificates from the old CA any more"
         } catch { return error.text }
     }
 
     /// When the operator issues the leaves, a host gets all of them at once. So after `covey host enroll --reclaim`, the other member CA
-    /// must
-    /// also be replaced by one that has a key.
+    /// must also be replaced by one that has a key.
     func prerequisites() throws -> [CARotationSteps] {
         guard role != .agent, !inventory.renewsOnHosts else { return [] }
         return try CARole.issuedByCovey(inventory).map { CAKind($0) }.filter { issuer.cas.localCA($0) == nil }.map {

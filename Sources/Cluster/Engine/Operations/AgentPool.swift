@@ -34,7 +34,8 @@ package final class AgentPool: Sendable {
         _ host: String, _ method: MethodDescriptor, _ request: Request, seconds: Int = 15, policy: CallPolicy = .repeatable
     ) async throws(OperationError) -> Response {
         guard let address = state.withLock({ $0.excluded.contains(host) ? nil : $0.addresses[host] }) else {
-            throw OperationError(text: "\(host) does not take part in this operation", cause: .unreachable)
+            throw OperationError(
+                text: "\(host) is unreachable or excluded, so it does not take part in this operation", cause: .unreachable)
         }
         return try await transport.call(
             AgentAddress(uid: uid, host: host, address: address, port: instance.agentPort), method, request, seconds: seconds,

@@ -143,7 +143,12 @@ extension ClusterReport {
                 continue
             }
             guard let agent = view.agents[name] else {
-                let replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? [.enroll(host: name)]
+                var replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? [.enroll(host: name)]
+                // An open operation holds the lock, and cannot be completed without a host that is to stay a voter.
+                if let open = view.record?.openOperation, open.maintenance == nil {
+                    let stays = view.record?.target.inventory.voters.contains { $0.name == name } == true && !open.isRecovery
+                    replacement = stays && !open.outcome.isEmpty ? [.abort(operation: open.id)] : []
+                }
                 guard health?.isHealthy != true else { continue }
                 let listed = view.members.values.filter(\.isHealthy).flatMap { $0.members ?? [] }
                 if listed.contains(where: { $0.id == member.memberID && $0.peerUrl != member.peerURL }) {

@@ -267,8 +267,8 @@ package struct MemberRestarter: Sendable {
             // No release serves data that differs from the others', so such a member has to be replaced.
             isDown = error.cause == .dataDiffers || error.cause == .crashLoop && dataDiffers
             guard isDown else {
-                let text = "\(reason); the member does not start with its previous release either: \(error.text)"
-                throw OperationError(.stopped, text: text, cause: error.cause)
+                let failure = error.isMemberBroken ? "the member does not start with its previous release either" : "the rollback failed"
+                throw OperationError(.stopped, text: "\(reason); \(failure): \(error.text)", cause: error.cause)
             }
         }
         try await ReleaseDistributor(operation).setRollbackTarget(rollback.before, on: name)
