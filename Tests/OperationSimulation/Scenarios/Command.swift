@@ -163,7 +163,7 @@ struct CommandRunner {
     private func restoreBackup() async throws {
         let (planner, view) = (RecoveryPlanner(coordinator), await observeForRecovery())
         let voters = coordinator.inventory.voters.map(\.name)
-        guard let host = voters.first(where: { view.agents[$0] != nil }) else {
+        guard let host = planner.firstHostOfRestore(view) else {
             throw OperationError(
                 .refused, text: "no voter's agent is reachable: \(voters.map { Remedy.enroll(host: $0) }.text(file: coordinator.file))")
         }

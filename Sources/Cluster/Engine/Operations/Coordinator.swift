@@ -270,11 +270,18 @@ package struct Coordinator: Sendable {
     /// Closes the operation unless it has to be continued, and then says how to do that.
     private func handle(_ error: OperationError, of operation: OpenOperation) async -> OperationError {
         let isUnchanged = !operation.isResumed && !operation.hasMadeChanges
-        // Aborting a recovery repairs no member, and gives up its data.
-        let isRecovery = operation.record.operation?.isRecovery == true
+        var open = operation.record.operation ?? AgentPB.Operation(id: operation.id)
         // A host that still cannot carry out its step needs a repair, and most repairs need the lock.
         let isRepeated = operation.isResumed && (error.cause == .stepRefused || error.cause == .stepFailed)
-        let isBlocked = isRecovery ? error.cause == .backupUnreadable : error.isMemberBroken || isRepeated
+        if !open.isRecovery {
+            open.isBlocked = error.isMemberBroken || isRepeated
+        } else if open.hasEndedOldTimeline {
+            // Until clients are admitted, a restore can start again on another host without any loss.
+            let isRepeatable = open.repeatedRestore != nil && operation.record.membership?.isClosed == true
+            open.isBlocked = isRepeatable && (isRepeated || operation.isResumed && error.isMemberBroken)
+        } else {
+            open.isBlocked = error.cause == .backupUnreadable || isRepeated
+        }
         do throws(OperationError) {
             if error.cause == .rolledBack {
                 try await operation.close("aborted", error.text)
@@ -286,7 +293,7 @@ package struct Coordinator: Sendable {
                 return OperationError(
                     text: "\(error.text)\nNothing was changed by this operation, and it is closed.")
             }
-            try await operation.commit {
+            try await operation.commit { [isBlocked = open.isBlocked] in
                 $0.operation?.outcome = error.text.reported
                 $0.operation?.isBlocked = isBlocked
             }
@@ -295,7 +302,6 @@ package struct Coordinator: Sendable {
         } catch {
             // The operation stays open, which the message below explains.
         }
-        let remedies = AgentPB.Operation(id: operation.id, isBlocked: isBlocked).remedies
         let view = await reader.observe(.health, policy: .probe)
         let report = ClusterReport(operation.inventory, view, file: file, now: environment.runtime.wall)
         let isDown = report.level >= .noQuorum && view.record?.activeMembership != nil && !operation.record.allows(.outage)
@@ -305,8 +311,12 @@ package struct Coordinator: Sendable {
         }
         // Resuming is pointless until the voters' agents are back.
         let absent = view.unreachable.keys.filter { !agents.excluded.contains($0) && operation.inventory.voters.map(\.name).contains($0) }
-        if let host = absent.min() { lines.append("first: \(Remedy.startAgent(host: host, unit: agents.instance.unit))") }
-        lines.append("next: \(remedies.text(file: file))")
+        if let host = absent.min() {
+            let otherwise = open.hasEndedOldTimeline ? open.repeatedRestore ?? .recover : .abort(operation: operation.id)
+            let start = Remedy.startAgent(host: host, unit: agents.instance.unit)
+            lines.append("first: \(start). If \(host) is lost: \(otherwise.command(file: file))")
+        }
+        lines.append("next: \(open.remedies.text(file: file))")
         return OperationError(.stopped, text: lines.joined(separator: "\n"))
     }
 

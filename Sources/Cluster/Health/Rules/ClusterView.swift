@@ -254,4 +254,6 @@ package struct ClusterView: Sendable {
 
 extension AgentPB.ObserveResponse {
     package var canStartActiveRelease: Bool { releases.contains { $0.name == activeRelease && $0.problem.isEmpty } }
+    /// Whether unit files of Covey's installation are missing, which the agent cannot repair.
+    package var lacksUnits: Bool { problems.contains { $0.name == HealthProblem.missingUnit.rawValue } }
 }

@@ -5,10 +5,15 @@ import AgentProtocol
 
 extension AgentPB.Operation {
     package var isRecovery: Bool { kind == Self.recoveryKind }
+    /// A recovery has acceptors of its own until the record has its new timeline.
+    package var hasEndedOldTimeline: Bool { isRecovery && acceptors.isEmpty }
 
     /// The preferred one comes first.
     package var remedies: [Remedy] {
-        isBlocked ? [.abort(operation: id), .resume(operation: id)] : [.resume(operation: id), .abort(operation: id)]
+        guard isBlocked else { return [.resume(operation: id), .abort(operation: id)] }
+        // Aborting would repair nothing, and the old members cannot come back.
+        if hasEndedOldTimeline, let repeatedRestore { return [repeatedRestore, .resume(operation: id)] }
+        return [.abort(operation: id), .resume(operation: id)]
     }
 
     /// Starts an unfinished restore again, on the hosts that are left. Any other source would bring back the data that it was to replace.

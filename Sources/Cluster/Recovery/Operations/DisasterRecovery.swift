@@ -94,6 +94,9 @@ package struct DisasterRecovery: EmergencyProcedure {
         let inventory = coordinator.inventory
         try coordinator.checking {
             try view.checkDirectories(of: inventory, on: hosts)
+            if view.agents[spec.host]?.lacksUnits == true {
+                throw Refusal("HOSTS", "\(spec.host) lacks some of Covey's unit files", "To restore them", .enroll(host: spec.host))
+            }
             if let needed = spec.backup?.bytesToRestore, let disk = view.agents[spec.host], disk.diskSize > 0, disk.diskFree < needed {
                 throw Refusal(
                     "DISK", "\(spec.host) has \(disk.diskFree >> 20) MiB free, and the backup needs \(needed >> 20) MiB",

@@ -178,6 +178,18 @@ package struct RecoveryPlanner: Sendable {
         return assessment
     }
 
+    /// The host on which a backup is restored; nil if no voter's agent is reachable. Its server can start only after the old ones have been
+    /// stopped for good, so a host that is known to run one is preferred, and one on which a restore has failed comes last.
+    package func firstHostOfRestore(_ view: ClusterView) -> String? {
+        let failed = view.record?.openOperation?.options?.newCluster?.host
+        func doubts(_ name: String) -> Int {
+            guard name != failed, let agent = view.agents[name] else { return .max }
+            let isSound = agent.differences.isEmpty && !agent.lacksUnits
+            return (isSound ? 0 : 2) + (view.members[name]?.isHealthy == true ? 0 : 1)
+        }
+        return coordinator.inventory.voters.map(\.name).filter { view.agents[$0] != nil }.min { doubts($0) < doubts($1) }
+    }
+
     /// The highest revision that any reachable host has seen; nil if none reports one.
     package func lastRevision(_ view: ClusterView) async -> Int64? {
         let offline = view.ledger == nil ? [] : await assess(view).ranked.compactMap { $0.offlineState?.revisionMax }

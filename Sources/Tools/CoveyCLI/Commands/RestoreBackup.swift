@@ -150,7 +150,7 @@ private struct RestoreBackupCommand {
         try session.exclude(command.values.list("exclude"))
         let view = try await session.observeForRecovery()
         let absent = view.unreachable.keys.sorted()
-        guard let host = session.inventory.voters.first(where: { view.agents[$0.name] != nil }) else {
+        guard let host = RecoveryPlanner(session.coordinator).firstHostOfRestore(view) else {
             throw OperationError(
                 .refused,
                 text: "no voter's agent is reachable, so there is no host to restore to. Enroll new hosts first: "
@@ -164,12 +164,12 @@ private struct RestoreBackupCommand {
             if try await session.agents.apiServerState(name) != nil { apiServers.append(name) }
         }
         let text =
-            lossSummary(backup, path, seen, view, host.name) + (isForKubernetes ? kubernetesNotice(apiServers) : "")
+            lossSummary(backup, path, seen, view, host) + (isForKubernetes ? kubernetesNotice(apiServers) : "")
             + UnreachableHostsNotice.confirmationText(view)
         guard !command.values.bool("dry-run") else {
             if TerminalOutput.isJSONMode.isSet {
                 TerminalOutput.json([
-                    "cluster": .string(cluster), "backup": .string(fetched?.title ?? path), "host": .string(host.name),
+                    "cluster": .string(cluster), "backup": .string(fetched?.title ?? path), "host": .string(host),
                     "revision": .number(backup.revision), "records": .number(backup.records),
                     "lastRevisionSeen": seen.map { .number($0) } ?? .null, "absent": .array(absent.map { .string($0) }),
                 ])
@@ -178,9 +178,11 @@ private struct RestoreBackupCommand {
             return 0
         }
         session.console.show(text)
-        var spec = try session.coordinator.newTimeline(on: host.name, view, bump: bump)
+        var spec = try session.coordinator.newTimeline(on: host, view, bump: bump)
         (spec.backup, spec.apiServers) = (.init(path: path, sha256: backup.sha256, bytes: backup.bytes), apiServers)
         (spec.parent, spec.branchRevision) = (fetched?.timeline.id ?? 0, backup.revision)
+        // A repeated restore is given only the file that the first one has fetched.
+        if let first = view.record?.openOperation?.options?.newCluster, first.backup?.sha256 == backup.sha256 { spec.parent = first.parent }
         if view.record == nil { spec.ended = fetched?.token ?? "" }
         try await session.coordinator.run(DisasterRecovery(spec), view: view)
         command.directory.removeFetchedBackups()
