@@ -9,7 +9,7 @@ import time
 import pytest
 
 from drills import invariants
-from drills.backups import KEY, enable_backups
+from drills.backups import KEY, disable_backups, enable_backups
 from drills.cluster import DATA, NAME, UNIT
 from drills.recovery import expect_settled, stored, write
 from drills.suites import FLEET, UPSTREAM, runs_on
@@ -125,8 +125,6 @@ def test_a_backup_has_more_than_the_survivor(testbed):
     key.write_text(KEY)
     fleet.operate("recover", "apply", f"recovery-{NAME}.json", "-i", key, "--yes")
     expect({key: value[1] for key, value in stored(fleet, b"late").items()} == written, "writes that the backup has were lost")
-    fleet.settings = []
-    fleet.write_inventory()
-    fleet.operate("apply")
+    disable_backups(fleet)
     expect_settled(fleet)
     testbed.cluster_ids = set()

@@ -1,10 +1,11 @@
 """Single faults of a host's installation, which the simulator's hosts cannot have. The first command that is printed must end each."""
 
+import os
 import re
 
 import pytest
 
-from drills.backups import enable_backups
+from drills.backups import disable_backups, enable_backups
 from drills.cluster import CONFIG, NAME, UNIT
 from drills.fleet import AGENT
 from drills.recovery import expect_settled, stored, write
@@ -14,11 +15,13 @@ from systemdlab.processes import until
 
 pytestmark = [runs_on(FLEET), pytest.mark.usefixtures("cluster"), pytest.mark.qualify("drills-recovery")]
 UNITS = "/usr/lib/systemd/system"
+# Replaces the file "$1" with one of the same size.
+ZERO = 'size=$(stat -c %s "$1"); rm "$1"; truncate -s $size "$1"; chmod 755 "$1"'
 
 
 def first_command(output):
     """Returns the words of the first Covey command in a text."""
-    found = re.search(r"\bcovey ((?:apply|op|host|member|restore|recover|backup)\b.*?)(?= corrects|   or|[.;] |$)", output, re.M)
+    found = re.search(r"\bcovey ((?:apply|op|host|member|restore|recover|backup|quarantine)\b.*?)(?= corrects|   or|[.;] |$)", output, re.M)
     expect(found, f"no remedy is printed:\n{output}")
     return found[1].split()
 
@@ -27,6 +30,10 @@ def expect_first_remedy(fleet, *words, status=(0, 11, 12, 13)):
     output = fleet.operate("status", status=status)
     expect(first_command(output) == list(words), f"the first remedy is not `covey {' '.join(words)}`:\n{output}")
     return output
+
+
+def damage_binary(host, script):
+    host.run(["sh", "-c", script, "sh", host.text("readlink", "-f", f"{CONFIG}/program").strip()])
 
 
 def save_snapshot(fleet):
@@ -75,19 +82,73 @@ def test_masked_helper_units_are_unmasked(testbed):
     fleet.operate("apply")
     until(lambda: host.property(worker, "ActiveState") == "active", 30, "the backup worker is not started")
     expect(host.property(timer, "ActiveState") == "active", "the health timer is not started")
-    fleet.settings = []
-    fleet.write_inventory()
-    fleet.operate("apply")
+    disable_backups(fleet)
     expect_settled(fleet)
 
 
-def test_a_closed_parent_directory_is_opened(testbed):
-    fleet = testbed.cluster
+def test_files_that_a_hardening_script_has_closed_are_opened(testbed):
+    fleet, worker = testbed.cluster, f"covey-backup@{NAME}.service"
+    enable_backups(fleet)
     host = fleet.followers()[0]
-    host.run(["sh", "-c", f"systemctl stop {UNIT}; chmod 700 /var/lib/covey"])
+    # The release may be a hard link to the package's binary, which is closed with it.
+    host.run(["sh", "-c", f"systemctl stop {UNIT}; chmod -R go-rwx /var/lib/covey /etc/covey"])
     expect("cannot read /var/lib/covey\n" in expect_first_remedy(fleet, "apply"), "status does not name the directory")
     fleet.operate("apply")
+    report = f"/var/lib/covey-backup/{NAME}/report.json"
+    host.run(["sh", "-c", f"systemctl stop {worker}; rm -f {report}"])
+    until(lambda: host.run(["test", "-e", report], check=False).returncode == 0, 60, "the backup worker does not report")
+    disable_backups(fleet)
     expect_settled(fleet)
+
+
+@pytest.mark.parametrize("damage", ['rm "$1"', f"systemctl stop {UNIT}; {ZERO}"], ids=["deleted", "zeroed"])
+def test_a_damaged_release_is_installed_again(testbed, damage):
+    fleet = testbed.cluster
+    host = fleet.followers()[0]
+    damage_binary(host, damage)
+    expect("is missing or damaged" in expect_first_remedy(fleet, "apply"), "status does not name the release")
+    fleet.operate("apply")
+    expect_settled(fleet)
+    fleet.operate("status", "--detailed-exitcode")
+
+
+def test_an_operation_that_needs_a_lost_host_is_aborted_first(testbed):
+    """The open operation would refuse the replacement, and resuming it needs the host."""
+    fleet = testbed.cluster
+    host = min(fleet.followers(), key=lambda host: host.name)
+    with fleet.agent_dying_at(host, "restart/intent"):
+        abort = first_command(fleet.operate("restart", "--yes", "--soak", "0s", status=4).partition("first:")[2])
+        host.run(["systemctl", "stop", UNIT])
+        expect(abort[:2] == ["op", "abort"], f"the remedy for a lost host is {abort}")
+        expect_first_remedy(fleet, *abort)
+        fleet.operate(*abort)
+        output = fleet.operate("status", status=12)
+        expect(first_command(output)[:3] == ["member", "replace", host.name], f"the replacement is not advised:\n{output}")
+    fleet.wait_for_agents()
+    fleet.operate("apply")
+    expect_settled(fleet)
+
+
+def test_a_promotion_stops_when_the_quorum_is_lost(testbed):
+    """It must not wait for as long as a large store may take to be copied."""
+    fleet = testbed.cluster
+    kept, old, new = [fleet.leader(), fleet.followers()[0]], fleet.followers()[1], fleet.spare
+    # At this rate, the learner needs some seconds for its snapshot.
+    for number in range(16):
+        fleet.client(kept[0]).put(b"large/%02d" % number, os.urandom(1 << 18))
+    new.throttle(1 << 18)
+    command = fleet.start_command("member", "replace", old.name, new.name, "--yes")
+    command.wait_for(f"{new.name} is not a voter yet", 120)
+    for host in (old, kept[1]):
+        host.run(["systemctl", "stop", UNIT])
+    expect("too few voters serve" in command.finish(4), f"the cause is not named:\n{command.output}")
+    new.heal()
+    for host in (old, kept[1]):
+        host.run(["systemctl", "start", UNIT])
+    fleet.leader()
+    fleet.operate("op", "resume", "--yes")
+    fleet.set_members(*kept, new)
+    fleet.control("del", "--prefix", "large/")
 
 
 def test_stopped_servers_are_started_rather_than_recovered(testbed):
@@ -100,14 +161,54 @@ def test_stopped_servers_are_started_rather_than_recovered(testbed):
     expect_settled(fleet)
 
 
-def test_a_restore_starts_on_a_host_without_its_binary(testbed):
+@pytest.mark.parametrize("damage", ['rm "$1"', ZERO, 'chmod -R go-rwx "${1%/*}"'], ids=["deleted", "zeroed", "closed"])
+def test_a_restore_starts_on_hosts_that_cannot_run_their_binary(testbed, damage):
     fleet = testbed.cluster
     fleet.clear_quarantine()
     written, snapshot = write(fleet, b"binary", 10), save_snapshot(fleet)
-    fleet.hosts[0].run(["sh", "-c", f'rm "$(readlink -f {CONFIG}/program)"'])
+    for host in fleet.hosts:
+        damage_binary(host, damage)
     fleet.operate("restore", snapshot, "--yes")
     testbed.cluster_ids = set()
     expect(stored(fleet, b"binary").keys() == written.keys(), "keys from the snapshot are missing")
+    expect_settled(fleet)
+
+
+def test_a_restore_avoids_hosts_that_cannot_start_a_server(testbed):
+    """The first host is known to lack its unit. That the second one cannot start shows only after the old timeline has ended."""
+    fleet = testbed.cluster
+    fleet.clear_quarantine()
+    written, snapshot, (first, second, third) = write(fleet, b"avoided", 10), save_snapshot(fleet), fleet.hosts
+    drop_in = f"/etc/systemd/system/{UNIT}.d/99-drill.conf"
+    first.run(["rm", f"{UNITS}/covey-server@.service"])
+    second.run(["sh", "-c", f"printf '[Service]\\nExecStartPre=/bin/false\\n' > {drop_in}; systemctl daemon-reload"])
+    output = fleet.operate("restore", snapshot, "--yes", status=4)
+    expect(f"starting on {second.name}" in output, f"a host without its unit was chosen:\n{output}")
+    fleet.enroll(first)
+    resume = first_command(output.partition("next:")[2])
+    restore = first_command(fleet.operate(*resume, status=4).partition("next:")[2])
+    expect(restore == ["restore", str(snapshot)], f"a resume that failed again is followed by {restore}")
+    expect_first_remedy(fleet, *restore, status=(13, 14))
+    fleet.operate(*restore, "--yes")
+    testbed.cluster_ids = set()
+    expect(fleet.client(third, timeout=10).all_keys(b"avoided/").keys() == written.keys(), "keys from the snapshot are missing")
+    second.run(["sh", "-c", f"rm {drop_in}; systemctl daemon-reload"])
+    fleet.operate("apply", "--yes")
+    expect_settled(fleet)
+
+
+def test_the_quarantined_data_of_a_member_that_was_behind_is_refused(testbed):
+    fleet = testbed.cluster
+    fleet.clear_quarantine()
+    behind = fleet.followers()[0]
+    behind.run(["systemctl", "stop", UNIT])
+    written = write(fleet, b"ahead", 10)
+    fleet.operate("decommission", "--yes")
+    entry = re.search(rf"(?m)^{behind.name} +(\S+)", fleet.operate("quarantine", "ls"))[1]
+    refusal = fleet.operate("quarantine", "restore", behind.name, entry, "--yes", status=3)
+    fleet.operate(*first_command(refusal.partition("DATA:")[2]), "--yes")
+    testbed.cluster_ids = set()
+    expect(stored(fleet, b"ahead").keys() == written.keys(), "acknowledged writes are lost")
     expect_settled(fleet)
 
 

@@ -40,3 +40,9 @@ def enable_backups(fleet, target=None):
     host, _ = until(lambda: backup_host(fleet), 40, "no host takes backups")
     until(lambda: target_report(fleet).get("verified"), 60, "no backup is verified")
     return host
+
+
+def disable_backups(fleet):
+    fleet.settings = []
+    fleet.write_inventory()
+    fleet.operate("apply")
