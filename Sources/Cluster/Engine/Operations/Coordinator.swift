@@ -307,12 +307,14 @@ package struct Coordinator: Sendable {
         let isDown = report.level >= .noQuorum && view.record?.activeMembership != nil && !operation.record.allows(.outage)
         var lines = ["STOPPED: \(error.text)"]
         if isDown {
-            lines.append("current state: \(report.level.name): \(report.votersHealthy) of \(report.voters) voters are known to serve")
+            let state = "\(report.level.name): \(report.votersHealthy) of \(report.voters) voters are known to serve"
+            lines.append("current state: " + state + (report.wayToQuorum.map { "; \($0)" } ?? ""))
         }
         // Resuming is pointless until the voters' agents are back.
         let absent = view.unreachable.keys.filter { !agents.excluded.contains($0) && operation.inventory.voters.map(\.name).contains($0) }
         if let host = absent.min() {
-            let otherwise = open.hasEndedOldTimeline ? open.repeatedRestore ?? .recover : .abort(operation: operation.id)
+            // Without a quorum, not even an abort can be decided.
+            let otherwise = open.hasEndedOldTimeline || isDown ? open.repeatedRestore ?? .recover : .abort(operation: operation.id)
             let start = Remedy.startAgent(host: host, unit: agents.instance.unit)
             lines.append("first: \(start). If \(host) is lost: \(otherwise.command(file: file))")
         }

@@ -88,6 +88,8 @@ package struct ClusterReport: Sendable, Equatable {
     package var reasons: [String] = []
     /// The commands that the reasons recommend, the most urgent first.
     package var remedies: [Remedy] = []
+    /// Which voters have to come back, if that would restore a lost quorum.
+    package private(set) var wayToQuorum: String?
     /// The reasons whose first remedy repairs a host.
     private var hostRepairs: Set<String> = []
     /// The path of the inventory, for the commands in the reasons.
@@ -404,7 +406,8 @@ package struct ClusterReport: Sendable, Equatable {
                 + "hangs with systemctl on its host, and check their connections"
             remedies = [.show(.connections), .recover]
         } else if needed <= candidates.count {
-            advice = "to restore quorum, bring back \(needed) of: \(candidates.joined(separator: ", ")). If that is impossible"
+            let way = "to restore quorum, bring back \(needed) of: \(candidates.joined(separator: ", "))"
+            (wayToQuorum, advice) = (way, "\(way). If that is impossible")
         }
         if votersHealthy > 0 {
             return worsen(.unknown, "only \(votersHealthy) of \(voters) voters are known to serve, so the fault tolerance is unknown")
