@@ -19,6 +19,7 @@ extension ClusterReport {
         #if PLANTED_DEFECTS
             if PlantedDefect.ignoreMissingVoters.isPlanted { evidence.votersInEffect = 0 }
         #endif
+        evidence.hasOpenOperation = view.record?.openOperation != nil
         evidence.evicted = view.record?.evicted ?? []
         evidence.unreachableAgents = Set(view.unreachable.keys)
         // Certificates are judged by the hosts' median clock, so that one wrong clock, even this machine's, raises no false alarm.

@@ -159,6 +159,7 @@ package struct ClusterReport: Sendable, Equatable {
         /// The number of voters in that inventory; 0 if it is unknown.
         package var votersInEffect = 0
         package var file = Remedy.defaultFile
+        var hasOpenOperation = false
         /// No repair is recommended for these hosts.
         var evicted: [String] = []
         /// Hosts without member data. They get new certificates when their members are rebuilt.
@@ -246,7 +247,7 @@ package struct ClusterReport: Sendable, Equatable {
             worsen(
                 voters < 3 ? .atRisk : .degraded,
                 "the cluster has \(voters) of the \(evidence.votersInEffect) voters that its inventory specifies",
-                .apply)
+                absentVoterRemedies(evidence))
         }
         for remedy in evidence.remedies.sorted(by: { $0.key < $1.key }).flatMap(\.value) { remedies.append(remedy) }
         for row in rows
@@ -337,7 +338,22 @@ package struct ClusterReport: Sendable, Equatable {
         return found
     }
 
-    mutating func worsen(_ to: HealthLevel, _ reason: String, _ remedies: Remedy...) {
+    /// How to give a member to a voter of the inventory that has none.
+    private func absentVoterRemedies(_ evidence: Observations) -> [Remedy] {
+        let unused = rows.filter { !$0.isMember }.map(\.host)
+        let isReachable = { (host: Inventory.Host) in !evidence.unreachableAgents.contains(host.name) }
+        // An open operation may be replacing that very host.
+        guard !evidence.hasOpenOperation, let absent = unused.first(where: { $0.role == .voter && !isReachable($0) }) else {
+            return [.apply]
+        }
+        let spare = unused.first { $0.role != .voter && isReachable($0) && !evidence.evicted.contains($0.name) }
+        let otherwise = spare.map { Remedy.replace(host: absent.name, with: $0.name) } ?? .remove(hosts: [absent.name])
+        return [.startAgent(host: absent.name, unit: absent.instance.unit), otherwise]
+    }
+
+    mutating func worsen(_ to: HealthLevel, _ reason: String, _ remedies: Remedy...) { worsen(to, reason, remedies) }
+
+    private mutating func worsen(_ to: HealthLevel, _ reason: String, _ remedies: [Remedy]) {
         level = max(level, to)
         advise(reason, remedies)
     }
@@ -365,6 +381,9 @@ package struct ClusterReport: Sendable, Equatable {
             worsen(level, "\(voters - votersHealthy) of \(voters) voters are missing; \(tolerance) more may fail")
         } else if leader == nil {
             worsen(.degraded, "a leader election is in progress")
+        } else if voters > 1, tolerance < inventory.minimumTolerance, inventory.voters.count > voters {
+            // Another voter in the inventory would make their number even, and leave the absent one absent.
+            worsen(.degraded, "\(tolerance) voters may fail, and spec.policy.minTolerance requires \(inventory.minimumTolerance)")
         } else if voters > 1, tolerance < inventory.minimumTolerance {
             let spare = rows.filter { !$0.isMember }.map(\.host.name).first { !evicted.contains($0) && !unreachable.contains($0) }
             worsen(
