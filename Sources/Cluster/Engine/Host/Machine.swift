@@ -127,6 +127,12 @@ package final class Machine {
         try perform { try disk.setOwner(path, user: owner.user, group: owner.group) }
     }
 
+    /// True where everything belongs to one user.
+    package func isOwnedByServer(_ path: String) throws(SystemError) -> Bool {
+        guard let owner = serverOwner else { return true }
+        return try disk.statusIfExists(path)?.user == owner.user
+    }
+
     /// Creates a directory that the server may write to, unless it exists.
     package func makeDataDirectory(_ path: String) throws(AgentError) {
         guard try !exists(path) else { return }

@@ -57,13 +57,16 @@ package struct FilePermissionCheck {
     private func closedPlaces(_ files: [RenderedFile], _ owner: (user: UInt32, group: UInt32)) throws -> [Place] {
         let all =
             try directoriesAndBinaries().map { Place(path: $0, mode: 0o755) } + publicFiles(files).map { Place(path: $0, mode: 0o644) }
-        return try (all + credentialsDirectory(owner.user)).filter { try !hasAccess(owner, read: $0.path, isExecutable: $0.isExecutable) }
+        let top = [Place(path: machine.paths.configurations, mode: 0o750)]
+        return try (top + all + credentialsDirectory(owner.user)).filter {
+            try !hasAccess(owner, read: $0.path, isExecutable: $0.isExecutable)
+        }
     }
 
     private func directoriesAndBinaries() throws -> [String] {
         let (paths, store) = (machine.paths, MemberReleaseSelector(machine).releases)
         let releases = try store.all().flatMap { [FileSystem.parent(of: store.path($0)), store.path($0)] }
-        return [FileSystem.parent(of: paths.versions), paths.versions] + releases + [paths.configurations, paths.configuration, paths.tls]
+        return [FileSystem.parent(of: paths.versions), paths.versions] + releases + [paths.configuration, paths.tls]
     }
 
     /// The administrator's directory of backup credentials. It may stay closed if systemd passes them on, and root owns them all.
