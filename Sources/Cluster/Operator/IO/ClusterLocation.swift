@@ -35,7 +35,8 @@ package struct ClusterLocation: Sendable {
             guard try FileSystem.exists(found.inventory) else {
                 throw OperationError(
                     .usage,
-                    text: "\(found.inventory), the inventory of context \(name), is gone. Remove the context: \(Remedy.removeContext(name))"
+                    text: "\(found.inventory), the inventory of context \(name), is gone. Restore it from version control, or copy "
+                        + "/etc/covey/NAME/cluster.yaml from a host.\nIf the cluster no longer exists: \(Remedy.removeContext(name))"
                 )
             }
             return ClusterLocation(inventory: found.inventory, stateDirectory: found.stateDirectory)
