@@ -15,8 +15,8 @@ package protocol ServiceBackend: AnyObject {
     func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState
     /// Whether the unit's files are newer than what the supervisor has loaded.
     func needsReload(_ cluster: String) throws(SupervisorError) -> Bool
-    /// The names of the units that Covey has installed, and whose files are gone.
-    func missingUnits() throws(SystemError) -> [String]
+    /// What Covey has installed for the supervisor and is gone: unit files, or the server's user.
+    func missingParts() throws(SystemError) -> [String]
     /// The unit's files have changed.
     func reload() throws(SupervisorError)
     /// Returns before the server has started; `state` reports the progress.
@@ -43,7 +43,7 @@ package protocol ServiceBackend: AnyObject {
 
 extension ServiceBackend {
     package func reboot() throws(SupervisorError) { throw SupervisorError(description: "only systemd can reboot the host") }
-    package func missingUnits() throws(SystemError) -> [String] { [] }
+    package func missingParts() throws(SystemError) -> [String] { [] }
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func lastErrorMessage(_ cluster: String) -> String { "" }

@@ -67,6 +67,12 @@ enum HostInstallation {
         if !isFirst { try run("systemctl", "try-restart", "covey-agent.service", "covey-agent@*.service") }
     }
 
+    /// Also for a host that has the package.
+    static func restoreMissingParts() throws {
+        try InstalledUnits.restoreMissing()
+        if SystemAccount.ids("covey") == nil { try run("systemd-sysusers", "covey.conf") }
+    }
+
     /// The binary and the units stay while another cluster needs them.
     static func uninstall(_ instance: AgentInstance, uid: String, abandonsMember: Bool) throws {
         let paths = AgentPaths(root: "", instance: instance)

@@ -159,7 +159,7 @@ struct JoinCommand {
         try FileSystem.syncParent(of: directories.key)
         guard SystemdDBusClient.isPresent && directories.root.isEmpty else { return false }
         let bus = try SystemdDBusClient()
-        try InstalledUnits.restoreMissing()
+        try HostInstallation.restoreMissingParts()
         try bus.unmask(directories.instance.unit + ".service")
         try bus.enable(directories.instance.unit + ".service")
         try bus.reload()

@@ -47,7 +47,11 @@ package struct Drift {
         else { return }
         describeLocalSettings(&seen)
         let wanted: [RenderedFile]
-        do throws(AgentError) { wanted = try files.rendered(inventory, me, ledger) } catch {
+        do throws(AgentError) {
+            wanted = try files.rendered(inventory, me, ledger)
+            // The inventory's own settings were validated with it.
+            if !seen.localSettings.isEmpty { try files.checkSettings(inventory, wanted) }
+        } catch {
             seen.differences.append(
                 .init(kind: .file, what: error.message, remedy: "correct it on \(machine.name), then run \(Remedy.apply)"))
             return

@@ -15,7 +15,7 @@ protocol HostHealthCheck: SendableMetatype {
 enum HostHealthCheckRegistry {
     static let all: [any HostHealthCheck.Type] = [
         DiskSpaceCheck.self, MissingDataCheck.self, StoreDamageCheck.self, DataOwnerCheck.self, FencedMemberCheck.self, CrashLoopCheck.self,
-        MissingUnitCheck.self, BackupHealthCheck.self, CAExpiryCheck.self,
+        InstallationCheck.self, BackupHealthCheck.self, CAExpiryCheck.self,
     ]
 }
 

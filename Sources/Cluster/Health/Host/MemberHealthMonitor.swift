@@ -23,13 +23,20 @@ package final class MemberHealthMonitor {
         crashLoopDetector.record(unit.restarts, at: machine.now)
         guard let ledger = machine.knownRecord?.membership, ledger.state == .active,
             ledger.members.contains(where: { $0.name == machine.name && $0.wasStarted })
-        else { return [] }
+        else { return installationFindings() }
         let data = machine.paths.data(inventory)
         let log = inventory?.walDirectory.map { machine.paths.root + $0 } ?? data + "/member/wal"
         let member = HealthCheckContext(inventory: inventory, unit: unit, data: data, log: log, crashLoopDetector: crashLoopDetector)
         return HostHealthCheckRegistry.all.compactMap { check in
             machine.fileErrors.reporting(else: nil) { try check.evaluate(member, machine)?.check }
         }
+    }
+
+    /// A host without a member endangers nothing, but it cannot get one.
+    private func installationFindings() -> [AgentPB.Check] {
+        guard var check = machine.fileErrors.reporting(else: nil, { try InstallationCheck.evaluate(machine)?.check }) else { return [] }
+        check.verdict = .warn
+        return [check]
     }
 
     /// A server's last message is read only when it does not run as it should, because this means reading the journal.

@@ -77,6 +77,12 @@ package struct ClusterView: Sendable {
             "Revert the setting. To use another disk, mount it at the old path, and rebuild one member at a time.")
     }
 
+    /// Refuses hosts that could not start a server, because their installation is incomplete.
+    package func checkInstallation(on hosts: [String]) throws(Refusal) {
+        guard let host = hosts.first(where: { agents[$0]?.isInstallationIncomplete == true }) else { return }
+        throw Refusal("HOSTS", "\(host) lacks a part of Covey's installation", "To restore it", .enroll(host: host))
+    }
+
     /// The members whose data another engine than the inventory's has written, as an unfinished migration leaves them.
     package func membersOfOtherEngine(than inventory: Inventory) -> [String] {
         (ledger?.members ?? []).map(\.name).filter { name in
@@ -254,6 +260,6 @@ package struct ClusterView: Sendable {
 
 extension AgentPB.ObserveResponse {
     package var canStartActiveRelease: Bool { releases.contains { $0.name == activeRelease && $0.problem.isEmpty } }
-    /// Whether unit files of Covey's installation are missing, which the agent cannot repair.
-    package var lacksUnits: Bool { problems.contains { $0.name == HealthProblem.missingUnit.rawValue } }
+    /// Whether a part of Covey's installation is missing, which the agent cannot repair.
+    package var isInstallationIncomplete: Bool { problems.contains { $0.name == HealthProblem.installation.rawValue } }
 }

@@ -13,7 +13,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case oldData = "data.old"
     case unreadableFile = "file.unreadable"
     case restarts = "unit.restarts"
-    case missingUnit = "unit.missing"
+    case installation = "installation.incomplete"
     case backups = "backup.none"
     case backup = "backup.missed"
     case backupTarget = "backup.target"
@@ -31,7 +31,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     /// `fail`: the cluster is at risk; `warn`: it is degraded.
     package var verdict: AgentPB.Check.Verdict {
         switch self {
-        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .missingUnit, .backups, .expiredCertificate:
+        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .installation, .backups, .expiredCertificate:
             .fail
         case .backup, .backupTarget, .backupDamage, .growth, .healingBlocked, .caExpiry, .renewal: .warn
         case .backupsAreGood, .waiting: .pass
@@ -41,7 +41,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     /// Whether the finding prevents `covey apply` from reporting "Nothing to do". Restarts count only while the member is unhealthy.
     package func blocksNothingToDo(isHealthy: Bool) -> Bool {
         switch self {
-        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .missingUnit: true
+        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .installation: true
         case .restarts: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
         case .renewal, .expiredCertificate: false
@@ -59,7 +59,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .disk, .unreadableFile: .checkDisk(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
         case .restarts, .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: nil
-        case .missingUnit: .enroll(host: host)
+        case .installation: .enroll(host: host)
         case .renewal: .renewCertificates(host: host)
         case .expiredCertificate: .repairCertificates(host: host)
         }
@@ -75,7 +75,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .oldData: "its data is older than what it has acknowledged"
         case .unreadableFile: "the agent cannot access a file"
         case .restarts: "its server keeps crashing"
-        case .missingUnit: "one of Covey's unit files is missing"
+        case .installation: "Covey's installation is incomplete"
         case .backups: "there is no verified backup"
         case .backup: "a backup was missed"
         case .backupTarget: "backups cannot be uploaded to their target"

@@ -61,7 +61,9 @@ package final class SystemdBackend: ServiceBackend {
         }
     }
 
-    package func missingUnits() throws(SystemError) -> [String] { try InstalledUnits.missing().map(\.path) }
+    package func missingParts() throws(SystemError) -> [String] {
+        try InstalledUnits.missing().map(\.path) + (SystemAccount.ids("covey") == nil ? ["the user covey"] : [])
+    }
 
     package func reload() throws(SupervisorError) { try withBus { bus throws(DBusError) in try bus.reload() } }
 

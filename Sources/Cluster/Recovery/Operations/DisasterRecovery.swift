@@ -94,8 +94,9 @@ package struct DisasterRecovery: EmergencyProcedure {
         let inventory = coordinator.inventory
         try coordinator.checking {
             try view.checkDirectories(of: inventory, on: hosts)
-            if view.agents[spec.host]?.lacksUnits == true {
-                throw Refusal("HOSTS", "\(spec.host) lacks some of Covey's unit files", "To restore them", .enroll(host: spec.host))
+            try view.checkInstallation(on: [spec.host])
+            if let wrong = view.agents[spec.host]?.differences.first(where: { $0.kind == .file && !$0.remedy.isEmpty }) {
+                throw Refusal("SETTINGS", wrong.what, "Correct the file on \(spec.host), and run the command again.")
             }
             if let needed = spec.backup?.bytesToRestore, let disk = view.agents[spec.host], disk.diskSize > 0, disk.diskFree < needed {
                 throw Refusal(

@@ -181,11 +181,11 @@ package struct RecoveryPlanner: Sendable {
     /// The host on which a backup is restored; nil if no voter's agent is reachable. Its server can start only after the old ones have been
     /// stopped for good, so a host that is known to run one is preferred, and one on which a restore has failed comes last.
     package func firstHostOfRestore(_ view: ClusterView) -> String? {
-        let failed = view.record?.openOperation?.options?.newCluster?.host
+        let failed = view.record?.operation.flatMap { $0.state == "open" || $0.isAborted ? $0.options?.newCluster?.host : nil }
         func doubts(_ name: String) -> Int {
             guard name != failed, let agent = view.agents[name] else { return .max }
-            let isSound = agent.differences.isEmpty && !agent.lacksUnits
-            return (isSound ? 0 : 2) + (view.members[name]?.isHealthy == true ? 0 : 1)
+            let isSound = agent.differences.isEmpty && !agent.isInstallationIncomplete
+            return (isSound ? 0 : 4) + (view.members[name]?.isHealthy == true ? 0 : 2) + (agent.localSettings.isEmpty ? 0 : 1)
         }
         return coordinator.inventory.voters.map(\.name).filter { view.agents[$0] != nil }.min { doubts($0) < doubts($1) }
     }

@@ -23,7 +23,7 @@ extension Subcommand {
             "install Covey on hosts and start their agents, over SSH or with a token. Default: all hosts",
             description: """
                 `covey apply` does this for new hosts. Use this command for a host that was reinstalled or has a new address, or to
-                replace the agents' binary (--binary). It also restores deleted unit files, and unmasks the agent.
+                replace the agents' binary (--binary). It also restores deleted unit files and the user covey, and unmasks the agent.
                 With --token or --remote-shell, Covey must already be installed.
                 The first enrollment creates the cluster's CAs, and writes a UID into an inventory that has none.
                 With --token, no connection is made to the hosts. Instead, a command is printed to run on each of them. It contains a

@@ -88,7 +88,10 @@
       when: covey_inventory is exists
       register: covey_plan
       changed_when: covey_plan.rc == 10
-      failed_when: covey_plan.rc not in [0, 10]
+      # Covey refuses an incomplete installation, which check mode has not repaired.
+      failed_when: >-
+        covey_plan.rc not in [0, 10] and not (covey_plan.rc == 3 and ansible_check_mode
+        and ansible_play_hosts | map('extract', hostvars, 'covey_install') | select('changed') | list | length > 0)
 
     - name: Apply them
       ansible.builtin.command:
