@@ -1,4 +1,4 @@
-"""Single faults of a host's installation, which the simulator's hosts cannot have. The first command that is printed must end each."""
+"""Single faults of a host's installation, and others that the simulator lacks. The first command that is printed must end each."""
 
 import os
 import re
@@ -13,7 +13,7 @@ from drills.suites import FLEET, runs_on
 from harness.checks import expect
 from systemdlab.processes import until
 
-pytestmark = [runs_on(FLEET), pytest.mark.usefixtures("cluster"), pytest.mark.qualify("drills-recovery")]
+pytestmark = [runs_on(FLEET), pytest.mark.usefixtures("cluster"), pytest.mark.qualify("drills-remedies")]
 UNITS = "/usr/lib/systemd/system"
 # Replaces the file "$1" with one of the same size.
 ZERO = 'size=$(stat -c %s "$1"); rm "$1"; truncate -s $size "$1"; chmod 755 "$1"'
@@ -74,6 +74,27 @@ def test_an_agent_that_cannot_start_is_enrolled_again(testbed, fault):
     expect_settled(fleet)
 
 
+def test_a_deleted_user_is_created_again(testbed):
+    fleet = testbed.cluster
+    host = fleet.followers()[0]
+    host.run(["sh", "-c", f"systemctl stop {UNIT} covey-health@{NAME}.timer covey-health@{NAME}; userdel --force covey"])
+    expect("lacks the user covey" in expect_first_remedy(fleet, "host", "enroll", host.name), "the cause is not named")
+    fleet.enroll(host)
+    expect_first_remedy(fleet, "apply")
+    fleet.operate("apply")
+    expect_settled(fleet)
+
+
+def test_a_spare_without_its_unit_file_is_reported_and_refused(testbed):
+    fleet, spare = testbed.cluster, testbed.cluster.spare
+    spare.run(["sh", "-c", f"rm {UNITS}/covey-server@.service; systemctl daemon-reload"])
+    expect_first_remedy(fleet, "host", "enroll", spare.name, status=11)
+    refusal = fleet.operate("member", "replace", fleet.hosts[0].name, spare.name, "--yes", status=3)
+    expect(f"covey host enroll {spare.name}" in refusal, f"the refusal has no remedy:\n{refusal}")
+    fleet.enroll(spare)
+    expect_settled(fleet)
+
+
 def test_masked_helper_units_are_unmasked(testbed):
     fleet, worker, timer = testbed.cluster, f"covey-backup@{NAME}.service", f"covey-health@{NAME}.timer"
     host = enable_backups(fleet)
@@ -86,13 +107,14 @@ def test_masked_helper_units_are_unmasked(testbed):
     expect_settled(fleet)
 
 
-def test_files_that_a_hardening_script_has_closed_are_opened(testbed):
+@pytest.mark.parametrize("script", ["chmod -R go-rwx /var/lib/covey /etc/covey", "chown -R root:root /etc/covey"], ids=["mode", "owner"])
+def test_files_that_a_hardening_script_has_closed_are_opened(testbed, script):
     fleet, worker = testbed.cluster, f"covey-backup@{NAME}.service"
     enable_backups(fleet)
     host = fleet.followers()[0]
     # The release may be a hard link to the package's binary, which is closed with it.
-    host.run(["sh", "-c", f"systemctl stop {UNIT}; chmod -R go-rwx /var/lib/covey /etc/covey"])
-    expect("cannot read /var/lib/covey\n" in expect_first_remedy(fleet, "apply"), "status does not name the directory")
+    host.run(["sh", "-c", f"systemctl stop {UNIT}; {script}"])
+    expect("cannot read /etc/covey\n" in expect_first_remedy(fleet, "apply"), "status does not name the directory")
     fleet.operate("apply")
     report = f"/var/lib/covey-backup/{NAME}/report.json"
     host.run(["sh", "-c", f"systemctl stop {worker}; rm -f {report}"])
@@ -181,6 +203,8 @@ def test_a_restore_avoids_hosts_that_cannot_start_a_server(testbed):
     written, snapshot, (first, second, third) = write(fleet, b"avoided", 10), save_snapshot(fleet), fleet.hosts
     drop_in = f"/etc/systemd/system/{UNIT}.d/99-drill.conf"
     first.run(["rm", f"{UNITS}/covey-server@.service"])
+    # The host that is left has an override too, so that it is not preferred.
+    third.run(["tee", drop_in], input="[Service]\n")
     second.run(["sh", "-c", f"printf '[Service]\\nExecStartPre=/bin/false\\n' > {drop_in}; systemctl daemon-reload"])
     output = fleet.operate("restore", snapshot, "--yes", status=4)
     expect(f"starting on {second.name}" in output, f"a host without its unit was chosen:\n{output}")
@@ -192,7 +216,35 @@ def test_a_restore_avoids_hosts_that_cannot_start_a_server(testbed):
     fleet.operate(*restore, "--yes")
     testbed.cluster_ids = set()
     expect(fleet.client(third, timeout=10).all_keys(b"avoided/").keys() == written.keys(), "keys from the snapshot are missing")
-    second.run(["sh", "-c", f"rm {drop_in}; systemctl daemon-reload"])
+    for host in (second, third):
+        host.run(["sh", "-c", f"rm {drop_in}; systemctl daemon-reload"])
+    fleet.operate("apply", "--yes")
+    expect_settled(fleet)
+
+
+def test_a_restore_is_refused_if_no_server_would_accept_its_settings(testbed):
+    fleet, path = testbed.cluster, f"{CONFIG}/server.d/typo.yaml"
+    snapshot = save_snapshot(fleet)
+    for host in fleet.hosts:
+        host.run(["sh", "-c", f"mkdir -p {CONFIG}/server.d; echo 'log-levle: debug' > {path}"])
+    expect("no setting log-levle" in fleet.operate("restore", snapshot, "--yes", status=3), "the refusal does not name the setting")
+    for host in fleet.hosts:
+        host.run(["rm", path])
+    expect_settled(fleet)
+
+
+def test_a_voter_that_missed_a_restore_is_added_or_replaced(testbed):
+    fleet, absent = testbed.cluster, testbed.cluster.followers()[0]
+    fleet.clear_quarantine()
+    snapshot = save_snapshot(fleet)
+    absent.run(["systemctl", "stop", AGENT, UNIT])
+    fleet.operate("restore", snapshot, "--yes")
+    testbed.cluster_ids = set()
+    expect_first_remedy(fleet, "member", "replace", absent.name, fleet.spare.name)
+    fleet.operate("member", "replace", absent.name, fleet.spare.name, "--dry-run")
+    absent.run(["systemctl", "start", AGENT])
+    fleet.wait_for_agent(absent)
+    expect_first_remedy(fleet, "apply")
     fleet.operate("apply", "--yes")
     expect_settled(fleet)
 

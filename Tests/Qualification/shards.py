@@ -60,6 +60,7 @@ SHARDS = {
     "drills-membership": Shard(DRILLS),
     "drills-hosts": Shard(DRILLS),
     "drills-recovery": Shard(DRILLS, debian="openssh-server", conda={"SEAWEEDFS": Conda("seaweedfs=4.18", "bin/weed")}),
+    "drills-remedies": Shard(DRILLS),
     "drills-etcd": Shard(DRILLS),
     "drills-installation": Shard(DRILLS, debian="ansible-core"),
     "previous-release": Shard(f"make previous-release; {DRILLS} --previous-release=.build/previous/selected"),
