@@ -41,7 +41,8 @@ struct BackupWorkerSupervisor {
         let stored = bestEffort {
             try BackupCredentials(try machine.disk.read(paths.backupSigner, bytesMax: 1 << 20), source: paths.backupSigner)
         }
-        guard try !machine.isOwnedByServer(paths.backupSigner) || stored?.isCurrent(agent: agent, trust: trust) != true else { return }
+        let isOwned = try machine.serverOwner.map { try machine.disk.statusIfExists(paths.backupSigner)?.user == $0.user } ?? true
+        guard !isOwned || stored?.isCurrent(agent: agent, trust: trust) != true else { return }
         let credentials = try BackupCredentials(agent: agent, agentKey: try machine.pki.key(paths.key), trust: trust)
         let new = paths.backupSigner + ".new"
         try machine.disk.write(Array(credentials.json.text().utf8), to: new, mode: 0o600)

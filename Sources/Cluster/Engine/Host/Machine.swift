@@ -18,7 +18,7 @@ package final class Machine {
     package let fileErrors: FileErrorLog
     package let parsedFiles: ParsedFileCache
     /// The server's user and group; nil if everything runs as one user.
-    var serverOwner: (user: UInt32, group: UInt32)?
+    package var serverOwner: (user: UInt32, group: UInt32)?
     package var packagedBinary: String
     private var cachedPackageDigest = CachedFileDigest()
     private var cachedReleaseDigest = CachedFileDigest()
@@ -125,12 +125,6 @@ package final class Machine {
     package func chownToServer(_ path: String) throws(AgentError) {
         guard let owner = serverOwner else { return }
         try perform { try disk.setOwner(path, user: owner.user, group: owner.group) }
-    }
-
-    /// True where everything belongs to one user.
-    package func isOwnedByServer(_ path: String) throws(SystemError) -> Bool {
-        guard let owner = serverOwner else { return true }
-        return try disk.statusIfExists(path)?.user == owner.user
     }
 
     /// Creates a directory that the server may write to, unless it exists.
