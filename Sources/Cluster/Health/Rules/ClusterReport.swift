@@ -426,7 +426,8 @@ package struct ClusterReport: Sendable, Equatable {
             remedies = [.show(.connections), .recover]
         } else if needed <= candidates.count {
             let way = "to restore quorum, bring back \(needed) of: \(candidates.joined(separator: ", "))"
-            (wayToQuorum, advice) = (way, "\(way). If that is impossible")
+            wayToQuorum = way
+            advice = "\(way). If that is impossible"
         }
         if votersHealthy > 0 {
             return worsen(.unknown, "only \(votersHealthy) of \(voters) voters are known to serve, so the fault tolerance is unknown")

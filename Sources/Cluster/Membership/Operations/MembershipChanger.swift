@@ -35,7 +35,9 @@ package struct MembershipChanger: Sendable {
     ) async throws(OperationError) {
         let runtime = operation.runtime
         let (began, end) = (runtime.monotonic, runtime.deadline(timeout))
-        var (reporter, failures, lastAgreement) = (WaitReporter(since: began), 0, began)
+        var reporter = WaitReporter(since: began)
+        var failures = 0
+        var lastAgreement = began
         while true {
             let view = await operation.probeMembers(isDetailed: true)
             var attempt = Attempt.wait("too few voters serve, and agree on the member list")
