@@ -64,7 +64,8 @@ package struct FilePermissionCheck {
     }
 
     private func directoriesAndBinaries() throws -> [String] {
-        let (paths, store) = (machine.paths, MemberReleaseSelector(machine).releases)
+        let paths = machine.paths
+        let store = MemberReleaseSelector(machine).releases
         let releases = try store.all().flatMap { [FileSystem.parent(of: store.path($0)), store.path($0)] }
         return [FileSystem.parent(of: paths.versions), paths.versions] + releases + [paths.configuration, paths.tls]
     }
