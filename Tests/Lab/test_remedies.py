@@ -134,6 +134,60 @@ def test_a_damaged_release_is_installed_again(testbed, damage):
     fleet.operate("status", "--detailed-exitcode")
 
 
+def wait_for_first_host_command(fleet, command):
+    """Waits until the first command that `covey status` prints is this one, and returns the output."""
+    def status():
+        output = fleet.operate("status", status=(11, 12, 13, 14))
+        first = re.search(r": ((?:covey|systemctl|ss) [a-z-].*)", output)
+        return output if first and first[1].startswith(command) else None
+
+    return until(status, 50, f"the first remedy is not `{command}`")
+
+
+def test_a_process_on_the_client_port_is_named(testbed):
+    fleet = testbed.cluster
+    host = fleet.followers()[0]
+    host.run(["systemctl", "stop", UNIT])
+    host.run(["systemd-run", "--unit=squatter", "--socket-property=ListenStream=2379", "sleep", "infinity"])
+    host.run(["systemctl", "start", "--no-block", UNIT])
+    output = wait_for_first_host_command(fleet, f"ss -ltnp (on {host.name})")
+    expect("member rebuild" not in output, f"a new member could not start either:\n{output}")
+    expect("port 2379" in fleet.operate("member", "rebuild", host.name, "--yes", status=3), "the refusal does not name the port")
+    host.run(["sh", "-c", "systemctl stop squatter.socket; systemctl stop squatter.service; true"])
+    fleet.wait_status_healthy()
+    expect_settled(fleet)
+
+
+def test_a_server_that_hangs_is_restarted(testbed):
+    fleet = testbed.cluster
+    host = fleet.followers()[0]
+    host.run(["systemctl", "kill", "--signal=STOP", UNIT])
+    wait_for_first_host_command(fleet, f"systemctl restart covey-server@{NAME} (on {host.name})")
+    host.run(["systemctl", "restart", UNIT])
+    fleet.wait_status_healthy()
+    expect_settled(fleet)
+
+
+def test_a_broken_drop_in_that_stops_a_restore_is_named_by_every_command(testbed):
+    fleet, drop_in = testbed.cluster, f"/etc/systemd/system/{UNIT}.d/99-drill.conf"
+    fleet.clear_quarantine()
+    written, snapshot, first = write(fleet, b"drop-in", 10), save_snapshot(fleet), fleet.hosts[0]
+    for host in fleet.hosts:
+        host.run(["sh", "-c", f"printf '[Service]\\nExecStartPre=/bin/false\\n' > {drop_in}; systemctl daemon-reload"])
+    fleet.operate("restore", snapshot, "--yes", status=4)
+    testbed.cluster_ids = set()
+    fleet.operate("op", "abort", "--yes")
+    reload = f"systemctl daemon-reload (on {first.name})"
+    for output in (wait_for_first_host_command(fleet, reload), fleet.operate("apply", status=3), fleet.operate("recover", "plan", status=3)):
+        expect(drop_in in output and reload in output, f"the drop-in is not named:\n{output}")
+    for host in fleet.hosts:
+        host.run(["sh", "-c", f"rm {drop_in}; systemctl daemon-reload"])
+    until(lambda: first.property(UNIT, "ActiveState") == "active", 30, "the server does not start")
+    fleet.operate("apply", "--yes")
+    expect(stored(fleet, b"drop-in").keys() == written.keys(), "keys from the snapshot are missing")
+    expect_settled(fleet)
+
+
 def test_an_operation_that_needs_a_lost_host_is_aborted_first(testbed):
     """The open operation would refuse the replacement, and resuming it needs the host."""
     fleet = testbed.cluster

@@ -64,6 +64,9 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
 
     // These are carried out on the host.
     case startAgent(host: String, unit: String)
+    case restartServer(host: String, unit: String)
+    case reloadUnits(host: String)
+    case findListeners(host: String)
     case synchronizeClock(host: String)
     case checkDisk(host: String)
     /// `instance` has the arguments that select the agent.
@@ -108,7 +111,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     /// Whether it repairs a host. Such causes are removed before a command is tried again.
     package var isOnHost: Bool {
         switch self {
-        case .startAgent, .synchronizeClock, .checkDisk: true
+        case .startAgent, .restartServer, .reloadUnits, .findListeners, .synchronizeClock, .checkDisk: true
         default: false
         }
     }
@@ -174,7 +177,9 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .offline(.verify, let directory): return "covey util verify \(directory)"
         case .offline(.acceptDamage, let directory): return "covey util accept-damage \(directory)"
         case .offline(.importIntoNewDirectory, let directory): return "covey util import \(directory) --data-dir NEW"
-        case .startAgent(let host, let unit): return "systemctl restart \(unit) (on \(host))"
+        case .startAgent(let host, let unit), .restartServer(let host, let unit): return "systemctl restart \(unit) (on \(host))"
+        case .reloadUnits(let host): return "systemctl daemon-reload (on \(host))"
+        case .findListeners(let host): return "ss -ltnp (on \(host))"
         case .synchronizeClock(let host): return "timedatectl set-ntp true (on \(host))"
         case .checkDisk(let host): return "df -h /var/lib/covey /var/lib/covey-agent /etc/covey (on \(host))"
         case .onAgent(let command, let instance): return (["covey agent"] + command.words + instance).joined(separator: " ")

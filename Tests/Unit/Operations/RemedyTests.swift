@@ -57,6 +57,7 @@ import Testing
         let own = String(decoding: try FileSystem.read(#filePath), as: UTF8.self)
         let cases = Set(source.matches(of: #/\n        case \.(\w+)/#).map(\.output.1))
         #expect(cases.count > 60)
-        #expect(cases.filter { !own.contains(".\($0)") }.sorted() == ["checkDisk", "startAgent", "synchronizeClock"])
+        let others = cases.filter { !own.contains(".\($0)") }.sorted()
+        #expect(others == ["checkDisk", "findListeners", "reloadUnits", "restartServer", "startAgent", "synchronizeClock"])
     }
 }

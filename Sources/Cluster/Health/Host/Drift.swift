@@ -27,15 +27,7 @@ package struct Drift {
             let names = own.filter { $0.file == file }.map { $0.section.isEmpty ? $0.key : "\($0.section).\($0.key)" }
             seen.localSettings.append("\(file.dropFirst(machine.paths.root.utf8.count)) (\(names.joined(separator: ", ")))")
         }
-        guard machine.backend.name == "systemd" else { return }
-        for directory in ["covey-server@\(machine.cluster).service.d", "covey-server@.service.d"] {
-            let names = machine.fileErrors.reporting(else: []) {
-                try machine.disk.namesIfExists(in: "\(machine.paths.root)\(Self.units)/\(directory)")
-            }
-            for name in names where name.hasSuffix(".conf") {
-                if name != "50-inventory.conf" { seen.localSettings.append("\(Self.units)/\(directory)/\(name)") }
-            }
-        }
+        seen.localSettings += machine.fileErrors.reporting(else: []) { try UnitOverrideCheck.dropIns(machine) }
     }
 
     private static let units = "/etc/systemd/system"

@@ -14,8 +14,8 @@ protocol HostHealthCheck: SendableMetatype {
 
 enum HostHealthCheckRegistry {
     static let all: [any HostHealthCheck.Type] = [
-        DiskSpaceCheck.self, MissingDataCheck.self, StoreDamageCheck.self, DataOwnerCheck.self, FencedMemberCheck.self, CrashLoopCheck.self,
-        InstallationCheck.self, BackupHealthCheck.self, CAExpiryCheck.self,
+        DiskSpaceCheck.self, MissingDataCheck.self, StoreDamageCheck.self, DataOwnerCheck.self, FencedMemberCheck.self, PortCheck.self,
+        CrashLoopCheck.self, UnitOverrideCheck.self, InstallationCheck.self, BackupHealthCheck.self, CAExpiryCheck.self,
     ]
 }
 

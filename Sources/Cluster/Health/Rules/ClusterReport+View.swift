@@ -56,6 +56,10 @@ extension ClusterReport {
         if isRecovering { drift = [] }
         // An open operation explains most other findings, and their remedies are refused or discard its work.
         if let operation { prioritize(operation) }
+        // No command helps while a host keeps its server from starting.
+        let obstacles = view.agents.compactMap { name, agent in agent.startObstacle.map { "\(name): \($0.evidence)" } }
+        let first = reasons.filter { obstacles.contains(where: $0.hasPrefix) }
+        reasons = first + reasons.filter { !first.contains($0) }
         let all = remedies + general.filter { !remedies.contains($0) }
         remedies = all.filter(\.isOnHost) + all.filter { !$0.isOnHost }
     }
@@ -161,14 +165,16 @@ extension ClusterReport {
                 continue
             }
             if agent.isProvenEmpty, !isBusy {
-                if !agent.problems.contains(where: { $0.name == HealthProblem.data.rawValue }) {
+                if !agent.has(.data) {
                     worsen(.atRisk, "\(name): \(HealthProblem.data.text)", votersHealthy > 0 ? .rebuild(host: name) : .recover)
                 }
             } else if health?.isHealthy == true {
                 guard health?.peers != nil, !working.contains(member.memberID) else { continue }
                 tolerance = max(0, working.count - quorum)
                 worsen(tolerance == 0 ? .atRisk : .degraded, "\(name) is not connected to all other voters", .show(.connections))
-            } else if !isBusy, votersHealthy >= quorum, agent.problems.contains(where: { $0.name == HealthProblem.restarts.rawValue }) {
+            } else if agent.has(.portInUse) {
+                continue
+            } else if !isBusy, votersHealthy >= quorum, agent.has(.restarts) {
                 let replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? []
                 advise("if the cause of the crashes on \(name) cannot be repaired", [.rebuild(host: name)] + replacement)
             } else if !agent.isRunning, !isBusy, view.dataOwner(on: name) == .currentMember {
@@ -179,7 +185,11 @@ extension ClusterReport {
             } else if !isBusy, votersHealthy >= quorum, !agent.problems.contains(where: { $0.verdict == .fail }),
                 agent.certificates.allSatisfy(\.problem.isEmpty)
             {
-                advise("if \(name) does not recover", [.show(.connections), .apply, .rebuild(host: name)])
+                // A server that is ready, but does not answer its own agent, hangs.
+                let hangs = agent.unit?.active == "active" && health?.isReachable == false && !agent.needsMove
+                let unit = inventory.adoptedUnit(of: name) == nil ? "covey-server@\(inventory.name)" : nil
+                let first = unit.flatMap { hangs ? Remedy.restartServer(host: name, unit: $0) : nil } ?? .show(.connections)
+                advise("if \(name) does not recover", [first, .apply, .rebuild(host: name)])
             }
         }
         for (name, agent) in view.agents.sorted(by: { $0.key < $1.key }) {

@@ -77,8 +77,19 @@ package struct ClusterView: Sendable {
             "Revert the setting. To use another disk, mount it at the old path, and rebuild one member at a time.")
     }
 
-    /// Refuses hosts that could not start a server, because their installation is incomplete.
-    package func checkInstallation(on hosts: [String]) throws(Refusal) {
+    /// Refuses with the cause if a server does not start because of its host.
+    package func checkStartObstacles(on hosts: [String]) throws(Refusal) {
+        for host in hosts {
+            guard let obstacle = agents[host]?.startObstacle, let remedy = HealthProblem(rawValue: obstacle.name)?.remedy(on: host) else {
+                continue
+            }
+            throw Refusal("HOSTS", "\(host): \(obstacle.evidence)", "Repair the host first", remedy)
+        }
+    }
+
+    /// Refuses hosts that could not start a server. Overrides are only suspects, so they do not prevent a new member.
+    package func checkCanStartServer(on hosts: [String]) throws(Refusal) {
+        try checkStartObstacles(on: hosts.filter { agents[$0]?.has(.portInUse) == true })
         guard let host = hosts.first(where: { agents[$0]?.isInstallationIncomplete == true }) else { return }
         throw Refusal("HOSTS", "\(host) lacks a part of Covey's installation", "To restore it", .enroll(host: host))
     }
@@ -261,5 +272,11 @@ package struct ClusterView: Sendable {
 extension AgentPB.ObserveResponse {
     package var canStartActiveRelease: Bool { releases.contains { $0.name == activeRelease && $0.problem.isEmpty } }
     /// Whether a part of Covey's installation is missing, which the agent cannot repair.
-    package var isInstallationIncomplete: Bool { problems.contains { $0.name == HealthProblem.installation.rawValue } }
+    package var isInstallationIncomplete: Bool { has(.installation) }
+    /// The finding that keeps a server from starting until an administrator repairs the host.
+    package var startObstacle: AgentPB.Check? {
+        problems.first { [.portInUse, .unitOverride].contains(HealthProblem(rawValue: $0.name)) }
+    }
+
+    package func has(_ problem: HealthProblem) -> Bool { problems.contains { $0.name == problem.rawValue } }
 }

@@ -13,6 +13,8 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case oldData = "data.old"
     case unreadableFile = "file.unreadable"
     case restarts = "unit.restarts"
+    case unitOverride = "unit.override"
+    case portInUse = "port.in-use"
     case installation = "installation.incomplete"
     case backups = "backup.none"
     case backup = "backup.missed"
@@ -33,6 +35,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .installation, .backups, .expiredCertificate:
             .fail
+        case .unitOverride, .portInUse: .fail
         case .backup, .backupTarget, .backupDamage, .growth, .healingBlocked, .caExpiry, .renewal: .warn
         case .backupsAreGood, .waiting: .pass
         }
@@ -41,7 +44,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     /// Whether the finding prevents `covey apply` from reporting "Nothing to do". Restarts count only while the member is unhealthy.
     package func blocksNothingToDo(isHealthy: Bool) -> Bool {
         switch self {
-        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .installation: true
+        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .installation, .unitOverride, .portInUse: true
         case .restarts: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
         case .renewal, .expiredCertificate: false
@@ -59,6 +62,8 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .disk, .unreadableFile: .checkDisk(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
         case .restarts, .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: nil
+        case .unitOverride: .reloadUnits(host: host)
+        case .portInUse: .findListeners(host: host)
         case .installation: .enroll(host: host)
         case .renewal: .renewCertificates(host: host)
         case .expiredCertificate: .repairCertificates(host: host)
@@ -75,6 +80,8 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .oldData: "its data is older than what it has acknowledged"
         case .unreadableFile: "the agent cannot access a file"
         case .restarts: "its server keeps crashing"
+        case .unitOverride: "its server does not start with local overrides of its unit"
+        case .portInUse: "another process listens on a port of its server"
         case .installation: "Covey's installation is incomplete"
         case .backups: "there is no verified backup"
         case .backup: "a backup was missed"

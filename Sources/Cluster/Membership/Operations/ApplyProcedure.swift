@@ -172,7 +172,7 @@ package final class ApplyProcedure: Procedure {
             coordinator.console.show(
                 "! \(release.manifest.directoryName) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
         }
-        try coordinator.checking { try view.checkInstallation(on: plan.joining) }
+        try coordinator.checking { try view.checkCanStartServer(on: plan.joining) }
         try CertificateProvisioner.checkCanProvision(plan.joining, target.inventory, view, coordinator.environment)
         if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {
             try target.inventory.refuseToStop(context.leaving)

@@ -308,6 +308,7 @@ package struct ChangePlanner {
         let missing = membership.members.filter { ($0.wasStarted || voters.contains($0.memberID)) && !healthy.contains($0.memberID) }
             .map(\.name)
         guard tolerance >= 0, hasList else {
+            try view.checkStartObstacles(on: missing)
             // Without a quorum, even the members that run are not healthy.
             let absent = missing.filter { view.members[$0]?.isReachable != true }
             guard let first = absent.first ?? missing.first else {
@@ -321,6 +322,7 @@ package struct ChangePlanner {
         guard !desired.overrides.checks.contains(SafetyCheck.quorum.rawValue),
             let name = remaining.first(where: { !healthy.contains($0.memberID) })?.name
         else { return }
+        try view.checkStartObstacles(on: [name])
         throw Refusal(
             "QUORUM", "\(name) should stay a member, but is \(view.members[name]?.health.text ?? "unknown")", "Repair or remove it first",
             view.agents[name] == nil ? .startAgent(host: name, unit: view.instance.unit) : .rebuild(host: name), .remove(hosts: missing))

@@ -94,7 +94,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         let inventory = coordinator.inventory
         try coordinator.checking {
             try view.checkDirectories(of: inventory, on: hosts)
-            try view.checkInstallation(on: [spec.host])
+            try view.checkCanStartServer(on: [spec.host])
             if let wrong = view.agents[spec.host]?.differences.first(where: { $0.kind == .file && !$0.remedy.isEmpty }) {
                 throw Refusal("SETTINGS", wrong.what, "Correct the file on \(spec.host), and run the command again.")
             }

@@ -102,7 +102,14 @@ package struct RecoveryPlanner: Sendable {
                     "RECORD", "no reachable host has a record of cluster \(coordinator.inventory.name)", "If its hosts are lost", .restore)
             }
             if case .hasQuorum(let start) = assessment.verdict {
+                try view.checkStartObstacles(on: start)
                 let what = "no data is lost, so no recovery is needed"
+                if case let crashing = start.filter({ view.agents[$0]?.has(.restarts) == true }), !crashing.isEmpty {
+                    throw Refusal(
+                        "QUORUM", "no data is lost, but the server keeps crashing on \(crashing.joined(separator: ", "))",
+                        "If the cause in its journal cannot be repaired",
+                        .planRecovery(excluding: coordinator.agents.excluded.sorted() + crashing))
+                }
                 throw start.isEmpty
                     ? Refusal(
                         "QUORUM", "\(what): enough members are running, but they cannot reach each other",
@@ -184,7 +191,7 @@ package struct RecoveryPlanner: Sendable {
         let failed = view.record?.operation.flatMap { $0.state == "open" || $0.isAborted ? $0.options?.newCluster?.host : nil }
         func doubts(_ name: String) -> Int {
             guard name != failed, let agent = view.agents[name] else { return .max }
-            let isSound = agent.differences.isEmpty && !agent.isInstallationIncomplete
+            let isSound = agent.differences.isEmpty && !agent.isInstallationIncomplete && agent.startObstacle == nil
             return (isSound ? 0 : 4) + (view.members[name]?.isHealthy == true ? 0 : 2) + (agent.localSettings.isEmpty ? 0 : 1)
         }
         return coordinator.inventory.voters.map(\.name).filter { view.agents[$0] != nil }.min { doubts($0) < doubts($1) }
