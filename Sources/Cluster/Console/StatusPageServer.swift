@@ -8,6 +8,7 @@
 
 import Advice
 import HTTP1
+import IO
 import JSON
 import Linux
 import Primitives
@@ -17,8 +18,6 @@ import Transport
 
 // Used on the loop's thread only.
 package final class StatusPageServer {
-    /// The maximum number of open connections. Further clients wait until one closes.
-    private static let connectionsMax = 64
     /// Above this many queued bytes, a slow browser skips updates until it catches up.
     private static let waitingMax = 1 << 20
     /// The keep-alive interval. Proxies and browsers close idle connections.
@@ -40,13 +39,7 @@ package final class StatusPageServer {
 
     package init(_ loop: EventLoop) {
         self.loop = loop
-        var limits = HTTPServer.Limits()
-        limits.connectionsMax = Self.connectionsMax
-        limits.bodyBytesMax = 1024
-        limits.headTimeout = 10_000_000_000
-        limits.idleTimeout = 60_000_000_000
-        limits.writeTimeout = 30_000_000_000
-        server = HTTPServer(loop: loop, router: GRPCRouter(), limits: limits)
+        server = HTTPServer(loop: loop, router: GRPCRouter(), limits: .anonymous)
         state = Array(JSONValue.object([.init("clusters", .array([]))]).text().utf8)
         server.router.http = { [unowned self] request, call, peer in respond(request, call, peer) }
         loop.schedule(after: Self.keepAliveInterval) { [weak self] in self?.sendKeepAlive() }

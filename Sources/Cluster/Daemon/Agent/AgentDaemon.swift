@@ -99,7 +99,7 @@ final class AgentDaemon {
         loadedTLS = tls
         service = AgentService(loop, agent, caFile: directories.ca)
         metrics = AgentMetrics(host: host.name)
-        metricsServer = HTTPServer(loop: loop, router: GRPCRouter())
+        metricsServer = HTTPServer(loop: loop, router: GRPCRouter(), limits: .anonymous)
         page = settings.page == "off" ? nil : AgentStatusPage(loop, directories, host)
     }
 

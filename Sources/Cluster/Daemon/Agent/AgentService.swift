@@ -3,6 +3,7 @@
 import AgentProtocol
 import GRPC
 import Host
+import IO
 import Linux
 import Protobuf
 import Rules
@@ -17,7 +18,10 @@ final class AgentService {
     private let pending = PendingAgentRequests()
 
     init(_ loop: EventLoop, _ agent: HostAgent, caFile: String) {
-        (server, mailbox, self.agent, self.caFile) = (HTTPServer(loop: loop, router: GRPCRouter()), loop.mailbox, agent, caFile)
+        server = HTTPServer(loop: loop, router: GRPCRouter(), limits: .control)
+        mailbox = loop.mailbox
+        self.agent = agent
+        self.caFile = caFile
         for method in agent.methods { route(method) }
     }
 
