@@ -33,6 +33,13 @@ import Testing
         #expect(reasons.prefix(4).allSatisfy { $0 == nil } && reasons[4]?.hasPrefix("its server is failed") == true, "\(reasons)")
     }
 
+    @Test func `restarts during a gap between two observations are not taken for recent ones`() {
+        var watch = CrashLoopDetector()
+        watch.record(0, at: 1000)
+        watch.record(5, at: 1000 + 19 * 60)
+        #expect(!watch.isCrashLooping)
+    }
+
     @Test func `only recent restarts are counted`() {
         var watch = CrashLoopDetector()
         watch.record(40, at: 1000)

@@ -1,22 +1,23 @@
 // Detects a crash loop. The supervisor counts all restarts; only recent ones matter here.
 
-package struct CrashLoopDetector: Sendable, Equatable {
+package struct CrashLoopDetector: Sendable {
     /// The length of the window in seconds, and how many restarts within it mean that the server keeps failing.
     package static let window: Int64 = 120
     package static let threshold = 3
 
-    private var last: UInt32?
+    private var last: (restarts: UInt32, at: Int64)?
     private var times: [Int64] = []
 
     package init() {}
 
     /// `restarts`: the supervisor's count, which a manual start resets.
     package mutating func record(_ restarts: UInt32, at now: Int64) {
-        defer { last = restarts }
+        defer { last = (restarts, now) }
         times.removeAll { now - $0 > Self.window }
-        guard let last else { return }
-        guard restarts >= last else { return times = [] }
-        times += Array(repeating: now, count: min(Int(restarts - last), Self.threshold * 10))
+        // After a longer gap, it is unknown whether the restarts were recent.
+        guard let last, now - last.at <= Self.window else { return }
+        guard restarts >= last.restarts else { return times = [] }
+        times += Array(repeating: now, count: min(Int(restarts - last.restarts), Self.threshold * 10))
     }
 
     /// The number of restarts in the last two minutes.
