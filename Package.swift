@@ -31,7 +31,7 @@ let subjects: KeyValuePairs = [
     "Daemon": ["Host", "Agent"],
     "Engine": ["Rules", "Operations", "Host", "Agent"],
     "Enrollment": ["IO", "Agent"],
-    "Health": ["Rules", "Host", "Agent"],
+    "Health": ["Rules", "IO", "Host", "Agent"],
     "Linux": ["IO", "Host", "Agent"],
     "Maintenance": ["Rules", "Operations", "Agent"],
     "Member": ["Operations", "IO", "Host", "Agent"],

@@ -1,11 +1,16 @@
 """Scraping, alerts, the webhook, doctor and the support bundle, with real agents. The manual tests take minutes."""
 
+import contextlib
 import http.server
 import json
 import os
+import pathlib
 import re
+import resource
 import shutil
 import signal
+import socket
+import subprocess
 import threading
 
 import pytest
@@ -15,8 +20,8 @@ from harness.agents import AGENT_METRICS_PORT, Deployment, until
 from harness.prometheus import PROMTOOL, Prometheus, get
 
 
-def metrics(host, query=""):
-    return get("http://%s:%d/metrics%s" % (host.address, AGENT_METRICS_PORT, query))
+def metrics(host):
+    return get("http://%s:%d/metrics" % (host.address, AGENT_METRICS_PORT))
 
 
 class Receiver:
@@ -65,7 +70,6 @@ def test_monitoring_reveals_no_data_and_works_without_a_quorum(env, directory):
     families = re.findall(r"(?m)^# TYPE (\S+)", page)
     assert "covey_cluster_health" in families and len(families) == len(set(families))
     assert "confidential" not in page and "prefix=" not in page
-    assert "etcd_server" not in metrics(n3, "?member=false")
     (cluster.directory / "prometheus.yml").write_text(operator.covey("inventory", "scrape-config").stdout)
     operator.run(PROMTOOL, "check", "config", cluster.directory / "prometheus.yml")
 
@@ -81,6 +85,49 @@ def test_monitoring_reveals_no_data_and_works_without_a_quorum(env, directory):
     assert any(line.startswith("etcd_server_has_leader") for line in bundle["hosts"]["n3"]["metrics"])
     assert {"n1", "n2"} <= {check["host"] for check in bundle["checks"] if check["name"] == "network.agent"}
     assert receiver.wait_for(level="NO-QUORUM")["host"] == "n3"
+
+
+HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
+# What each connection sends before it falls silent.
+FLOODS = [
+    b"",
+    b"GET /metrics HTTP/1.1\r\nHost: a\r\n" + (b"A: " + b"a" * 1000 + b"\r\n") * 60,
+    b"POST /metrics HTTP/1.1\r\nHost: a\r\nContent-Length: 8000000\r\n\r\n" + bytes(400_000),
+    b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n" * 400,
+    HTTP2_PREFACE,
+    # The beginning of a TLS record.
+    b"\x16\x03\x01\x40\x00" + bytes(1000),
+]
+
+
+@pytest.mark.thorough
+def test_no_traffic_without_a_certificate_locks_the_operator_out(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    host, pid = cluster.n1, cluster.n1.agent.popen.pid
+    resource.prlimit(pid, resource.RLIMIT_NOFILE, (1024, 1024))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    for data in FLOODS:
+        with contextlib.ExitStack() as connections:
+            # The status page, the metrics and the control port.
+            for port in (2374, AGENT_METRICS_PORT, 2378):
+                for _ in range(1100):
+                    connection = connections.enter_context(socket.create_connection((host.address, port), timeout=30))
+                    # The agent may close it at any time.
+                    with contextlib.suppress(OSError):
+                        connection.sendall(data)
+            assert cluster.operator.status()["level"] == "HEALTHY"
+    peak = re.search(r"VmHWM:\s*(\d+) kB", pathlib.Path("/proc/%d/status" % pid).read_text())[1]
+    assert int(peak) < 128 << 10, "half of the unit's MemoryMax"
+
+
+def test_a_crash_leaves_a_backtrace_that_the_symbols_decode(env, directory):
+    host = Deployment(env, directory, voters=1).enroll().n1
+    host.agent.send(signal.SIGSEGV)
+    host.agent.wait(-signal.SIGSEGV)
+    frames = re.search(r"crashed with signal 11; backtrace: (.*)", host.agent.output)[1].split()
+    script = pathlib.Path(__file__).resolve().parents[2] / "Units/package/symbols"
+    subprocess.run([script, host.binary, host.root / "symbols"], check=True)
+    assert "EventLoop" in subprocess.check_output(["addr2line", "--functions", "--exe", host.root / "symbols", *frames], text=True)
 
 
 @pytest.mark.qualify("services")

@@ -21,8 +21,8 @@ from systemdlab.lab import Lab
 # `hostile_hosts` evicts a host for good, and after `stale_inventory` every change to the inventory needs a new generation.
 FILE_ORDER = """
     manual_cluster bootstrap members self_healing_hosts operators crashes slow_hosts host_environment certificate_expiry drift member_data
-    signals backups recovery remedies rotation_and_upgrades hostile_hosts stale_inventory migration installation documents adoption
-    directories total_loss previous_release transcripts transcript_of_mistakes
+    signals backups recovery remedies health rotation_and_upgrades hostile_hosts stale_inventory migration installation documents
+    adoption directories total_loss previous_release transcripts transcript_of_mistakes
 """.split()
 TESTBED = pytest.StashKey[Testbed]()
 

@@ -10,7 +10,7 @@ import pytest
 
 from drills import invariants
 from drills.cluster import CONFIG, NAME, UNIT
-from drills.damage import HOST_PROBLEM, crash_repeatedly
+from drills.damage import FINDING_BEGAN, crash_repeatedly
 from drills.fleet import AGENT
 from drills.gaps import longest_gap_summary
 from drills.suites import FLEET, runs_on, under_load
@@ -144,12 +144,12 @@ def test_missing_data_of_a_running_member_is_reported(testbed):
         expect(
             f"{host.name}: /var/lib/covey/{NAME}/member is missing, but the server is still running" in output,
             f"status does not report the missing data:\n{output}")
-        invariants.wait_for_status_text(host, AGENT, "ITS DATA IS GONE")
+        invariants.wait_for_status_text(host, AGENT, "member is missing, but the server is still running")
         took = time.monotonic() - started_at
         invariants.expect_unhealthy(other, "AT-RISK")
-        args = ["journalctl", "--no-pager", "-x", f"--since=@{since:.3f}", f"MESSAGE_ID={HOST_PROBLEM}"]
+        args = ["journalctl", "--no-pager", "-x", f"--since=@{since:.3f}", f"MESSAGE_ID={FINDING_BEGAN}"]
         until(
-            lambda: all(one in host.text(*args) for one in ("covey member rebuild", "is at risk")), 20,
+            lambda: all(one in host.text(*args) for one in ("covey member rebuild", "is AT-RISK")), 20,
             "the journal does not report the missing data")
     wait_until_resolved(fleet, host, other)
     print(f"shown by systemctl after {took:.1f} s")
@@ -165,7 +165,7 @@ def test_a_full_disk_and_a_crash_loop_are_reported(testbed):
     host.fill_disk()
     try:
         expect_in_status(fleet, f"{host.name}: only 0 MiB free in /var/lib/covey/{NAME}")
-        invariants.wait_for_status_text(host, AGENT, "ONE OF ITS DISKS IS FULL")
+        invariants.wait_for_status_text(host, AGENT, "only 0 MiB free")
         full = time.monotonic() - started_at
     finally:
         host.empty_disk()

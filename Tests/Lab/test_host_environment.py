@@ -1,7 +1,6 @@
 """Problems in a host's environment: wrong clocks, wrong name resolution and an unplanned election. Each is reported with the host's name
 and the evidence before anything is changed."""
 
-import contextlib
 import re
 import subprocess
 import time
@@ -10,34 +9,14 @@ import urllib.request
 import pytest
 
 from drills.cluster import CONFIG, UNIT
-from drills.fleet import AGENT, check_exit_code
+from drills.damage import skewed_clock
+from drills.fleet import check_exit_code
 from drills.gaps import longest_gap_summary
 from drills.suites import FLEET, runs_on, under_load
 from harness.checks import expect
-from harness.clock import clock_library
 from systemdlab.processes import until
 
 pytestmark = [runs_on(FLEET), under_load, pytest.mark.qualify("drills-hosts")]
-
-
-@contextlib.contextmanager
-def skewed_clock(fleet, host, seconds):
-    """Shifts the clock of the host's agent, which is the clock that the checks query."""
-    host.put(clock_library(fleet.directory, seconds), "/usr/lib/drill-clock.so", mode=0o755)
-    settings = f"/etc/systemd/system/{AGENT}.d/97-clock.conf"
-    host.run(["tee", settings], input="[Service]\nEnvironment=LD_PRELOAD=/usr/lib/drill-clock.so\n")
-    restart_agent(fleet, host)
-    try:
-        yield
-    finally:
-        host.run(["rm", settings, "/usr/lib/drill-clock.so"])
-        restart_agent(fleet, host)
-
-
-def restart_agent(fleet, host):
-    host.run(["systemctl", "daemon-reload"])
-    host.run(["systemctl", "restart", AGENT])
-    fleet.wait_for_agent(host)
 
 
 def expect_members(fleet, members):

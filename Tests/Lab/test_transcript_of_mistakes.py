@@ -4,7 +4,7 @@ import time
 
 from drills.cluster import CONFIG, DATA, UNIT
 from drills.damage import (
-    DATA_LOST, FOREIGN_DATA, HOST_PROBLEM, crash_repeatedly, restart_on_old_data, restore_own_data, start_on_foreign_data)
+    DATA_LOST, FOREIGN_DATA, FINDING_BEGAN, crash_repeatedly, restart_on_old_data, restore_own_data, start_on_foreign_data)
 from drills.expiry import MANUAL_RENEWAL, expire
 from drills.fleet import AGENT
 from drills.invariants import HEALTH
@@ -55,14 +55,14 @@ def expired_certificates(testbed, host):
 def full_disk(testbed, host):
     """The disk of {host} is full."""
     host.fill_disk()
-    yield host, AGENT, HOST_PROBLEM, "free space on that disk; nothing else is needed"
+    yield host, AGENT, FINDING_BEGAN, "free space on that disk; nothing else is needed"
     host.empty_disk()
 
 
 def data_deleted_while_running(testbed, host):
     """The data directory of {host} was deleted. Its server still has the deleted files open."""
     host.run(["rm", "-r", f"{DATA}/member"])
-    yield host, AGENT, HOST_PROBLEM, f"covey member rebuild {host.name}"
+    yield host, AGENT, FINDING_BEGAN, f"covey member rebuild {host.name}"
     testbed.cluster.operate("member", "rebuild", host.name, "--yes")
 
 
@@ -71,14 +71,14 @@ def start_without_data(testbed, host):
     host.run(["systemctl", "stop", UNIT])
     host.run(["sh", "-c", f"rm -r {DATA}/* {DATA}.identity.json"])
     host.run(["systemctl", "start", "--no-block", UNIT])
-    yield host, AGENT, HOST_PROBLEM, f"covey member rebuild {host.name}"
+    yield host, AGENT, FINDING_BEGAN, f"covey member rebuild {host.name}"
     testbed.cluster.operate("member", "rebuild", host.name, "--yes")
 
 
 def crash_loop(testbed, host):
     """The server on {host} crashes right after each start."""
     crash_repeatedly(host)
-    yield host, AGENT, HOST_PROBLEM, "fix the error in the server's last log messages"
+    yield host, AGENT, FINDING_BEGAN, "fix the error in the server's last log messages"
     host.run(["systemctl", "restart", UNIT])
 
 

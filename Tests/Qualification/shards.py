@@ -58,6 +58,7 @@ SHARDS = {
     "sick-members": Shard(PYTEST + " -s", is_in_memory=True),
     "services": Shard(PYTEST + " -n 2", debian="chromium", conda=SERVICES, is_in_memory=True),
     "drills-membership": Shard(DRILLS),
+    "drills-health": Shard(DRILLS),
     "drills-hosts": Shard(DRILLS),
     "drills-recovery": Shard(DRILLS, debian="openssh-server", conda={"SEAWEEDFS": Conda("seaweedfs=4.18", "bin/weed")}),
     "drills-remedies": Shard(DRILLS),

@@ -8,6 +8,7 @@ package enum JournalReader {
     private static let entriesMax = 40
     private static let bytesMax = 400
     private static let error = 3
+    private static let warning = 4
 
     /// The unit's last error, or its last message if there was no error. Empty without a journal, and for a unit that has logged
     /// nothing.
@@ -20,8 +21,11 @@ package enum JournalReader {
         var last = ""
         for _ in 0..<entriesMax where unsafe sd_journal_previous(journal) > 0 {
             let text = unsafe field(journal, "MESSAGE")
-            if last.isEmpty { last = text }
-            if let priority = Int(unsafe field(journal, "PRIORITY")), priority <= error, !text.isEmpty { return text }
+            let priority = Int(unsafe field(journal, "PRIORITY"))
+            if let priority, priority <= error, !text.isEmpty { return text }
+            // A backtrace is the only warning on standard error, and the message before it says more.
+            let isBacktrace = unsafe priority == warning && field(journal, "_TRANSPORT") == "stdout"
+            if last.isEmpty, !isBacktrace { last = text }
         }
         return last
     }

@@ -25,7 +25,9 @@ package struct UnitStatus: Equatable, Sendable {
     package var unitFileState = ""
     package var mainProcess: Int32 = 0
     package var restarts: UInt32 = 0
+    /// At most one of these is not zero.
     package var exitStatus: Int32 = 0
+    package var exitSignal: Int32 = 0
 
     package var isMasked: Bool { loadState == "masked" || unitFileState == "masked" }
     package var isEnabled: Bool { unitFileState == "enabled" || unitFileState == "enabled-runtime" }
@@ -140,7 +142,10 @@ package final class InhibitorLock {
         status.statusText = try text(path, service, "StatusText")
         status.mainProcess = Int32(bitPattern: try number(path, service, "MainPID", "u"))
         status.restarts = try number(path, service, "NRestarts", "u")
-        status.exitStatus = Int32(bitPattern: try number(path, service, "ExecMainStatus", "i"))
+        let code = Int32(bitPattern: try number(path, service, "ExecMainStatus", "i"))
+        // The status has the meaning that it has for waitid.
+        let kind = code == 0 ? CLD_EXITED : Int(try number(path, service, "ExecMainCode", "i"))
+        if kind == CLD_EXITED { status.exitStatus = code } else { status.exitSignal = code }
         return status
     }
 

@@ -51,14 +51,6 @@ extension JournalMessage {
                 No action is needed.
                 """),
         JournalMessage(
-            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a14", text: "agent: health changed",
-            subject: "The health of the member of cluster @COVEY_CLUSTER@ has changed",
-            explanation: """
-                The member on @COVEY_MEMBER@ reports a change in its health.
-
-                To check the whole cluster: \(Remedy.show(.status)). To diagnose a problem: \(Remedy.show(.diagnosis))
-                """),
-        JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a15", text: "agent: units reloaded",
             subject: "The agent reloaded the systemd units of cluster @COVEY_CLUSTER@",
             explanation: """
@@ -78,13 +70,25 @@ extension JournalMessage {
                 To disable these transfers: policy.leaderOffSlowDisk: false
                 """),
         JournalMessage(
-            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17", text: "agent: problem on a host",
-            subject: "The member of cluster @COVEY_CLUSTER@ on @COVEY_MEMBER@ is at risk, or has recovered",
+            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17", text: "agent: finding",
+            subject: "Cluster @COVEY_CLUSTER@ is @COVEY_LEVEL@ because of the finding @COVEY_CODE@",
             explanation: """
-                The member's disk is full, its data directory is missing, or its server keeps crashing. The message gives the problem
-                and the remedy. The member may still be serving, because a running server keeps using deleted files.
+                The agent on @COVEY_MEMBER@ has observed this since @COVEY_SINCE@, and logs another entry when it ends.
 
-                To check the whole cluster: \(Remedy.show(.status)). Covey never deletes data.
+                Consequences: @COVEY_CONSEQUENCES@
+
+                Remedy: @COVEY_REMEDY@
+
+                Commands that name no host are run on an operator's machine. To see all findings: \(Remedy.show(.status))
+                """),
+        JournalMessage(
+            id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a19", text: "agent: finding ended",
+            subject: "The finding @COVEY_CODE@ of cluster @COVEY_CLUSTER@ has ended",
+            explanation: """
+                The agent on @COVEY_MEMBER@ had observed it since @COVEY_SINCE@. If its cause has only changed, the next entry names the
+                new one.
+
+                To see the remaining findings: \(Remedy.show(.status))
                 """),
         JournalMessage(
             id: "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18", text: "agent: drift",

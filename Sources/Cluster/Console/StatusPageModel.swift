@@ -23,8 +23,6 @@ package struct StatusPageModel: Sendable, Equatable {
     package var source: String
     /// The age of the last verified backup in seconds; nil when no backups are taken.
     package var backupAge: Int64?
-    /// The findings about the host whose agent serves the page.
-    package var hostFindings: HostFindingMessages?
 
     package static let auditMax = 200
     private static let auditShown = 12
@@ -69,7 +67,6 @@ package struct StatusPageModel: Sendable, Equatable {
         ]
         if let prefixesNotice { members.append(.init("prefixesNotice", .string(prefixesNotice))) }
         if let operation { members.append(.init("operation", json(operation))) }
-        if let hostFindings { members.append(.init("host", hostFindings.json)) }
         if let backupAge { members.append(.init("backupAge", .number(backupAge))) }
         return .object(members)
     }

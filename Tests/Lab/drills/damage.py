@@ -1,14 +1,18 @@
 """Damages a member: swaps its data or crashes its server. The constants are the IDs of the journal messages that this causes."""
 
+import contextlib
 import time
 
+from harness.clock import clock_library
 from systemdlab.processes import until
 
 from .cluster import DATA, UNIT
+from .fleet import AGENT
 
 FOREIGN_DATA = "3b0d5f5f7c0d4d3f9f2c8a54e1b7c6d2"
 DATA_LOST = "e4c1d1b9f0a8475f8f2d6b3a7c5e9d10"
-HOST_PROBLEM = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
+FINDING_BEGAN = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
+FINDING_ENDED = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a19"
 
 
 def start_on_foreign_data(fleet, owner, victim):
@@ -60,3 +64,23 @@ def crash_repeatedly(host):
         host.run(["systemctl", "kill", "--signal=KILL", UNIT])
         until(lambda: host.property(UNIT, "MainPID") == "0", 30, f"the server of {host.name} does not exit", pause=0.1)
     until(lambda: host.property(UNIT, "ActiveState") == "active", 30, f"the server of {host.name} does not come back")
+
+
+@contextlib.contextmanager
+def skewed_clock(fleet, host, seconds):
+    """Shifts the clock of the host's agent, which is the clock that the checks query."""
+    host.put(clock_library(fleet.directory, seconds), "/usr/lib/drill-clock.so", mode=0o755)
+    settings = f"/etc/systemd/system/{AGENT}.d/97-clock.conf"
+    host.run(["tee", settings], input="[Service]\nEnvironment=LD_PRELOAD=/usr/lib/drill-clock.so\n")
+    restart_agent(fleet, host)
+    try:
+        yield
+    finally:
+        host.run(["rm", settings, "/usr/lib/drill-clock.so"])
+        restart_agent(fleet, host)
+
+
+def restart_agent(fleet, host):
+    host.run(["systemctl", "daemon-reload"])
+    host.run(["systemctl", "restart", AGENT])
+    fleet.wait_for_agent(host)

@@ -42,7 +42,7 @@ def expect_no_failed_units(cluster):
     """Runs the health unit as its timer would, then checks that `systemctl --failed` lists none of Covey's units."""
     def failed_units(host):
         if host in cluster.hosts:
-            # The health unit reports the agent's last poll, which can be ten seconds old.
+            # The health unit reports what the agent has last confirmed.
             until(
                 lambda: host.run(["systemctl", "start", HEALTH], check=False).returncode == 0, 20,
                 f"{host.name}: {HEALTH} fails, although the cluster is healthy", pause=0.5)
@@ -65,7 +65,7 @@ def expect_systemctl_status(cluster):
 
 
 def wait_for_status_text(host, unit, *args):
-    """Waits until a unit's status text contains all of `args`. An agent polls the cluster every ten seconds."""
+    """Waits until a unit's status text contains all of `args`."""
     until(
         lambda: all(word in host.property(unit, "StatusText") for word in args), 40,
         f"the status of {unit} on {host.name} does not contain {args}", pause=0.5)

@@ -60,11 +60,12 @@ import Testing
             "covey_certificate_seconds_left{certificate=\"server\",cluster=\"main\"} 86400",
             "covey_member_lag_entries{cluster=\"main\",member=\"kv2\"} 10", "covey_operation_open{cluster=\"main\"} 1",
             "covey_operation_open_seconds{cluster=\"main\"} 60", "covey_operation_epoch{cluster=\"main\"} 7",
+            "covey_cluster_finding{cluster=\"main\",code=\"member.down\",member=\"kv3\"} 2",
             "covey_cluster_paused{cluster=\"main\"} 1",
             "covey_backup_age_seconds{cluster=\"main\"} 30", "covey_backup_interval_seconds{cluster=\"main\"} 3600",
             "covey_member_fsync_seconds{cluster=\"main\"} 0.0125", "covey_agent_certificate_seconds_left 77",
         ] { #expect(lines.contains { $0 == line }, "\(line)\nin\n\(lines.joined(separator: "\n"))") }
-        #expect(try observation().text == "cluster AT-RISK 2/3 can lose 0")
+        #expect(try observation().text == "cluster AT-RISK 2/3 can lose 0: kv3 is down: refused")
     }
 
     /// A backup that is 30 seconds old.
@@ -119,16 +120,5 @@ import Testing
         }
         #expect(named.count > 12)
         #expect(named.subtracting(families).sorted() == [])
-    }
-
-    @Test func `disk metrics can be parsed back from the public metrics endpoint`() throws {
-        let metrics = AgentMetrics(host: "kv1")
-        metrics.record(try observation())
-        #expect(HostMetrics(metrics.text, of: "main").syncTime == 12_500_000)
-        #expect(HostMetrics(metrics.text, of: "other").syncTime == nil)
-        var unmeasured = try observation()
-        unmeasured.syncTime = nil
-        metrics.record(unmeasured)
-        #expect(HostMetrics(metrics.text, of: "main").syncTime == nil, "\(metrics.text)")
     }
 }

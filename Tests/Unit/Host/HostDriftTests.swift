@@ -171,8 +171,6 @@ import Testing
         try write("7\n", to: directory + "/var/lib/covey/main/member/fenced")
         let seen = try host.observe().problems
         #expect(seen.map(\.name) == ["data.old"] && seen[0].evidence.contains("catches up automatically"), "\(seen)")
-        host.health.logChanges(try host.observe())
-        #expect(host.health.loggedFindings.contains("data.old"))
     }
 
     @Test func `a plan shows its changes in advance`() throws {
@@ -191,17 +189,14 @@ import Testing
         #expect(try host.observe().differences.map(\.what).contains("the server is stopped"))
     }
 
-    @Test func `missing data under a running server is logged once, and again when resolved`() throws {
+    @Test func `missing data under a running server is reported until it is back`() throws {
         let data = directory + "/var/lib/covey/main/member"
         #expect(try host.observe().problems == [])
         rename(data, data + ".away")
         let seen = try host.observe()
         #expect(seen.problems.map(\.name) == ["data.gone"] && seen.problems[0].evidence.contains("the server is still running"))
-        host.health.logChanges(seen)
-        #expect(host.health.loggedFindings.contains("data.gone") == true)
         rename(data + ".away", data)
-        host.health.logChanges(try host.observe())
-        #expect(host.health.loggedFindings.contains("data.gone") == false)
+        #expect(try host.observe().problems == [])
     }
 
     @Test func `quarantined data is reported as missing only after the operation has ended`() throws {

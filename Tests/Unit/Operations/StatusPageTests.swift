@@ -155,7 +155,7 @@ import Transport
         let inventory = try inventory("metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n")
         func document(_ reason: String) -> StatusPageModel {
             var report = ClusterReport(inventory, nil, [:], certificates: nil)
-            report.reasons = [reason]
+            report.symptoms = [Symptom(.agentUnreachable, .degraded, reason)]
             return StatusPageModel(report, source: "a test")
         }
         place.page.show([document("first </script><b>")])

@@ -233,19 +233,9 @@ import Testing
             change(&evidence)
             return ClusterReport(inventory, evidence, ["m1": Self.leading, "m2": Self.good, "m3": Self.good])
         }
-        var page = HostMetrics(
-            """
-            # TYPE covey_member_problem gauge
-            covey_member_problem{cluster="t",problem="data.gone"} 0
-            covey_member_problem{cluster="t",problem="disk.full"} 1
-            covey_member_problem{cluster="u",problem="data.gone"} 1
-            covey_member_differences{cluster="t"} 2
-            """, of: "t")
-        #expect(page.findings == [.disk] && page.differences == 2 && page.syncTime == nil)
-        let ill = report { $0.add(["m2": page]) }
-        #expect(ill.level == .atRisk && ill.reasons == ["m2: one of its disks is full"] && ill.drift.count == 2, "\(ill.text)")
-        page.findings = []
-        let differs = report { $0.add(["m2": page]) }
+        let ill = report { $0.problems = [Symptom(.init(.disk), on: "m2", .atRisk, "m2: its disk is full")] }
+        #expect(ill.level == .atRisk && ill.reasons == ["m2: its disk is full"], "\(ill.text)")
+        let differs = report { $0.differences = ["m2": ["server.yaml is missing"]] }
         #expect(differs.level == .healthy && differs.exitCode == 0 && differs.detailedExitCode == 10, "\(differs.text)")
         let own = report { $0.localSettings = ["m3": ["/etc/covey/t/server.d/a.yaml (log-level)"]] }
         #expect(own.level == .healthy && own.detailedExitCode == 0 && own.notes.first?.contains("m3 has local overrides") == true)

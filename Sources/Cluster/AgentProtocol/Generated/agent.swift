@@ -1059,31 +1059,36 @@ package enum AgentPB {
 
     package struct ProbeMemberRequest: WireMessage {
         package var isDetailed: Bool = false
+        package var acceptsRecent: Bool = false
 
         package init() {}
         package init(
-            isDetailed: Bool = false
+            isDetailed: Bool = false, acceptsRecent: Bool = false
         ) {
             self.isDetailed = isDetailed
+            self.acceptsRecent = acceptsRecent
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
             while let field = try reader.nextField() {
                 switch field {
                 case 1: try reader.read(&isDetailed)
+                case 2: try reader.read(&acceptsRecent)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(2, acceptsRecent)
             writer.field(1, isDetailed)
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
             "coveyagentpb.ProbeMemberRequest",
             [
-                FieldDescriptor(1, "is_detailed", .bool)
+                FieldDescriptor(1, "is_detailed", .bool),
+                FieldDescriptor(2, "accepts_recent", .bool),
             ])
     }
 
@@ -1585,13 +1590,15 @@ package enum AgentPB {
     package struct ObserveRequest: WireMessage {
         package var cluster: String = ""
         package var inventory: String = ""
+        package var acceptsRecent: Bool = false
 
         package init() {}
         package init(
-            cluster: String = "", inventory: String = ""
+            cluster: String = "", inventory: String = "", acceptsRecent: Bool = false
         ) {
             self.cluster = cluster
             self.inventory = inventory
+            self.acceptsRecent = acceptsRecent
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1599,12 +1606,14 @@ package enum AgentPB {
                 switch field {
                 case 1: try reader.read(&cluster)
                 case 2: try reader.read(&inventory)
+                case 3: try reader.read(&acceptsRecent)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(3, acceptsRecent)
             writer.field(2, inventory)
             writer.field(1, cluster)
         }
@@ -1614,6 +1623,7 @@ package enum AgentPB {
             [
                 FieldDescriptor(1, "cluster", .string),
                 FieldDescriptor(2, "inventory", .string),
+                FieldDescriptor(3, "accepts_recent", .bool),
             ])
     }
 
@@ -2368,11 +2378,12 @@ package enum AgentPB {
         package var isMasked: Bool = false
         package var lastError: String = ""
         package var hasDifferentData: Bool = false
+        package var exitSignal: Int32 = 0
 
         package init() {}
         package init(
             active: String = "", sub: String = "", status: String = "", mainProcess: Int32 = 0, restarts: UInt32 = 0, exitStatus: Int32 = 0,
-            isEnabled: Bool = false, isMasked: Bool = false, lastError: String = "", hasDifferentData: Bool = false
+            isEnabled: Bool = false, isMasked: Bool = false, lastError: String = "", hasDifferentData: Bool = false, exitSignal: Int32 = 0
         ) {
             self.active = active
             self.sub = sub
@@ -2384,6 +2395,7 @@ package enum AgentPB {
             self.isMasked = isMasked
             self.lastError = lastError
             self.hasDifferentData = hasDifferentData
+            self.exitSignal = exitSignal
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2399,12 +2411,14 @@ package enum AgentPB {
                 case 8: try reader.read(&isMasked)
                 case 9: try reader.read(&lastError)
                 case 10: try reader.read(&hasDifferentData)
+                case 11: try reader.read(&exitSignal)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(11, exitSignal)
             writer.field(10, hasDifferentData)
             writer.field(9, lastError)
             writer.field(8, isMasked)
@@ -2430,6 +2444,7 @@ package enum AgentPB {
                 FieldDescriptor(8, "is_masked", .bool),
                 FieldDescriptor(9, "last_error", .string),
                 FieldDescriptor(10, "has_different_data", .bool),
+                FieldDescriptor(11, "exit_signal", .int32),
             ])
     }
 

@@ -159,9 +159,10 @@ final class AgentDaemon {
     /// The controllers run until the process exits.
     private func startControllers() {
         let (actor, notifier) = (agent.actor, notifier)
+        let statusLine = StatusLine(metrics, notifier)
         var controllers: [any Controller] = [
-            ClusterMonitor(loop, actor, paths, metrics, page),
-            StatusReporter(agent: actor, metrics: metrics, http: MemberHTTPClient(lazilyOn: loop, .none), notifier: notifier),
+            ClusterMonitor(loop, actor, agent.cluster, paths, metrics, statusLine, page),
+            StatusReporter(agent: actor, statusLine: statusLine, http: MemberHTTPClient(lazilyOn: loop, .none)),
             WebhookNotifier(loop, actor, metrics, webhookReceipts, host: host.name, root: paths.root),
         ]
         if supervisor == "processes" {

@@ -23,7 +23,7 @@ package struct HostAgent: Sendable {
     package let actor: HostActor
     package let maintenance: MaintenanceController
     private let settings: Settings
-    private let cluster: ClusterAccess
+    let cluster: ClusterAccess
     private let routes: [String: Route]
 
     /// Has enforced the record when it returns, so the port may be opened and servers may be started. `connect` loads the agent's

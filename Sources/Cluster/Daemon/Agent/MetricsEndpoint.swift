@@ -23,7 +23,6 @@ final class MetricsEndpoint {
 
     func handle(_ call: ServerCall, method: String, target: String) {
         switch (method, target) {
-        case ("GET", AgentMetricsScraper.target): respond(call, Array(metrics.text.utf8))
         case ("GET", _) where target.prefix { $0 != "?" } == "/metrics": scrape(call)
         case ("GET", WebhookReceiptPage.path): respond(call, Array(receipts.text.utf8), type: "application/json")
         default: respond(call, Array("see /metrics\n".utf8), status: 404)

@@ -28,21 +28,3 @@ package struct ClusterAccess: Sendable {
         return try Coordinator(document, uid: uid, environment)
     }
 }
-
-/// An agent edits no inventory and uploads nothing. Its own host receives each record like any other.
-private struct AgentFiles: LocalFiles {
-    let inventoryPath: String
-    let record: VerifiedRecord?
-
-    func knownRecord() -> VerifiedRecord? { record }
-    func remember(_ record: VerifiedRecord) {}
-    func release(_ inventory: Inventory) -> LocalRelease? { nil }
-
-    func replaceInventory(_ old: InventoryDocument, with new: InventoryDocument) throws(OperationError) {
-        throw OperationError(text: "an agent does not change \(inventoryPath)")
-    }
-
-    func readChunk(_ path: String, at offset: UInt64) throws(OperationError) -> [UInt8] {
-        throw OperationError(text: "an agent does not upload \(path)")
-    }
-}

@@ -8,6 +8,7 @@ import Rules
 
 package actor HostActor {
     nonisolated let environment: HostEnvironment
+    nonisolated let recent = RecentObservations()
     private let executor: any SerialExecutor
     private let host: ManagedHost
     /// The names of the long steps whose work is in progress.

@@ -18,15 +18,13 @@ package enum HostEvent: Sendable {
     /// A server was not started because it would have run on another member's data, or on none.
     case startRefused(_ reason: String)
     case recordsRecovered(in: String)
-    case health(before: String, now: String)
     case unitsReloaded(by: String)
     case leaderMoved(_ outcome: String, _ reason: String)
 
     /// The record has retired the member, so its server was stopped.
     case serverRetired
 
-    case problemFound(_ text: String)
-    case problemResolved(_ text: String)
+    case finding(HealthTracker.Change)
     case driftFound(_ text: String)
     case driftResolved(_ text: String)
 
@@ -73,9 +71,6 @@ package enum HostEvent: Sendable {
             return whole(
                 JournalMessageID.recordsRecovered, .warning,
                 "the cluster record of \(cluster) was missing from \(directory); it was restored from the configuration on \(host)")
-        case .health(let before, let now):
-            return Message(
-                JournalMessageID.healthChanged, now == "healthy" ? .notice : .warning, "\(cluster) on \(host): \(before) -> \(now)")
         case .unitsReloaded(let supervisor):
             return whole(
                 JournalMessageID.unitsRead, .notice,
@@ -87,8 +82,13 @@ package enum HostEvent: Sendable {
                 JournalMessageID.succeeded, .warning,
                 "\(host) is no longer a member of \(cluster): its server was stopped and masked. To rejoin: \(Remedy.apply)")
         case .maintenance(let text, let isFailure): return here(JournalMessageID.maintenance, isFailure ? .warning : .notice, text)
-        case .problemFound(let text): return here(JournalMessageID.hostProblem, .error, text)
-        case .problemResolved(let text): return here(JournalMessageID.hostProblem, .notice, "resolved: " + text)
+        case .finding(.began(let finding)):
+            let text = "\(finding.level.name): \(finding.cause.line(file: Remedy.defaultFile))"
+            return Message(
+                JournalMessageID.findingBegan, Level(finding.level), "\(cluster) is \(text)", line: line(text), Self.fields(finding))
+        case .finding(.ended(let finding)):
+            let text = "resolved: \(finding.cause.text)"
+            return Message(JournalMessageID.findingEnded, .notice, "\(cluster): \(text)", line: line(text), Self.fields(finding))
         case .driftFound(let text): return here(JournalMessageID.hostDiffers, .warning, text)
         case .driftResolved(let text): return here(JournalMessageID.hostDiffers, .notice, "resolved: " + text)
         case .fileRefused(let text): return Message(JournalMessageID.inventoryFileRefused, .warning, text, line: line(text))
@@ -115,6 +115,17 @@ package enum HostEvent: Sendable {
                 line: line("agent certificate renewed: now serving serial \(serial)"), [("COVEY_RESULT", "done")])
 
         }
+    }
+
+    /// The catalog's texts use these, so none but the subject may be empty.
+    private static func fields(_ finding: Finding) -> [(name: String, value: String)] {
+        let consequences = finding.consequences.map { $0.line(file: Remedy.defaultFile) }
+        let remedies = finding.remedies.isEmpty ? [.show(.diagnosis)] : finding.remedies
+        return [
+            ("COVEY_CODE", finding.id.code.name), ("COVEY_SUBJECT", finding.id.host ?? ""), ("COVEY_LEVEL", finding.level.name),
+            ("COVEY_CONSEQUENCES", consequences.isEmpty ? "none so far" : consequences.joined(separator: "; ")),
+            ("COVEY_REMEDY", remedies[0].description), ("COVEY_SINCE", finding.since.map { UTCTime.stamp($0) + " UTC" } ?? "now"),
+        ]
     }
 
     private static func step(
@@ -154,6 +165,15 @@ package struct JournalEventLog: EventLog {
 }
 
 extension HostEvent.Level {
+    fileprivate init(_ level: ClusterReport.HealthLevel) {
+        switch level {
+        case .healthy: self = .notice
+        case .degraded: self = .warning
+        case .atRisk, .unknown: self = .error
+        case .noQuorum: self = .critical
+        }
+    }
+
     fileprivate init(_ level: CertificateExpiryWarning.Level) { self = level == .fail ? .error : level == .warn ? .warning : .notice }
 }
 
@@ -164,10 +184,10 @@ enum JournalMessageID {
     static let recordsRecovered = "c2f1a9d47be04b6e8a35d90e6f7b1c48"
     static let identityGuard = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a12"
     static let agentReady = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a13"
-    static let healthChanged = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a14"
     static let unitsRead = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a15"
     static let leaderMoved = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a16"
-    static let hostProblem = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
+    static let findingBegan = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
+    static let findingEnded = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a19"
     static let succeeded = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
     static let hostDiffers = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18"
     static let inventoryFileRefused = "5e1d70c94b3a4d1f8c26a0f7e9b31c01"

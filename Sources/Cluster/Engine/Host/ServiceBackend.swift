@@ -28,6 +28,8 @@ package protocol ServiceBackend: AnyObject {
     func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// Enables the periodic health check on this host. `setEnabled` includes it.
     func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError)
+    /// Runs that check now, if it is enabled.
+    func runHealthCheck(_ cluster: String) throws(SupervisorError)
     /// A masked unit cannot be started.
     func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// The server's last error message; empty when unknown.
@@ -46,6 +48,7 @@ extension ServiceBackend {
     package func missingParts() throws(SystemError) -> [String] { [] }
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
+    package func runHealthCheck(_ cluster: String) throws(SupervisorError) {}
     package func lastErrorMessage(_ cluster: String) -> String { "" }
     package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool { false }
     package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {}

@@ -12,11 +12,13 @@ package final class AgentPool: Sendable {
     /// The cluster's name.
     package let cluster: String
     let instance: AgentInstance
+    package let inventoryHosts: [Inventory.Host]
     private let transport: any AgentTransport
     private let state: Mutex<(addresses: [String: String], excluded: Set<String>)>
 
     package init(uid: String, _ inventory: Inventory, _ transport: any AgentTransport) {
         (self.uid, cluster, instance, self.transport) = (uid, inventory.name, inventory.instance, transport)
+        inventoryHosts = inventory.hosts
         state = Mutex((Dictionary(inventory.hosts.map { ($0.name, $0.address) }) { first, _ in first }, []))
     }
 
@@ -53,18 +55,19 @@ package final class AgentPool: Sendable {
     }
 
     /// `inventory` is the text to compare the host's files with; if empty, the one that they were rendered from.
-    package func observe(_ host: String, against inventory: String = "", policy: CallPolicy = .patientProbe) async throws(OperationError)
+    package func observe(_ host: String, against inventory: String = "", policy: CallPolicy = .patientProbe, acceptsRecent: Bool = false)
+        async throws(OperationError)
         -> AgentPB.ObserveResponse
     {
-        let request = AgentPB.ObserveRequest(cluster: cluster, inventory: inventory)
+        let request = AgentPB.ObserveRequest(cluster: cluster, inventory: inventory, acceptsRecent: acceptsRecent)
         let response: AgentPB.ObserveResponse = try await call(host, RPC.Agent.observe, request, seconds: 4, policy: policy)
         return response.sanitized
     }
 
     /// The member's state is unknown if the agent does not respond.
-    package func probeMember(_ host: String, isDetailed: Bool) async -> AgentPB.MemberReport {
+    package func probeMember(_ host: String, isDetailed: Bool, acceptsRecent: Bool = false) async -> AgentPB.MemberReport {
         do throws(OperationError) {
-            let request = AgentPB.ProbeMemberRequest(isDetailed: isDetailed)
+            let request = AgentPB.ProbeMemberRequest(isDetailed: isDetailed, acceptsRecent: acceptsRecent)
             return try await call(host, RPC.Agent.probeMember, request, seconds: 6, policy: .probe)
         } catch {
             return AgentPB.MemberReport(state: .unknown, reason: error.text)

@@ -64,8 +64,11 @@ package final class ClusterReader: Sendable {
         }
     }
 
-    /// `inventory` is the one to compare the hosts' files with.
-    package func observe(_ detail: Detail = .health, against inventory: InventoryDocument? = nil, policy: CallPolicy = .patientProbe) async
+    /// `inventory` is the one to compare the hosts' files with. The hosts in `recent` may respond with what they have just observed.
+    package func observe(
+        _ detail: Detail = .health, against inventory: InventoryDocument? = nil, policy: CallPolicy = .patientProbe,
+        recent: Set<String> = []
+    ) async
         -> ClusterView
     {
         var view = ClusterView()
@@ -76,9 +79,13 @@ package final class ClusterReader: Sendable {
         while !pending.isEmpty {
             let members = record?.membership.map { Set($0.members.map(\.name)) }
             let results = await pending.concurrentMap { host in
-                async let member =
-                    detail == .hosts || members?.contains(host) == false ? nil : agents.probeMember(host, isDetailed: detail == .full)
-                return (await [host].concurrentResults { try await agents.observe($0, against: text, policy: policy) }[0], await member)
+                let isProbed = detail != .hosts && members?.contains(host) != false
+                let acceptsRecent = recent.contains(host)
+                async let member = isProbed ? agents.probeMember(host, isDetailed: detail == .full, acceptsRecent: acceptsRecent) : nil
+                let agent = await [host].concurrentResults {
+                    try await agents.observe($0, against: text, policy: policy, acceptsRecent: acceptsRecent)
+                }
+                return (agent[0], await member)
             }
             for (host, (agent, member)) in zip(pending, results) {
                 switch agent {

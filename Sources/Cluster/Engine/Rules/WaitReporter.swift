@@ -55,13 +55,16 @@ package struct StartupMonitor: Sendable {
         first = first ?? unit.restarts
         down = unit.active == "inactive" || unit.active == "failed" ? down + 1 : 0
         if ends >= exitsMax { return "its server exited \(ends) times since it was started\(unit.lastLogSuffix)" }
-        return down >= Self.pollsDownMax ? "its server is \(unit.active), exit \(unit.exitStatus)\(unit.lastLogSuffix)" : nil
+        return down >= Self.pollsDownMax ? "its server is \(unit.active), \(unit.ending)\(unit.lastLogSuffix)" : nil
     }
 }
 
 extension AgentPB.UnitState {
     /// The server's last log message, formatted to be appended to a sentence.
     package var lastLogSuffix: String { lastError.isEmpty ? "" : "; last log message: \(lastError)" }
+
+    /// How the last process ended.
+    package var ending: String { exitSignal == 0 ? "exit \(exitStatus)" : "killed by signal \(exitSignal)" }
 
     /// `activating (auto-restart)`
     package var summary: String { "\(active)\(sub.isEmpty || sub == active ? "" : " (\(sub))")" }

@@ -68,7 +68,7 @@ final class AgentStatusPage {
     }
 
     func update(
-        _ observation: ClusterObservation, _ counts: [String: MemberCounters], _ words: HostFindingMessages, audit: [JSONValue],
+        _ observation: ClusterObservation, _ counts: [String: MemberCounters], audit: [JSONValue],
         at now: UInt64
     ) {
         guard let report = observation.report else { return }
@@ -87,7 +87,6 @@ final class AgentStatusPage {
         document.setPrefixes(from: counts, isAnonymous: true)
         document.operation = observation.operation
         document.audit = audit
-        document.hostFindings = words
         document.backupAge = observation.backup?.seconds
         // Not every observation includes the metrics.
         if !counts.isEmpty { counters = counts }

@@ -1,6 +1,6 @@
-// Probes all members every ten seconds, as `covey status` on this host would. The results serve /metrics, the status line and the safety
-// checks that need a quiet period. A leader with a slow disk is asked to transfer its leadership. While the status page is open, the
-// members are probed more often.
+// Observes and judges the cluster as `covey status` does, and passes the confirmed report to the status line, the journal, the health unit,
+// the metrics and the status page (ADR 49). The observations also serve the safety checks that need a quiet period, and a leader with a
+// slow disk is asked to transfer its leadership.
 
 import Advice
 import AgentProtocol
@@ -15,33 +15,55 @@ import Rules
 
 struct ClusterMonitor: Controller {
     private let agent: HostActor
+    private let cluster: ClusterAccess
     private let metrics: AgentMetrics
+    private let statusLine: StatusLine
     private let page: EventLoopBound<AgentStatusPage>?
     private let mailbox: EventLoopMailbox
     /// For the metrics pages of members with and without TLS.
     private let secure: MemberHTTPClient
     private let plain: MemberHTTPClient
-    private var connections: (hosts: [Inventory.Host], credentials: TLSCredentials, clients: [MemberClient])?
+    private let probe = ClusterProbe(isRoutine: true)
+    private var tracker = HealthTracker()
     private var slowLeader = SlowLeaderDetector()
-    private var nextPoll: UInt64 = 0
+    private var nextDiskSample: UInt64 = 0
     let initialDelay = Duration.seconds(2)
 
+    private static let pause = Duration.seconds(5)
+    /// For a change that is to be confirmed, and while the status page is open. It outlasts an election.
+    private static let shortPause = Duration.seconds(2)
     /// In nanoseconds.
-    private static let interval: UInt64 = 10_000_000_000
+    private static let diskSampleInterval: UInt64 = 10_000_000_000
 
-    init(_ loop: EventLoop, _ agent: HostActor, _ paths: ClusterPaths, _ metrics: AgentMetrics, _ page: AgentStatusPage?) {
-        (self.agent, self.metrics, self.page, mailbox) = (agent, metrics, page.map { EventLoopBound($0) }, loop.mailbox)
+    init(
+        _ loop: EventLoop, _ agent: HostActor, _ cluster: ClusterAccess, _ paths: ClusterPaths, _ metrics: AgentMetrics,
+        _ statusLine: StatusLine,
+        _ page: AgentStatusPage?
+    ) {
+        self.agent = agent
+        self.cluster = cluster
+        self.metrics = metrics
+        self.statusLine = statusLine
+        self.page = page.map { EventLoopBound($0) }
+        mailbox = loop.mailbox
         let credentials = TLSCredentials(
             trustedCA: paths.client + "/ca.crt", certificate: paths.client + "/client.crt", key: paths.client + "/client.key")
-        (secure, plain) = (MemberHTTPClient(lazilyOn: loop, credentials), MemberHTTPClient(lazilyOn: loop, .none))
+        secure = MemberHTTPClient(lazilyOn: loop, credentials)
+        plain = MemberHTTPClient(lazilyOn: loop, .none)
     }
 
     mutating func runRound() async -> Duration {
-        let isDue = Clock.monotonic() >= nextPoll
-        if isDue { nextPoll = Clock.monotonic() + Self.interval - 100_000_000 }
         let isWatched = await withPage { $0.isWatched } == true
-        if isDue || isWatched { await poll(isForPage: !isDue) }
-        return .seconds(2)
+        let (secondsLeft, member) = await agent.run { ($0.identity.state().notAfter - $0.machine.now, Member($0)) }
+        metrics.recordAgentCertificate(secondsLeft: secondsLeft)
+        guard let member else {
+            await clear()
+            return Self.shortPause
+        }
+        do throws(OperationError) { try await poll(member, isUrgent: isWatched || tracker.isConfirming) } catch {
+            agent.environment.events.warn("the cluster cannot be observed: \(error)")
+        }
+        return isWatched || tracker.isConfirming ? Self.shortPause : Self.pause
     }
 
     private func withPage<Value: Sendable>(_ body: @escaping @Sendable (AgentStatusPage) -> Value) async -> Value? {
@@ -49,87 +71,78 @@ struct ClusterMonitor: Controller {
         return await withCheckedContinuation { continuation in mailbox.post { continuation.resume(returning: body(page.value)) } }
     }
 
-    private struct LocalObservation: Sendable {
-        var observation: ClusterObservation
-        var inventory: Inventory
-        var ledger: Ledger
-        var seen: AgentPB.ObserveResponse
+    /// This host, if it has a member.
+    private struct Member: Sendable {
+        var name: String
+        var record: VerifiedRecord
         var credentials: TLSCredentials
-        var audit: [JSONValue]
-    }
 
-    /// Nil if the host has no member.
-    private static func observe(_ host: ManagedHost) -> LocalObservation? {
-        let machine = host.machine
-        guard let inventory = machine.renderedInventory, let record = machine.knownRecord, let ledger = record.membership,
-            ledger.member(named: machine.name) != nil, var seen = machine.fileErrors.reporting(else: nil, { try host.observe() })
-        else { return nil }
-        host.health.logChanges(seen)
-        // An operator's commands judge the certificates themselves. Alerts and other agents know only the findings.
-        let hasExpired = seen.certificates.contains { $0.notAfter > 0 && $0.notAfter <= machine.now }
-        for (problem, isFound) in [(HealthProblem.renewal, seen.isRenewalFailing), (.expiredCertificate, hasExpired)] where isFound {
-            seen.problems.append(AgentPB.Check(name: problem.rawValue, verdict: problem.verdict, evidence: problem.text))
+        init?(_ host: ManagedHost) {
+            // The status line reports a record that cannot be read.
+            guard let record = try? host.acceptor.record(), record.membership?.member(named: host.machine.name) != nil,
+                let inventory = host.machine.inventory
+            else { return nil }
+            self.record = record
+            name = host.machine.name
+            credentials = TLSCredentials(toMembersOf: inventory, in: host.machine.paths.client)
         }
-        var operation = record.operation
-        operation?.progress = seen.progress
-        operation?.changed = max(record.operation?.changed ?? 0, record.openOperation == nil ? 0 : seen.lastStep)
-        let observation = ClusterObservation(
-            cluster: machine.cluster, at: Clock.monotonic(), report: nil, unit: seen.unit ?? AgentPB.UnitState(),
-            certificates: Dictionary(seen.certificates.map { ($0.name, $0.notAfter - machine.now) }, uniquingKeysWith: min),
-            operation: operation, isPaused: !record.pauseReason.isEmpty, syncTime: seen.syncTime == 0 ? nil : seen.syncTime,
-            findings: seen.problems.filter { $0.verdict != .pass }.compactMap { HealthProblem(rawValue: $0.name) },
-            differences: seen.differences.count, backup: machine.backupAge(inventory),
-            disk: seen.diskSize == 0 ? nil : DiskCapacity(freeBytes: seen.diskFree, sizeBytes: seen.diskSize))
-        return LocalObservation(
-            observation: observation, inventory: inventory, ledger: ledger, seen: seen,
-            credentials: TLSCredentials(toMembersOf: inventory, in: machine.paths.client), audit: host.log.recentRecords())
     }
 
-    private mutating func clients(_ hosts: [Inventory.Host], _ local: LocalObservation) -> [MemberClient] {
-        if let connections, connections.hosts == hosts, connections.credentials == local.credentials { return connections.clients }
-        for client in connections?.clients ?? [] { client.close() }
-        let clients = hosts.map { MemberClient(host: $0, address: $0.address, credentials: local.credentials) }
-        connections = (hosts, local.credentials, clients)
-        return clients
-    }
-
-    private mutating func poll(isForPage: Bool) async {
-        let (secondsLeft, found) = await agent.run { ($0.identity.state().notAfter - $0.machine.now, Self.observe($0)) }
-        metrics.recordAgentCertificate(secondsLeft: secondsLeft)
-        guard let local = found else {
-            metrics.record(nil)
-            _ = await withPage { $0.clear() }
-            return
+    private mutating func clear() async {
+        tracker = HealthTracker()
+        guard metrics.observation != nil else { return }
+        metrics.record(nil)
+        _ = await withPage { $0.clear() }
+        await agent.run { [statusLine] host in
+            let machine = host.machine
+            machine.fileErrors.reporting { try PublishedHealth.remove(cluster: machine.cluster, root: machine.paths.root) }
+            statusLine.update(host)
         }
-        let (name, http) = (local.seen.host, local.credentials.isPlaintext ? plain : secure)
-        let hosts =
-            local.inventory.hosts.filter(local.ledger.has) + ClusterReport.membersMissingFromInventory(local.inventory, local.ledger)
-        let wantsCounters = await withPage { $0.needsMetrics(at: Clock.monotonic()) } == true && local.ledger.state == .active
-        async let pages = AgentMetricsScraper.scrape(hosts.filter { $0.name != name }, local.observation.cluster, http)
-        async let scraped = wantsCounters ? MetricsSampler.scrape(hosts, http) : [:]
-        let views = await [String: MemberView].observe(clients(hosts, local))
-        var evidence = ClusterReport.Observations(ledger: local.ledger)
-        evidence.applyCommand = Remedy.apply.description
-        evidence.add(await pages)
-        evidence.add(name, local.seen)
-        (evidence.syncTimes[name], evidence.disks[name]) = (local.observation.syncTime, local.observation.disk)
-        (evidence.publishedCertificates[name], evidence.observed) = (local.observation.certificates.values.min(), Clock.wall())
-        let (report, counters) = (ClusterReport(local.inventory, evidence, views), await scraped)
+    }
+
+    private mutating func poll(_ member: Member, isUrgent: Bool) async throws(OperationError) {
+        let known = member.record
+        let reader = try cluster.coordinator(known.inventory, at: Remedy.defaultFile, uid: known.uid, known: known).reader
+        let others = Set(reader.agents.hosts).subtracting([member.name])
+        let view = await probe.view(through: reader, member.credentials, recent: isUrgent ? [] : others)
+        let inventory = (view.record ?? known).inventory.inventory
+        let report = ClusterReport(inventory, view, file: Remedy.defaultFile, now: agent.runtime.wall)
+
+        let before = tracker.report?.level
+        let changes = tracker.record(report, now: agent.runtime.now)
+        await publish(changes, isNewVerdict: tracker.report?.level != before, own: view.agents[member.name])
+        await updatePage(member, report)
+        await record(report, member.name, inventory)
+    }
+
+    /// `own` is nil if this agent has not reached its own port.
+    private func publish(_ changes: [HealthTracker.Change], isNewVerdict: Bool, own: AgentPB.ObserveResponse?) async {
+        await agent.run { [metrics, statusLine, report = tracker.report] host in
+            let machine = host.machine
+            for change in changes { machine.emit(.finding(change)) }
+            if let seen = own ?? machine.fileErrors.reporting(else: nil, { try host.observe() }) {
+                host.health.logDrift(seen)
+                metrics.record(ClusterObservation(machine, seen, report))
+            }
+            if let report { machine.fileErrors.reporting { try PublishedHealth.write(report, root: machine.paths.root) } }
+            if isNewVerdict { machine.fileErrors.reporting { try machine.backend.runHealthCheck(machine.cluster) } }
+            if isNewVerdict || !changes.isEmpty { statusLine.update(host) }
+        }
+    }
+
+    private func updatePage(_ member: Member, _ report: ClusterReport) async {
+        guard let observation = metrics.observation, let isDue = await withPage({ $0.needsMetrics(at: Clock.monotonic()) }) else { return }
+        let http = member.credentials.isPlaintext ? plain : secure
+        let hosts = isDue && member.record.activeMembership != nil ? report.rows.filter(\.isMember).map(\.host) : []
+        let counters = await MetricsSampler.scrape(hosts, http)
         // The certificates may be renewed before the next round.
         await http.resetConnections()
-        var observation = local.observation
-        observation.report = report
-        observation.metricsPort = local.inventory.hosts.first { $0.name == name }?.metricsPort
-        observation.peerFindings = await pages.values.flatMap(\.findings)
-        metrics.record(observation)
-        _ = await withPage { [observation] in
-            $0.update(observation, counters, HostFindingMessages(name, local.seen), audit: local.audit, at: Clock.monotonic())
-        }
-        if !isForPage { await record(report, local) }
+        let audit = await agent.run { $0.log.recentRecords() }
+        _ = await withPage { $0.update(observation, counters, audit: audit, at: Clock.monotonic()) }
     }
 
-    private mutating func record(_ report: ClusterReport, _ local: LocalObservation) async {
-        let (name, now) = (local.seen.host, Clock.monotonic())
+    private mutating func record(_ report: ClusterReport, _ name: String, _ inventory: Inventory) async {
+        let now = Clock.monotonic()
         let lags = report.rows.compactMap { row in row.isMember ? row.lag.map { (row.host.name, $0) } : nil }
         let isIdle = await agent.run { host in
             // An operation that began during the probe explains the term that the members reported.
@@ -138,6 +151,8 @@ struct ClusterMonitor: Controller {
             host.measurements.lags.record(Dictionary(lags) { first, _ in first }, at: now)
             return record?.openOperation == nil && record?.pauseReason == ""
         }
+        guard now >= nextDiskSample else { return }
+        nextDiskSample = now + Self.diskSampleInterval
         let others = report.rows.compactMap { row -> SlowLeaderDetector.Voter? in
             guard row.isMember, row.host.name != name, row.view?.isHealthy == true, let facts = row.view?.facts, !facts.isLearner else {
                 return nil
@@ -145,8 +160,8 @@ struct ClusterMonitor: Controller {
             return SlowLeaderDetector.Voter(name: row.host.name, id: facts.memberID, lag: row.lag ?? .max, syncTime: row.syncTime)
         }
         let sample = SlowLeaderDetector.Observation(
-            at: now, mayMove: local.inventory.movesLeaderOffSlowDisk && isIdle, leads: report.leader == name,
-            syncTime: report.rows.first { $0.host.name == name }?.syncTime, syncTimeMost: local.inventory.syncTimeRefused, others: others)
+            at: now, mayMove: inventory.movesLeaderOffSlowDisk && isIdle, leads: report.leader == name,
+            syncTime: report.rows.first { $0.host.name == name }?.syncTime, syncTimeMost: inventory.syncTimeRefused, others: others)
         if let target = slowLeader.transferTarget(sample) { await transferLeadership(to: target, sample.syncTime ?? 0) }
     }
 
@@ -168,5 +183,25 @@ struct ClusterMonitor: Controller {
             host.machine.emit(.leaderMoved(outcome, reason))
             host.machine.fileErrors.reporting { try host.log.add(step: "move-leader", phase: phase, outcome) }
         }
+    }
+}
+
+extension ClusterObservation {
+    fileprivate init(_ machine: Machine, _ seen: AgentPB.ObserveResponse, _ report: ClusterReport?) {
+        let record = machine.knownRecord
+        var operation = record?.operation
+        operation?.progress = seen.progress
+        operation?.changed = max(record?.operation?.changed ?? 0, record?.openOperation == nil ? 0 : seen.lastStep)
+        var problems = seen.problems.filter { $0.verdict != .pass }.compactMap { HealthProblem(rawValue: $0.name) }
+        if seen.isRenewalFailing { problems.append(.renewal) }
+        if seen.certificates.contains(where: { $0.notAfter > 0 && $0.notAfter <= machine.now }) { problems.append(.expiredCertificate) }
+        let inventory = machine.inventory
+        self.init(
+            cluster: machine.cluster, at: Clock.monotonic(), report: report, unit: seen.unit ?? AgentPB.UnitState(),
+            certificates: Dictionary(seen.certificates.map { ($0.name, $0.notAfter - machine.now) }, uniquingKeysWith: min),
+            operation: operation, isPaused: record?.pauseReason.isEmpty == false, syncTime: seen.syncTime == 0 ? nil : seen.syncTime,
+            problems: problems, differences: seen.differences.count, backup: inventory.flatMap(machine.backupAge),
+            disk: seen.diskSize == 0 ? nil : DiskCapacity(freeBytes: seen.diskFree, sizeBytes: seen.diskSize),
+            metricsPort: inventory?.hosts.first { $0.name == machine.name }?.metricsPort)
     }
 }

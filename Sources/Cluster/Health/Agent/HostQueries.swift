@@ -30,7 +30,13 @@ enum ObserveQuery: AgentQuery {
     static func respond(_ request: AgentPB.ObserveRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
         -> AgentPB.ObserveResponse
     {
-        try await agent.run { host throws(AgentError) in try host.observe(against: request.inventory) }
+        if request.acceptsRecent, request.inventory.isEmpty, var seen = agent.recent.host(at: agent.runtime.monotonic) {
+            seen.wallClock = Int64(clamping: agent.runtime.wall)
+            return seen
+        }
+        let seen = try await agent.run { host throws(AgentError) in try host.observe(against: request.inventory) }
+        if request.inventory.isEmpty { agent.recent.record(seen, at: agent.runtime.monotonic) }
+        return seen
     }
 }
 

@@ -13,7 +13,12 @@ enum MemberProbeQuery: AgentQuery {
     static func respond(_ request: AgentPB.ProbeMemberRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
         -> AgentPB.MemberReport
     {
-        do throws(AgentError) { return try await agent.memberClient().probe(isDetailed: request.isDetailed) } catch {
+        if request.acceptsRecent, let report = agent.recent.member(at: agent.runtime.monotonic) { return report }
+        do throws(AgentError) {
+            let report = try await agent.memberClient().probe(isDetailed: request.isDetailed)
+            if request.isDetailed { agent.recent.record(report, at: agent.runtime.monotonic) }
+            return report
+        } catch {
             return AgentPB.MemberReport(state: .unknown, reason: error.message)
         }
     }

@@ -80,7 +80,7 @@ struct WebhookNotifier: Controller {
         // An open status page causes more polls, which must not shorten the time that a state has to last.
         guard observation.at >= lastPoll + 7_000_000_000 else { return }
         lastPoll = observation.at
-        let problems = Set((observation.findings + observation.peerFindings).map(\.rawValue) + observation.alarms).sorted()
+        let problems = Set(report.findings.map(\.id.code.name)).sorted()
         let state = "\(report.level.name) \(report.votersHealthy)/\(report.voters)"
         let details: [JSONValue.Member] = [
             .init("level", .string(report.level.name)), .init("problems", .array(problems.map { .string($0) })),

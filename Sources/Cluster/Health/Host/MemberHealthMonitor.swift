@@ -1,16 +1,16 @@
-// Runs the checks for this host's member every few seconds and reports what they find: in `covey status`, in the agent's status
-// line, in the metrics, and in the journal when a problem begins and ends.
+// Runs the checks for this host's member whenever the host is observed.
 
 import Advice
 import AgentProtocol
 import Compatibility
+import Glibc
 import Inventory
 import Rules
 
 package final class MemberHealthMonitor {
     private var crashLoopDetector = CrashLoopDetector()
     private var memberID: UInt64?
-    private(set) var loggedFindings: Set<String> = []
+    private var loggedDrift: Set<String> = []
     private let machine: Machine
 
     package init(_ machine: Machine) { self.machine = machine }
@@ -43,37 +43,21 @@ package final class MemberHealthMonitor {
     func withLastError(_ unit: AgentPB.UnitState) -> AgentPB.UnitState {
         var unit = unit
         let isWell = unit.active == "active" && !crashLoopDetector.isCrashLooping
-        if !isWell, !unit.isMasked { unit.lastError = machine.backend.lastErrorMessage(machine.cluster) }
+        // A server that another process has killed had no chance to say why.
+        let wasKilled = [SIGKILL, SIGTERM, SIGHUP, SIGINT].contains(unit.exitSignal)
+        if !isWell, !unit.isMasked, !wasKilled { unit.lastError = machine.backend.lastErrorMessage(machine.cluster) }
         // etcd gives no other sign, and Covey's server imitates it.
         unit.hasDifferentData = unit.lastError.contains(StatusMarker.differentData)
         return unit
     }
 
-    /// Logs the findings that have appeared or were resolved since the last call.
-    package func logChanges(_ seen: AgentPB.ObserveResponse) {
-        // Checks that pass are not reported.
-        let bad = seen.problems.filter { $0.verdict != .pass }
-        var problems: [String: String] = [:]
-        for check in bad {
-            let remedy = HealthProblem(rawValue: check.name)?.remedy(on: machine.name)?.command(file: Remedy.defaultFile)
-            problems[check.name] = check.evidence + (remedy.map { ". \($0)" } ?? "")
-        }
+    /// Logs the differences from the inventory that have appeared or were resolved since the last call.
+    package func logDrift(_ seen: AgentPB.ObserveResponse) {
         // During an operation, the files lag behind the record until the next step writes them.
         let isChanging = machine.knownRecord?.openOperation != nil
-        let differences = seen.differences.map(\.sentence).filter { !isChanging || loggedFindings.contains($0) }
-        let current = Set(problems.keys).union(differences)
-        let before = loggedFindings
-        guard current != before else { return }
-        loggedFindings = current
-        for name in current.subtracting(before).sorted() {
-            if let problem = problems[name] {
-                machine.emit(.problemFound(problem))
-            } else {
-                machine.emit(.driftFound("\(name); \(Remedy.apply) corrects it"))
-            }
-        }
-        for name in before.subtracting(current).sorted() {
-            machine.emit(HealthProblem(rawValue: name).map { .problemResolved($0.text) } ?? .driftResolved(name))
-        }
+        let current = Set(seen.differences.map(\.sentence).filter { !isChanging || loggedDrift.contains($0) })
+        for text in current.subtracting(loggedDrift).sorted() { machine.emit(.driftFound("\(text); \(Remedy.apply) corrects it")) }
+        for text in loggedDrift.subtracting(current).sorted() { machine.emit(.driftResolved(text)) }
+        loggedDrift = current
     }
 }

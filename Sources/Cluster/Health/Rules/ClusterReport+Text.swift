@@ -81,6 +81,7 @@ extension ClusterReport {
         .object([
             .init("schemaVersion", .number(1)), .init("cluster", .string(name)), .init("clusterID", .string(clusterID)),
             .init("level", .string(level.name)), .init("summary", .string(summary)), .init("reasons", .array(reasons.map { .string($0) })),
+            .init("findings", .array(findings.map { $0.json(file: file) })),
             .init("remedies", .array(remedies.map { .string($0.command(file: file)) })),
             .init("drift", .array(drift.map { .string($0) })), .init("notes", .array(notes.map { .string($0) })),
             .init("membersFrom", .string(source)),

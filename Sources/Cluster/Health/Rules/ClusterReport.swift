@@ -84,16 +84,16 @@ package struct ClusterReport: Sendable, Equatable {
 
     package var name: String
     package var level: HealthLevel
-    /// Why the cluster is not healthy, one line each.
-    package var reasons: [String] = []
+    /// Why the cluster is not healthy, in the order in which to act.
+    package var symptoms: [Symptom] = []
+    /// When each finding was first observed, in seconds since 1970. Only a `HealthTracker` knows that.
+    var startTimes: [Finding.ID: Int64] = [:]
     /// The commands that the reasons recommend, the most urgent first.
     package var remedies: [Remedy] = []
     /// Which voters have to come back, if that would restore a lost quorum.
     package private(set) var wayToQuorum: String?
-    /// The reasons whose first remedy repairs a host.
-    private var hostRepairs: Set<String> = []
     /// The path of the inventory, for the commands in the reasons.
-    var file = Remedy.defaultFile
+    package private(set) var file = Remedy.defaultFile
     /// How the cluster differs from its inventory.
     package var drift: [String] = []
     /// Informational messages that do not affect the health level.
@@ -114,6 +114,8 @@ package struct ClusterReport: Sendable, Equatable {
     /// Where the list of members comes from.
     package var source: String
 
+    /// One line for each symptom.
+    package var reasons: [String] { symptoms.map { $0.line(file: file) } }
     package var exitCode: Int32 { level.exitCode }
     /// Distinguishes a healthy cluster with drift from one that matches its inventory.
     package var detailedExitCode: Int32 { level == .healthy && !drift.isEmpty ? 10 : level.exitCode }
@@ -127,8 +129,6 @@ package struct ClusterReport: Sendable, Equatable {
         /// The remaining validity of each host's certificate in seconds. A host without an entry has none that can be read. Nil
         /// when the certificates are on other hosts.
         package var certificates: [String: Int64]?
-        /// Like `certificates`, but read from the agents' public metrics endpoints.
-        package var publishedCertificates: [String: Int64] = [:]
         /// The remaining validity of the agents' own certificates in seconds, by host.
         package var identities: [String: Int64] = [:]
         /// Hosts whose agents are unreachable, so their certificates are unknown.
@@ -139,18 +139,15 @@ package struct ClusterReport: Sendable, Equatable {
         package var releases: [String: Releases] = [:]
         /// Each member's p99 fsync latency in nanoseconds, by host.
         package var syncTimes: [String: UInt64] = [:]
-        /// For members that are now unreachable: the age of their last response, in seconds.
-        package var ages: [String: Int64] = [:]
         /// The file system with each member's data, by host.
         package var disks: [String: DiskCapacity] = [:]
         /// The command that makes the cluster match the inventory.
         package var applyCommand = Remedy.apply.description
         /// Informational notes from agents, such as the reconciler's status.
         package var notes: [String] = []
-        /// By host: problems that endanger its member. `differences` lists its drift, and `ownSettings` its local overrides.
-        package var findings: [String: [String]] = [:]
-        /// Like `findings`, for problems that do not endanger the member yet.
-        package var warnings: [String: [String]] = [:]
+        /// What the hosts report about themselves.
+        var problems: [Symptom] = []
+        /// By host, its drift and its local overrides.
         package var differences: [String: [String]] = [:]
         package var localSettings: [String: [String]] = [:]
         package var observed: UInt64?
@@ -164,34 +161,14 @@ package struct ClusterReport: Sendable, Equatable {
         var evicted: [String] = []
         /// Hosts without member data. They get new certificates when their members are rebuilt.
         var emptyHosts: [String] = []
-        /// The remedies that the findings mention.
-        var remedies: [String: [Remedy]] = [:]
 
         package init(
-            ledger: Ledger? = nil, source: String = "ledger", certificates: [String: Int64]? = nil, identities: [String: Int64] = [:],
-            unreachableAgents: Set<String> = [], units: [String: String] = [:], releases: [String: Releases] = [:],
-            syncTimes: [String: UInt64] = [:],
-            ages: [String: Int64] = [:], applyCommand: String = Remedy.apply.description, notes: [String] = [],
-            problems: [String: [String]] = [:], warnings: [String: [String]] = [:], differences: [String: [String]] = [:],
-            ownSettings: [String: [String]] = [:],
-            observed: UInt64? = nil
+            ledger: Ledger? = nil, source: String = "ledger", certificates: [String: Int64]? = nil, unreachableAgents: Set<String> = []
         ) {
             self.ledger = ledger
             self.source = source
             self.certificates = certificates
-            self.identities = identities
             self.unreachableAgents = unreachableAgents
-            self.units = units
-            self.releases = releases
-            self.syncTimes = syncTimes
-            self.ages = ages
-            self.applyCommand = applyCommand
-            self.notes = notes
-            self.findings = problems
-            self.warnings = warnings
-            self.differences = differences
-            self.localSettings = ownSettings
-            self.observed = observed
         }
 
         package struct Releases: Sendable, Equatable {
@@ -213,11 +190,11 @@ package struct ClusterReport: Sendable, Equatable {
             return Row(
                 host: host, isMember: ledger.map { $0.has(host) || $0.member(named: host.name) != nil } ?? (host.role == .voter),
                 view: view,
-                certificateSecondsLeft: evidence.certificates?[host.name] ?? evidence.publishedCertificates[host.name],
+                certificateSecondsLeft: evidence.certificates?[host.name],
                 identitySecondsLeft: evidence.identities[host.name],
                 lag: views.lag(of: host.name), unit: evidence.units[host.name],
                 release: evidence.releases[host.name]?.runs, syncTime: evidence.syncTimes[host.name],
-                age: evidence.ages[host.name], disk: evidence.disks[host.name])
+                disk: evidence.disks[host.name])
         }
         for index in rows.indices {
             let recorded = ledger?.state == .active ? ledger?.member(named: rows[index].host.name)?.wasStarted : nil
@@ -244,16 +221,13 @@ package struct ClusterReport: Sendable, Equatable {
         assess(inventory, evicted: evidence.evicted, unreachable: evidence.unreachableAgents)
         if let text = Self.zoneSummary(healthy.map(\.host), quorum: quorum) { notes.append(text) }
         if voters < evidence.votersInEffect {
-            worsen(
-                voters < 3 ? .atRisk : .degraded,
-                "the cluster has \(voters) of the \(evidence.votersInEffect) voters that its inventory specifies",
-                absentVoterRemedies(evidence))
+            let text = "the cluster has \(voters) of the \(evidence.votersInEffect) voters that its inventory specifies"
+            add(Symptom(.votersAbsent, voters < 3 ? .atRisk : .degraded, text, absentVoterRemedies(evidence)))
         }
-        for remedy in evidence.remedies.sorted(by: { $0.key < $1.key }).flatMap(\.value) { remedies.append(remedy) }
+        remedies += evidence.problems.flatMap(\.remedies)
         for row in rows
         where row.isMember && !(evidence.evicted + evidence.emptyHosts).contains(row.host.name) && !CARole.inUse(inventory).isEmpty {
-            let isKnown = evidence.certificates != nil && !evidence.unreachableAgents.contains(row.host.name)
-            if isKnown || evidence.publishedCertificates[row.host.name] != nil { assessCertificate(row, inventory) }
+            if evidence.certificates != nil, !evidence.unreachableAgents.contains(row.host.name) { assessCertificate(row, inventory) }
         }
         if let open = inventory.unencryptedTrafficWarning { notes.append(open) }
         notes += evidence.notes
@@ -269,13 +243,7 @@ package struct ClusterReport: Sendable, Equatable {
             drift.append("members run different releases (\(list)): finish with \(Remedy.upgrade), or revert with \(Remedy.rollBack)")
         }
         assessUnreachableAgents(evidence.unreachableAgents)
-        for (host, problems) in evidence.findings.sorted(by: { $0.key < $1.key }) {
-            for problem in problems { worsen(.atRisk, "\(host): \(problem)") }
-            if evidence.remedies[host]?.first?.isOnHost == true { hostRepairs.formUnion(reasons.suffix(problems.count)) }
-        }
-        for (host, warnings) in evidence.warnings.sorted(by: { $0.key < $1.key }) {
-            for warning in warnings { worsen(.degraded, "\(host): \(warning)") }
-        }
+        for problem in evidence.problems.sorted(by: { $0.level > $1.level }) { add(problem) }
         for (host, files) in evidence.localSettings.sorted(by: { $0.key < $1.key }) {
             notes.append("\(host) has local overrides: \(files.joined(separator: "; "))")
         }
@@ -293,7 +261,7 @@ package struct ClusterReport: Sendable, Equatable {
             drift.append("this inventory differs from the one in effect; \(evidence.applyCommand) applies it")
         }
         if ledger.state == .pending {
-            worsen(.unknown, "the bootstrap was interrupted; \(evidence.applyCommand) continues it")
+            worsen(.bootstrap, .unknown, "the bootstrap has not finished; if it was interrupted, \(evidence.applyCommand) continues it")
         }
     }
 
@@ -351,25 +319,25 @@ package struct ClusterReport: Sendable, Equatable {
         return [.startAgent(host: absent.name, unit: absent.instance.unit), otherwise]
     }
 
-    mutating func worsen(_ to: HealthLevel, _ reason: String, _ remedies: Remedy...) { worsen(to, reason, remedies) }
-
-    private mutating func worsen(_ to: HealthLevel, _ reason: String, _ remedies: [Remedy]) {
-        level = max(level, to)
-        advise(reason, remedies)
+    mutating func worsen(_ code: FindingCode, on host: String? = nil, _ level: HealthLevel, _ text: String, _ remedies: Remedy...) {
+        add(Symptom(code, on: host, level, text, remedies))
     }
 
-    /// Adds a reason without changing the health level.
-    mutating func advise(_ reason: String, _ remedies: [Remedy]) {
-        let line = reason + (remedies.isEmpty ? "" : ": \(remedies.text(file: file))")
-        reasons.append(line)
-        if remedies.first?.isOnHost == true { hostRepairs.insert(line) }
-        self.remedies += remedies.filter { !self.remedies.contains($0) }
+    /// Adds a symptom without changing the health level.
+    mutating func advise(_ code: FindingCode = .advice, on host: String? = nil, _ text: String, _ remedies: [Remedy] = []) {
+        add(Symptom(code, on: host, .healthy, text, remedies))
     }
 
-    /// Moves a reason ahead of all others, except those about hosts that have to be repaired first.
-    mutating func prioritize(_ reason: String) {
-        let others = reasons.filter { $0 != reason }
-        reasons = others.filter(hostRepairs.contains) + [reason] + others.filter { !hostRepairs.contains($0) }
+    mutating func add(_ symptom: Symptom) {
+        level = max(level, symptom.level)
+        symptoms.append(symptom)
+        remedies += symptom.remedies.filter { !remedies.contains($0) }
+    }
+
+    /// Moves a symptom ahead of all others, except those about hosts that have to be repaired first.
+    mutating func prioritize(_ symptom: Symptom) {
+        let others = symptoms.filter { $0 != symptom }
+        symptoms = others.filter(\.repairsHost) + [symptom] + others.filter { !$0.repairsHost }
     }
 
     private mutating func assess(_ inventory: Inventory, evicted: [String], unreachable: Set<String>) {
@@ -378,33 +346,41 @@ package struct ClusterReport: Sendable, Equatable {
             assessMissingQuorum(voting, evicted: evicted)
         } else if votersHealthy < voters {
             let level: HealthLevel = tolerance == 0 && voters - quorum > 0 ? .atRisk : .degraded
-            worsen(level, "\(voters - votersHealthy) of \(voters) voters are missing; \(tolerance) more may fail")
+            worsen(.votersMissing, level, "\(voters - votersHealthy) of \(voters) voters are missing; \(tolerance) more may fail")
         } else if leader == nil {
-            worsen(.degraded, "a leader election is in progress")
+            worsen(.election, .degraded, "a leader election is in progress")
         } else if voters > 1, tolerance < inventory.minimumTolerance, inventory.voters.count > voters {
             // Another voter in the inventory would make their number even, and leave the absent one absent.
-            worsen(.degraded, "\(tolerance) voters may fail, and spec.policy.minTolerance requires \(inventory.minimumTolerance)")
+            worsen(
+                .tolerance, .degraded, "\(tolerance) voters may fail, and spec.policy.minTolerance requires \(inventory.minimumTolerance)")
         } else if voters > 1, tolerance < inventory.minimumTolerance {
             let spare = rows.filter { !$0.isMember }.map(\.host.name).first { !evicted.contains($0) && !unreachable.contains($0) }
             worsen(
-                .degraded,
+                .tolerance, .degraded,
                 "\(tolerance) voters may fail, and spec.policy.minTolerance requires \(inventory.minimumTolerance); "
                     + (spare == nil ? "add a host to the inventory, and run" : "add a voter"), .add(host: spare ?? "HOST"))
         }
         for row in rows where row.isMember {
-            if !row.isVoter, row.view?.isHealthy != true { worsen(.degraded, "\(row.host.name) has not finished joining") }
+            let host = row.host.name
+            if !row.isVoter, row.view?.isHealthy != true { worsen(.memberJoining, on: host, .degraded, "\(host) has not finished joining") }
             let unit = row.unit.map { "; its unit is \($0)" } ?? ""
-            if case .down(let reason)? = row.view?.health { reasons.append("\(row.host.name) is down: \(reason)\(unit)") }
-            if case .unknown(let reason)? = row.view?.health { reasons.append("\(row.host.name) is unreachable: \(reason)\(unit)") }
+            if case .down(let reason)? = row.view?.health { advise(.memberDown, on: host, "\(host) is down: \(reason)\(unit)") }
+            if case .unknown(let reason)? = row.view?.health {
+                advise(.memberUnreachable, on: host, "\(host) is unreachable: \(reason)\(unit)")
+            }
         }
         for row in rows where row.isMember {
-            if case .unhealthy(let reason)? = row.view?.health { reasons.append("\(row.host.name): \(reason)") }
+            if case .unhealthy(let reason)? = row.view?.health {
+                advise(.memberNotServing, on: row.host.name, "\(row.host.name): \(reason)")
+            }
             assess(row, inventory)
         }
         let ids = Set(rows.filter(\.isMember).compactMap { $0.view?.facts?.clusterID })
-        if ids.count > 1 { worsen(.unknown, "members belong to \(ids.count) different clusters") }
+        if ids.count > 1 { worsen(.foreignCluster, .unknown, "members belong to \(ids.count) different clusters") }
         if let id = ids.first, ids.count == 1, !clusterID.isEmpty, UInt64(clusterID, radix: 16) != id {
-            worsen(.unknown, "cluster ID mismatch: members report \(String(id, radix: 16)), the cluster record has \(clusterID)")
+            worsen(
+                .foreignCluster, .unknown,
+                "cluster ID mismatch: members report \(String(id, radix: 16)), the cluster record has \(clusterID)")
         }
     }
 
@@ -412,7 +388,7 @@ package struct ClusterReport: Sendable, Equatable {
     /// voters in an unknown state.
     private mutating func assessMissingQuorum(_ voting: [Row], evicted: [String]) {
         if voting.isMajority({ $0.view?.isLoginRefused == true }) {
-            return worsen(.unknown, "authentication is on, and Covey cannot log in to the members. \(MemberView.loginAdvice(name))")
+            return worsen(.login, .unknown, "authentication is on, and Covey cannot log in to the members. \(MemberView.loginAdvice(name))")
         }
         let unknown = voting.filter(\.isUnknown)
         let missing = voting.filter { $0.view?.isReachable != true }.map(\.host.name)
@@ -430,21 +406,23 @@ package struct ClusterReport: Sendable, Equatable {
             advice = "\(way). If that is impossible"
         }
         if votersHealthy > 0 {
-            return worsen(.unknown, "only \(votersHealthy) of \(voters) voters are known to serve, so the fault tolerance is unknown")
+            return worsen(
+                .quorumUnknown, .unknown, "only \(votersHealthy) of \(voters) voters are known to serve, so the fault tolerance is unknown")
         } else if unknown.count == voters {
             return worsen(
-                .unknown, "no member is reachable, so the cluster's state is unknown: check this machine's network and certificates")
+                .quorumUnknown, .unknown,
+                "no member is reachable, so the cluster's state is unknown: check this machine's network and certificates")
         } else if unknown.count >= quorum {
             worsen(
-                .unknown,
+                .quorumUnknown, .unknown,
                 "no reachable voter serves, but \(unknown.map(\.host.name).joined(separator: ", ")) may have quorum among themselves")
         } else {
-            worsen(.noQuorum, "\(votersHealthy) of \(voters) voters are healthy, \(quorum) are needed")
+            worsen(.quorumLost, .noQuorum, "\(votersHealthy) of \(voters) voters are healthy, \(quorum) are needed")
         }
         #if PLANTED_DEFECTS
             if PlantedDefect.noRecoveryAdvice.isPlanted { return }
         #endif
-        advise(advice, remedies)
+        advise(.quorumLost, advice, remedies)
     }
 
     /// If a member's agent is unreachable, its disk, files and certificates are unchecked, so the cluster is not reported healthy.
@@ -454,19 +432,19 @@ package struct ClusterReport: Sendable, Equatable {
         guard !unseen.isEmpty else { return }
         let who = unseen.count == 1 ? "the agent on \(unseen[0]) is" : "the agents on \(unseen.joined(separator: ", ")) are"
         worsen(
-            .degraded,
+            .agentUnreachable, on: unseen[0], .degraded,
             "\(who) unreachable, so disks, files and certificates there are not monitored",
             .startAgent(host: unseen[0], unit: rows[0].host.instance.unit))
-        advise("if the agent on \(unseen[0]) does not start", [.enroll(host: unseen[0])])
+        advise(on: unseen[0], "if the agent on \(unseen[0]) does not start", [.enroll(host: unseen[0])])
     }
 
     private mutating func assess(_ row: Row, _ inventory: Inventory) {
         let host = row.host.name
         if let facts = row.view?.facts, row.age == nil {
-            if let lag = row.lag, lag > MemberView.lagMax { worsen(.degraded, "\(host) is \(lag) entries behind") }
+            if let lag = row.lag, lag > MemberView.lagMax { worsen(.memberLags, on: host, .degraded, "\(host) is \(lag) entries behind") }
             if let time = row.syncTime, time > inventory.syncTimeRefused {
                 worsen(
-                    .atRisk,
+                    .slowDisk, on: host, .atRisk,
                     "\(host): its disk is slow: p99 WAL fsync latency is \(time / 1_000_000) ms, the limit is "
                         + "\(inventory.syncTimeRefused / 1_000_000) ms (2.5 x storage.maxFsyncP99)"
                 )
@@ -476,12 +454,16 @@ package struct ClusterReport: Sendable, Equatable {
                     error.contains("NOSPACE")
                     ? "Delete keys, compact and defragment, or raise spec.storage.quota and apply it"
                     : "Rebuild the corrupt member, if there is one"
-                worsen(
-                    .atRisk, "\(host): \(error)" + (error.contains("alarm:") ? ". \(repair). Then: \(Remedy.client(.disarmAlarms))" : ""))
+                if error.contains("alarm:") {
+                    let code = error.contains("NOSPACE") ? FindingCode.noSpace : .corruption
+                    worsen(code, .atRisk, "\(host): \(error). \(repair). Then: \(Remedy.client(.disarmAlarms))")
+                } else {
+                    worsen(.memberError, on: host, .atRisk, "\(host): \(error)")
+                }
             }
             if facts.storeBytes > inventory.quotaBytes / 5 * 4 {
                 worsen(
-                    .atRisk,
+                    .quota, .atRisk,
                     "\(host): the database uses \(SizeLiteral.format(facts.storeBytes)) of its "
                         + "\(SizeLiteral.format(inventory.quotaBytes)) quota"
                 )
@@ -492,10 +474,14 @@ package struct ClusterReport: Sendable, Equatable {
     private mutating func assessCertificate(_ row: Row, _ inventory: Inventory) {
         let host = row.host.name
         switch row.certificateSecondsLeft {
-        case nil: worsen(.atRisk, "\(host): its certificate cannot be read", .repairCertificates(host: host))
-        case .some(let left) where left <= 0: worsen(.atRisk, "\(host): its certificate has expired", .repairCertificates(host: host))
+        case nil:
+            worsen(.unreadableCertificate, on: host, .atRisk, "\(host): its certificate cannot be read", .repairCertificates(host: host))
+        case .some(let left) where left <= 0:
+            worsen(.init(.expiredCertificate), on: host, .atRisk, "\(host): its certificate has expired", .repairCertificates(host: host))
         case .some(let left) where left < min(Self.certificateWarning, inventory.leafLifetime / GoDuration.second / 4):
-            worsen(.atRisk, "\(host): its certificate expires in \(Self.age(left))", .renewCertificates(host: host))
+            worsen(
+                .certificateExpiry, on: host, .atRisk, "\(host): its certificate expires in \(Self.age(left))",
+                .renewCertificates(host: host))
         default: break
         }
     }

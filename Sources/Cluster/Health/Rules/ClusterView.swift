@@ -275,7 +275,7 @@ extension AgentPB.ObserveResponse {
     package var isInstallationIncomplete: Bool { has(.installation) }
     /// The finding that keeps a server from starting until an administrator repairs the host.
     package var startObstacle: AgentPB.Check? {
-        problems.first { [.portInUse, .unitOverride].contains(HealthProblem(rawValue: $0.name)) }
+        problems.first { HealthProblem.startObstacles.map(\.rawValue).contains($0.name) }
     }
 
     package func has(_ problem: HealthProblem) -> Bool { problems.contains { $0.name == problem.rawValue } }

@@ -30,6 +30,9 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     /// Not a problem: the state of backups is reported even when they are fine.
     case backupsAreGood = "backup.verified"
 
+    /// They keep a server from starting until an administrator repairs the host.
+    static let startObstacles: [HealthProblem] = [.portInUse, .unitOverride]
+
     /// `fail`: the cluster is at risk; `warn`: it is degraded.
     package var verdict: AgentPB.Check.Verdict {
         switch self {

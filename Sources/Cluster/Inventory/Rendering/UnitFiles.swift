@@ -141,16 +141,20 @@ package enum UnitFiles {
         + agent.replacing("covey agent\n", with: "covey agent --instance=%i\n").replacing("cluster agent\n", with: "cluster agent %i\n")
 
     static let health = """
-        # This unit fails while the cluster is not healthy, so that monitoring of failed units notices.
+        # This unit fails while the cluster is not healthy, so that monitoring of failed units notices. The agent starts it when its
+        # verdict changes, and the timer notices an agent that has stopped.
         [Unit]
         Description=Health of cluster %i
         Documentation=man:covey-status(1)
-        After=covey-server@%i.service
+        StartLimitIntervalSec=0
         ConditionPathExists=/etc/covey/%i/cluster.yaml
 
         [Service]
         Type=oneshot
-        ExecStart=/usr/bin/covey status /etc/covey/%i/cluster.yaml
+        ExecStart=/usr/bin/covey status --quiet /etc/covey/%i/cluster.yaml
+        # A check that passes leaves nothing in the journal.
+        SyslogLevel=warning
+        LogLevelMax=notice
         User=covey
         Group=covey
         Slice=covey.slice

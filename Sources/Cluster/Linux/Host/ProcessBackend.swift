@@ -79,7 +79,7 @@ package final class ProcessBackend: ServiceBackend {
         }
         switch service.exit {
         case .code(let code)?: state.exitStatus = code
-        case .signal(let number)?: state.exitStatus = 128 + number
+        case .signal(let number)?: state.exitSignal = number
         case nil: break
         }
         return state

@@ -47,7 +47,7 @@ package final class SystemdBackend: ServiceBackend {
             active: status.activeState, sub: status.subState, status: status.statusText,
             mainProcess: status.mainProcess,
             restarts: status.restarts, exitStatus: status.exitStatus, isEnabled: status.isEnabled,
-            isMasked: status.isMasked || isFenced)
+            isMasked: status.isMasked || isFenced, exitSignal: status.exitSignal)
     }
 
     package func needsReload(_ cluster: String) throws(SupervisorError) -> Bool {
@@ -122,6 +122,14 @@ package final class SystemdBackend: ServiceBackend {
                 // A failure of the last check would otherwise stay in `systemctl --failed` forever.
                 try stopAndResetFailed("covey-health@\(cluster).service", bus)
             }
+        }
+    }
+
+    package func runHealthCheck(_ cluster: String) throws(SupervisorError) {
+        try withBus { bus throws(DBusError) in
+            let service = "covey-health@\(cluster).service"
+            guard try bus.status("covey-health@\(cluster).timer").activeState == "active", try !bus.status(service).isMasked else { return }
+            try bus.start(service)
         }
     }
 

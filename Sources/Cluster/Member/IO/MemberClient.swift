@@ -129,10 +129,8 @@ package final class MemberClient: Sendable {
         async let list: MemberListResponse? =
             isLearner ? nil : try? channel.call(RPC.Cluster.memberList, MemberListRequest(), until: deadline)
         // Without the page, the peers are unknown.
-        let metrics = (try? await fetch("/metrics", seconds: 2))?.split(separator: 0x0a)
-        func lines(_ prefix: String) -> [String] {
-            (metrics ?? []).filter { $0.starts(with: prefix.utf8) }.map { String(decoding: $0, as: UTF8.self) }
-        }
+        let metrics = (try? await fetch("/metrics", seconds: 2)).map(MetricsPage.init)
+        func lines(_ prefix: String) -> [String] { metrics?.starting(with: prefix) ?? [] }
         report.knowsPeers = metrics != nil
         report.peers = PeerConnectivity.peers(lines("etcd_network_active_peers{").joined(separator: "\n")).sorted()
         if let line = lines("covey_auth_enabled ").first {

@@ -11,11 +11,7 @@ import Rules
 extension [String: MemberView] {
     /// Opens a connection to each member, and closes it again.
     package static func observe(_ hosts: [Inventory.Host], _ credentials: TLSCredentials, isDetailed: Bool = false) async -> Self {
-        await observe(hosts.map { MemberClient(host: $0, address: $0.address, credentials: credentials) }, isDetailed: isDetailed)
-    }
-
-    /// For callers that poll, and keep their connections.
-    package static func observe(_ clients: [MemberClient], isDetailed: Bool = false) async -> Self {
+        let clients = hosts.map { MemberClient(host: $0, address: $0.address, credentials: credentials) }
         let probed = await clients.concurrentMap { ($0.host.name, MemberView(await $0.probe(isDetailed: isDetailed))) }
         var views = Self(probed) { first, _ in first }
         // Reports are not simultaneous, and a busy cluster is hundreds of entries further by the second one. A member is behind only if

@@ -1,6 +1,5 @@
 // The agent's metrics for Prometheus. `Templates/covey-alerts.yaml` has the alert rules.
 
-import Advice
 import AgentProtocol
 import Compatibility
 import Host
@@ -22,7 +21,7 @@ struct ClusterObservation: Sendable {
     /// Nanoseconds within which 99 of 100 syncs of this host's member ended in the last minute; nil when there were too few.
     var syncTime: UInt64?
     /// Problems of this host's member and of its files.
-    var findings: [HealthProblem] = []
+    var problems: [HealthProblem] = []
     var differences = 0
     /// Nil when no backups are taken.
     var backup: BackupAge?
@@ -30,8 +29,6 @@ struct ClusterObservation: Sendable {
     var disk: DiskCapacity?
     /// The loopback port with the member's metrics.
     var metricsPort: Int?
-    /// The problems that the other members' hosts publish.
-    var peerFindings: [HealthProblem] = []
 
     static let alarmNames = ["NOSPACE", "CORRUPT"]
 
@@ -41,15 +38,12 @@ struct ClusterObservation: Sendable {
         return Self.alarmNames.filter { name in errors.contains { $0.contains("alarm:" + name) } }
     }
 
-    /// For STATUS=.
+    /// For the status line: the verdict, and the most serious finding.
     var text: String {
-        report.map { "cluster \($0.level.name) \($0.votersHealthy)/\($0.voters) can lose \($0.tolerance)" } ?? ""
-    }
-
-    /// What is wrong here, also for STATUS=; empty when nothing is.
-    var warning: String {
-        let differs = differences > 0 ? ["differs from the inventory: \(Remedy.apply)"] : []
-        return (findings.map { $0.text.uppercased() } + differs).joined(separator: ", ")
+        guard let report else { return "" }
+        let verdict = "cluster \(report.level.name) \(report.votersHealthy)/\(report.voters) can lose \(report.tolerance)"
+        guard case let findings = report.findings, let first = findings.first else { return verdict }
+        return "\(verdict): \(first.cause.text.prefix(300))" + (findings.count > 1 ? " (and \(findings.count - 1) more)" : "")
     }
 }
 
@@ -114,6 +108,14 @@ final class AgentMetrics: Sendable {
         each(
             "covey_cluster_health", "Cluster health: 0 healthy, 1 degraded, 2 at risk, 3 no quorum, 4 unknown."
         ) { Double($0.report?.level.rawValue ?? ClusterReport.HealthLevel.unknown.rawValue) }
+        registry.read("covey_cluster_finding", "The level of each current finding, as in covey_cluster_health.") { [values] in
+            values.observations.flatMap { observed in
+                (observed.report?.findings ?? []).map {
+                    let labels = [("cluster", observed.cluster), ("code", $0.id.code.name), ("member", $0.id.host ?? "")]
+                    return .init(Double($0.level.rawValue), labels)
+                }
+            }
+        }
         each("covey_cluster_voters", "Number of voters in the cluster record.") { $0.report.map { Double($0.voters) } }
         each("covey_cluster_voters_healthy", "Number of voters that are reachable and healthy.") {
             $0.report.map { Double($0.votersHealthy) }
@@ -150,24 +152,24 @@ final class AgentMetrics: Sendable {
             Double($0.unit.restarts)
         }
         each(
-            HostMetrics.syncFamily, "Member's WAL fsync latency, p99 over the last minute. Absent if there were too few samples."
+            "covey_member_fsync_seconds", "Member's WAL fsync latency, p99 over the last minute. Absent if there were too few samples."
         ) { $0.syncTime.map { Double($0) / 1e9 } }
-        each(HostMetrics.differenceFamily, "Number of differences between this host and the inventory.") { Double($0.differences) }
-        registry.read(HostMetrics.problemFamily, "1 while the labeled problem affects this host's member.") { [values] in
+        each("covey_member_differences", "Number of differences between this host and the inventory.") { Double($0.differences) }
+        registry.read("covey_member_problem", "1 while the labeled problem affects this host's member.") { [values] in
             values.observations.flatMap { observed in
                 HealthProblem.allCases.map {
-                    .init(observed.findings.contains($0) ? 1 : 0, [("cluster", observed.cluster), ("problem", $0.rawValue)])
+                    .init(observed.problems.contains($0) ? 1 : 0, [("cluster", observed.cluster), ("problem", $0.rawValue)])
                 }
             }
         }
-        each(HostMetrics.diskFreeFamily, "Free space on the file system with the data of this host's member.") {
+        each("covey_member_disk_free_bytes", "Free space on the file system with the data of this host's member.") {
             $0.disk.map { Double($0.freeBytes) }
         }
-        each(HostMetrics.diskSizeFamily, "Size of the file system with the data of this host's member.") {
+        each("covey_member_disk_size_bytes", "Size of the file system with the data of this host's member.") {
             $0.disk.map { Double($0.sizeBytes) }
         }
         registry.read(
-            HostMetrics.certificateFamily, "Remaining validity of the certificates of this host's member."
+            "covey_certificate_seconds_left", "Remaining validity of the certificates of this host's member."
         ) { [values] in
             values.observations.flatMap { observed in
                 observed.certificates.sorted { $0.key < $1.key }.map {

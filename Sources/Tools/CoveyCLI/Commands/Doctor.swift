@@ -45,27 +45,26 @@ struct Doctor {
 
     private func text(_ remedies: Remedy...) -> String { remedies.text(file: file.path) }
 
-    /// A host has no operator certificate, so it sees the members, its own agent's findings, and the other agents' public metrics.
+    /// A host has no operator certificate, so it sees the findings, but cannot run the checks of networks and disks.
     fileprivate func diagnoseFromHost(_ observer: ClusterObserver) throws(OperationError) -> [(host: String, check: AgentPB.Check)] {
         let results = BlockingQueue<Result<ClusterReport, OperationError>>()
         do {
             try observer.prepare()
             let loop = try EventLoop()
-            let (memberHTTP, mailbox, bound) = (try observer.httpClient(on: loop), loop.mailbox, EventLoopBound(loop))
+            let (mailbox, bound) = (loop.mailbox, EventLoopBound(loop))
             Task {
                 results.push(
                     await [observer].concurrentResults {
                         var memory = LastKnownStatus()
-                        return try await $0.observe(memberHTTP, nil, &memory)
+                        return try await $0.observe(nil, &memory)
                     }[0])
                 mailbox.post { bound.value.stop() }
             }
             loop.run()
-            memberHTTP.stop()
         } catch { throw OperationError(error) }
         guard let report = try results.takeAll()?.first?.get() else { throw OperationError(text: "the members were not probed") }
         TerminalOutput.error(
-            "This is what a host can see. On an operator's machine, \(Remedy.show(.diagnosis)) also checks disks, clocks and records.\n")
+            "This is what a host can see. On an operator's machine, \(Remedy.show(.diagnosis)) also tests disks and connections.\n")
         let members = report.rows.filter(\.isMember).map { row in
             let (name, evidence) = (row.host.name, row.view?.health.text ?? "not probed")
             let remedy = "journalctl -u covey-server@\(inventory.name) (on \(name))"

@@ -105,7 +105,10 @@ private struct SupportBundle: Sendable {
             return .array(lines.filter { $0.first != UInt8(ascii: "#") }.map { .string(String(decoding: $0, as: UTF8.self)) })
         }
         let unit = seen.unit.map {
-            object(["state": .string($0.active), "restarts": .number($0.restarts), "exitStatus": .number($0.exitStatus)])
+            object([
+                "state": .string($0.active), "restarts": .number($0.restarts), "exitStatus": .number($0.exitStatus),
+                "exitSignal": .number($0.exitSignal),
+            ])
         }
         return object([
             "address": .string(seen.address), "system": system, "engine": .string(seen.engine), "release": .string(seen.runningRelease),

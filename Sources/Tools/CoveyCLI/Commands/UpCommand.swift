@@ -123,7 +123,8 @@ private struct UpCommand {
         // Must come before any thread is created, because threads inherit the blocked signals.
         let signals = try SignalHandler(loop, [SIGTERM, SIGINT, SIGHUP]) { _ in loop.stop() }
         let observer = ClusterObserver(try command.reloaded().file, command.directory)
-        let (memberHTTP, reader) = (try observer.httpClient(on: loop), try observer.reader())
+        let memberHTTP = try observer.httpClient(on: loop)
+        let reader = try observer.reader()
         var page: String?
         if case let address = command.values.text("status-page"), address != "off" {
             let feed = StatusPageFeed(loop, memberHTTP, observer, reader: try observer.reader(), source: "covey up")
@@ -138,7 +139,7 @@ private struct UpCommand {
             var (memory, reporter) = (LastKnownStatus(), WaitReporter(since: Clock.monotonic()))
             while true {
                 let report: ClusterReport
-                do { report = try await observer.observe(memberHTTP, reader, &memory) } catch {
+                do { report = try await observer.observe(reader, &memory) } catch {
                     events.log("not ready: \(OperationError(error).text)")
                     return Self.printInstructions(command, [], context: context, page: page)
                 }

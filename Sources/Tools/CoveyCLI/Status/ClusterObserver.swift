@@ -1,5 +1,5 @@
-// Observes a cluster from wherever a command runs, for `covey status`, `covey top` and the status page. The membership comes from the
-// verified cluster record on an operator's machine, and from its copy on a host.
+// Observes a cluster from wherever a command runs, for `covey status`, `covey top` and the status page. An operator's machine and root on a
+// host both observe it through the agents.
 
 import Advice
 import AgentProtocol
@@ -18,8 +18,7 @@ struct ClusterObserver: Sendable {
     private enum ObservationSource: Sendable {
         /// On the operator's machine.
         case `operator`
-        /// On a host. Its agent leaves a copy of the membership beside the inventory.
-        case host(directory: String)
+        case host(LocalHost)
         /// On a host with an inventory file but no cluster yet.
         case waiting(note: String)
         /// Anywhere else. Only the inventory is known.
@@ -33,8 +32,9 @@ struct ClusterObserver: Sendable {
 
     private var inventory: Inventory { file.inventory }
 
-    private let probes = MemberProbes()
-    var isOnHost: Bool { if case .host = vantagePoint { true } else { false } }
+    private let probe = ClusterProbe()
+    var localHost: LocalHost? { if case .host(let host) = vantagePoint { host } else { nil } }
+    var isOnHost: Bool { localHost != nil }
 
     /// An empty path in `given` stands for the default location.
     init(_ file: InventoryFile, _ directory: StateDirectory, credentials given: TLSCredentials = .none) {
@@ -47,7 +47,7 @@ struct ClusterObserver: Sendable {
         } else if let own = ["", "/" + file.inventory.name].map({ beside + $0 }).first(where: {
             FileSystem.isAccessible($0 + "/ledger.json") && (file.inventory.clientCA.isNone || FileSystem.isAccessible($0 + "/client"))
         }) {
-            vantagePoint = .host(directory: own)
+            vantagePoint = .host(LocalHost(directory: own, file.inventory))
             usual = own + "/client"
         } else if let note = InventoryFileStatus.readLocal(in: "\(beside)/\(file.inventory.name)") {
             vantagePoint = .waiting(note: note)
@@ -102,31 +102,36 @@ struct ClusterObserver: Sendable {
         } catch { throw OperationError(error) }
     }
 
-    func observe(_ memberHTTP: MemberHTTPClient, _ reader: ClusterReader?, _ memory: inout LastKnownStatus)
+    func observe(_ reader: ClusterReader?, _ memory: inout LastKnownStatus)
         async throws(OperationError) -> ClusterReport
     {
         var report: ClusterReport
-        if let reader {
+        let available = reader == nil ? try localHost?.reader() : reader
+        if let reader = available {
             let view = await view(through: reader)
             try checkClusterExists(view)
             memory.operation = view.operation
-            report = ClusterReport(inventory, view, file: file.path, now: Clock.wall())
+            // The commands in a host's report are for an operator's machine.
+            report = ClusterReport(inventory, view, file: isOnHost ? Remedy.defaultFile : file.path, now: Clock.wall())
             if view.record?.openOperation == nil { report.notes += unfinishedRotations() }
             if view.agents.isEmpty {
                 report.level = .unknown
                 let isRejected = view.unreachable.values.contains { $0.contains("certificate") }
-                var advice = isRejected ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"
+                var advice = isRejected && !isOnHost ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"
                 if FileSystem.isAccessible(directory.lock), bestEffort({ try StateDirectoryLock.holder(of: directory.lock) }) == "" {
-                    (report.reasons, report.remedies) = ([], [])
+                    report.symptoms = []
+                    report.remedies = []
                     advice = "`covey up` is not running. Start it: \(Remedy.up(inventory: file.path))"
                 }
-                report.reasons.insert("no agent is reachable, so the cluster's state is unknown: \(advice)", at: 0)
+                let text = "no agent is reachable, so the cluster's state is unknown: \(advice)"
+                report.symptoms.insert(Symptom(.agentUnreachable, .unknown, text), at: 0)
             }
-        } else if case .host(let directory) = vantagePoint {
-            report = try await observeFromHost(directory, memberHTTP)
+        } else if let localHost {
+            report = try await observeWithoutAgent(localHost)
         } else {
-            report = await probeMembers(ClusterReport.Observations())
+            report = await probeMembers(ClusterReport.Observations(), file: file.path)
         }
+        if report.level == .unknown { try localHost?.checkIsMember() }
         memory.fillInUnreachable(&report, Clock.wall())
         return report
     }
@@ -142,29 +147,7 @@ struct ClusterObserver: Sendable {
         }
     }
 
-    /// A full view, in which members whose agents are unreachable were probed directly.
-    func view(through reader: ClusterReader) async -> ClusterView {
-        // The direct probes start now, so that a dead host costs one timeout and not two. Only those that are needed are awaited.
-        let early = (reader.record?.hosts ?? inventory.hosts).filter { !reader.agents.excluded.contains($0.name) }
-            .map { host in (host: host, report: Task { await probes.probe(host, credentials) }) }
-        var view = await reader.observe(.full, policy: .probe)
-        var direct: [String: AgentPB.MemberReport] = [:]
-        let members = view.ledger?.members.map(\.name) ?? inventory.voters.map(\.name)
-        for host in view.record?.hosts ?? inventory.hosts where view.agents[host.name] == nil && members.contains(host.name) {
-            let task = early.first { $0.host.clientURL == host.clientURL }?.report
-            direct[host.name] = if let task { await task.value } else { await probes.probe(host, credentials) }
-        }
-        // A failed TLS handshake shows that the member runs, and its reason explains more than the agent's timeout.
-        func isRejected(_ report: AgentPB.MemberReport) -> Bool { report.rejection == .handshake }
-        // An agent beside a running member may only be busy, so it gets a second chance.
-        if direct.values.contains(where: { MemberView($0).isReachable || isRejected($0) }) {
-            view = await reader.observe(.full, policy: .probe)
-        }
-        for (host, report) in direct where view.agents[host] == nil && (report.state != .unknown || isRejected(report)) {
-            view.add(report, of: host)
-        }
-        return view
-    }
+    func view(through reader: ClusterReader) async -> ClusterView { await probe.view(through: reader, credentials) }
 
     private func checkClusterExists(_ view: ClusterView) throws(OperationError) {
         guard view.ledger == nil, view.record?.openOperation == nil, view.unreachable.isEmpty, view.invalidRecords.isEmpty else { return }
@@ -189,30 +172,22 @@ struct ClusterObserver: Sendable {
         throw OperationError(.refused, text: "no agent has a record of cluster \(inventory.name); \(next)\(notes.joined())")
     }
 
-    /// Agents do not accept a caller without an operator certificate, so their public pages are read instead.
-    private func observeFromHost(_ directory: String, _ memberHTTP: MemberHTTPClient) async throws(OperationError) -> ClusterReport {
-        let path = directory + "/ledger.json"
-        guard let ledger = try Ledger.load(path) else { throw OperationError(text: "\(path) is not a valid copy of the membership") }
-        var evidence = ClusterReport.Observations(ledger: ledger, source: path, applyCommand: Remedy.apply.description)
-        if let note = InventoryFileStatus.readLocal(in: directory) { evidence.notes.append(note) }
-        async let pages = AgentMetricsScraper.scrape(members(ledger), inventory.name, memberHTTP)
-        async let own = AgentMetricsScraper.scrapeLocalAgent(inventory, memberHTTP)
-        let views = await [String: MemberView].observe(members(ledger), credentials)
-        evidence.add(await pages, await own)
-        evidence.observed = Clock.wall()
-        let report = ClusterReport(inventory, evidence, views)
-        guard report.level == .unknown, let name = bestEffort({ try FileSystem.read(directory + "/host") }),
-            case let host = String(decoding: name.prefix { $0 != 0x0A }, as: UTF8.self), ledger.member(named: host) == nil
-        else { return report }
-        throw OperationError(
-            .unobservable,
-            text: "\(host) is not a member of cluster \(inventory.name), and cannot reach one. Run the command on a member's host")
+    /// For the server's user, which has no certificate that agents accept. While the agent runs, `covey status` prints its report.
+    private func observeWithoutAgent(_ host: LocalHost) async throws(OperationError) -> ClusterReport {
+        guard try host.publishedHealth() == nil else { throw OperationError(.unobservable, text: "on a host, run this command with sudo") }
+        var evidence = ClusterReport.Observations(ledger: try host.ledger(), source: host.ledgerPath, unreachableAgents: [try host.name()])
+        evidence.notes = ["without its agent, this host sees only the members, and nothing else of the other hosts"]
+        var report = await probeMembers(evidence, file: Remedy.defaultFile)
+        // The rules mention an agent only if its member responds.
+        if report.level == .healthy { report.level = .unknown }
+        return report
     }
 
-    private func probeMembers(_ evidence: ClusterReport.Observations) async -> ClusterReport {
+    private func probeMembers(_ evidence: ClusterReport.Observations, file: String) async -> ClusterReport {
         let views = await [String: MemberView].observe(evidence.ledger.map(members) ?? inventory.voters, credentials)
         var evidence = evidence
-        (evidence.observed, evidence.file) = (Clock.wall(), file.path)
+        evidence.observed = Clock.wall()
+        evidence.file = file
         return ClusterReport(inventory, evidence, views)
     }
 
@@ -237,20 +212,6 @@ struct ClusterObserver: Sendable {
                 guard let leaf = try Certificate.load(path).first, leaf.notAfter > now else { throw error }
             }
         } catch { throw OperationError(.refused, text: "\(error)") }
-    }
-}
-
-/// Probes members directly, and keeps the connections for the next observation.
-private final class MemberProbes: Sendable {
-    private let clients = Mutex<[String: MemberClient]>([:])
-
-    func probe(_ host: Inventory.Host, _ credentials: TLSCredentials) async -> AgentPB.MemberReport {
-        let client = clients.withLock { clients in
-            let client = clients[host.clientURL] ?? MemberClient(host: host, address: host.address, credentials: credentials)
-            clients[host.clientURL] = client
-            return client
-        }
-        return await client.probe(isDetailed: true)
     }
 }
 

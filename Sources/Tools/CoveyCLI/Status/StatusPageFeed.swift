@@ -97,7 +97,7 @@ final class StatusPageFeed: @unchecked Sendable {
             async let audit = AgentHistory.audit(reader?.agents)
             var memory = memory
             // The page keeps its last report if there is no new one.
-            let report = try? await clusterObserver.observe(memberHTTP, reader, &memory)
+            let report = try? await clusterObserver.observe(reader, &memory)
             let seen = Sample(report: report, counts: await counts, memory: memory, audit: await audit)
             mailbox.post { self.publish(seen) }
         }

@@ -12,19 +12,15 @@ import Rules
 // Used on the loop's thread only.
 final class StatusScreen: @unchecked Sendable {
     private let loop: EventLoop
-    private let asJSON: Bool
-    private let isWatching: Bool
+    private let options: StatusOptions
     private let isTerminal: Bool
-    private let isDetailed: Bool
     private var last: ClusterReport?
     private var lastFailure = ""
     private(set) var code: Int32 = 1
 
-    init(_ loop: EventLoop, asJSON: Bool, isWatching: Bool, isDetailed: Bool) {
-        self.isDetailed = isDetailed
+    init(_ loop: EventLoop, _ options: StatusOptions) {
         self.loop = loop
-        self.asJSON = asJSON
-        self.isWatching = isWatching
+        self.options = options
         isTerminal = StandardStreams.isTerminal(STDOUT_FILENO)
     }
 
@@ -42,21 +38,22 @@ final class StatusScreen: @unchecked Sendable {
             lastFailure = refused.text
             last = nil
         case .success(let report):
-            code = isDetailed ? report.detailedExitCode : report.exitCode
+            code = options.isDetailed ? report.detailedExitCode : report.exitCode
             lastFailure = ""
-            if !write(report) { loop.stop() }
+            let isSilent = options.isQuiet && code == 0 && !options.isWatching
+            if !isSilent, !write(report) { loop.stop() }
             last = report
         }
-        if !isWatching { loop.stop() }
+        if !options.isWatching { loop.stop() }
     }
 
     /// False when the output is closed.
     private func write(_ report: ClusterReport) -> Bool {
-        guard isWatching else { return asJSON ? TerminalOutput.document(PrettyJSON.text(report.json)) : put(report.text) }
-        if isTerminal && !asJSON { return put(report.text, over: "\u{1b}[H\u{1b}[2J") }
+        guard options.isWatching else { return options.asJSON ? TerminalOutput.document(PrettyJSON.text(report.json)) : put(report.text) }
+        if isTerminal && !options.asJSON { return put(report.text, over: "\u{1b}[H\u{1b}[2J") }
         let lines = report.changes(since: last)
         if lines.isEmpty { return true }
-        if asJSON { return TerminalOutput.document(report.json.text() + "\n") }
+        if options.asJSON { return TerminalOutput.document(report.json.text() + "\n") }
         let time = UTCTime.clock(report.observed ?? Clock.wall())
         return put(lines.map { "\(time)  \($0)\n" }.joined())
     }

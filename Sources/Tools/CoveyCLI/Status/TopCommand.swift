@@ -99,7 +99,7 @@ private struct TopCommand {
             try? await Task.sleep(for: interval)
             async let counts = MetricsSampler.scrape(observer.file.inventory.hosts, memberHTTP)
             async let clients = Self.clients(observer.file.inventory.hosts, memberHTTP)
-            let report = try await observer.observe(memberHTTP, reader, &memory)
+            let report = try await observer.observe(reader, &memory)
             let counters = await counts
             let rates = watch.record(counters, at: Clock.monotonic())
             var table = TopTable(report: report, rates: rates, prefixes: changes?.takeRates(at: Clock.monotonic()), clients: await clients)

@@ -1,0 +1,50 @@
+// The agent's status line in systemd.
+
+import Advice
+import Host
+import Linux
+import Rules
+import Systemd
+
+final class StatusLine: Sendable {
+    private let metrics: AgentMetrics
+    private let notifier: SystemdNotifier
+    private let last = Mutex("")
+
+    init(_ metrics: AgentMetrics, _ notifier: SystemdNotifier) {
+        self.metrics = metrics
+        self.notifier = notifier
+    }
+
+    func update(_ host: ManagedHost) {
+        let line = text(host)
+        last.withLock { last in
+            // A lost datagram is sent again at the next update.
+            if line != last, (try? notifier.status(line)) != nil { last = line }
+        }
+    }
+
+    private func text(_ host: ManagedHost) -> String {
+        let machine = host.machine
+        var parts = [machine.knownRecord?.membership == nil ? "\(machine.name) ready, no member" : memberStatus(host)]
+        if case .failure(let error) = machine.recordState { parts = [error.message] }
+        if !host.reconcileStatus.message.isEmpty, !host.reconcileStatus.isSettled {
+            parts.append("inventory file: \(host.reconcileStatus.message.split(separator: "\n").joined(separator: " ").prefix(300))")
+        }
+        parts += host.maintenanceFindings.map { String($0.evidence.prefix(300)) }
+        if case let expiry = host.identity.expiryStatus(), expiry.level > .good { parts.append(expiry.text) }
+        return parts.joined(separator: " · ")
+    }
+
+    private func memberStatus(_ host: ManagedHost) -> String {
+        let (machine, observation) = (host.machine, metrics.observation)
+        let state = machine.fileErrors.reporting(else: "unknown") { try machine.unit().active }
+        var parts = ["\(machine.cluster) \(state)"]
+        if state == "active" { parts.append(host.measurements.health ?? "health not known yet") }
+        parts.append(observation?.text ?? "")
+        if observation?.differences ?? 0 > 0 { parts.append("differs from the inventory: \(Remedy.apply)") }
+        if let operation = machine.knownRecord?.openOperation { parts.append("operation \(operation.kind) in progress") }
+        if let expiry = host.certificates.expiryStatus(), expiry.level > .good { parts.append(expiry.text) }
+        return parts.filter { !$0.isEmpty }.joined(separator: ", ")
+    }
+}

@@ -1,0 +1,93 @@
+// The stable names of findings, for the journal, metrics and scripts. Those that a host detects itself come from `HealthProblem`.
+
+package struct FindingCode: Sendable, Hashable {
+    /// How a symptom relates to others. Of those that concern a member which does not serve, the first in this order is the cause.
+    enum Role: Comparable {
+        /// A fault of a host, which can keep its member from serving.
+        case hostFault
+        /// The server is stopped, keeps crashing, or its host does not respond.
+        case serverState
+        /// A probe of the member has failed.
+        case memberState
+        /// It adds to another symptom of the same host.
+        case detail
+        /// The number of voters that serve.
+        case availability
+        case independent
+    }
+
+    package let name: String
+    let role: Role
+
+    private init(_ name: String, _ role: Role = .independent) {
+        self.name = name
+        self.role = role
+    }
+
+    init(_ problem: HealthProblem) {
+        switch problem {
+        case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .unitOverride, .portInUse, .installation,
+            .expiredCertificate:
+            self.init(problem.rawValue, .hostFault)
+        case .restarts: self.init(problem.rawValue, .serverState)
+        case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .renewal, .caExpiry, .waiting:
+            self.init(problem.rawValue)
+        }
+    }
+
+    // Whether applications can read and write.
+    static let quorumLost = FindingCode("quorum.lost", .availability)
+    static let quorumUnknown = FindingCode("quorum.unknown", .availability)
+    static let votersMissing = FindingCode("quorum.margin", .availability)
+    static let election = FindingCode("quorum.election", .availability)
+    static let noSpace = FindingCode("alarm.nospace")
+    static let corruption = FindingCode("alarm.corrupt")
+    static let quota = FindingCode("space.quota")
+    static let closed = FindingCode("cluster.closed")
+    static let login = FindingCode("auth.login")
+    static let authenticationOff = FindingCode("auth.off")
+
+    // One member.
+    static let hostUnreachable = FindingCode("host.unreachable", .serverState)
+    static let serverStopped = FindingCode("unit.stopped", .serverState)
+    static let memberDown = FindingCode("member.down", .memberState)
+    static let memberUnreachable = FindingCode("member.unreachable", .memberState)
+    static let memberNotServing = FindingCode("member.not-serving", .memberState)
+    static let memberJoining = FindingCode("member.joining", .memberState)
+    static let memberError = FindingCode("member.error", .detail)
+    static let memberLags = FindingCode("member.lag")
+    static let memberCutOff = FindingCode("member.links")
+    static let slowDisk = FindingCode("disk.slow")
+
+    // One host.
+    package static let agentUnreachable = FindingCode("agent.unreachable")
+    static let agentRevoked = FindingCode("agent.revoked")
+    /// An agent of another release has reported a problem that this one does not know.
+    static let otherProblem = FindingCode("host.other")
+    static let clock = FindingCode("clock.skew")
+    static let unreadableCertificate = FindingCode("certificate.unreadable", .hostFault)
+    static let certificateExpiry = FindingCode("certificate.expiry")
+    static let revocations = FindingCode("certificate.revocations")
+    static let distrustedCA = FindingCode("ca.distrusted")
+    static let address = FindingCode("host.address", .hostFault)
+    static let evicted = FindingCode("host.evicted")
+    static let excluded = FindingCode("host.excluded")
+    static let formerMember = FindingCode("host.former-member")
+    static let unusableRecord = FindingCode("record.unusable")
+    static let invalidRecord = FindingCode("record.invalid")
+
+    // The cluster as a whole.
+    static let operation = FindingCode("operation.open")
+    static let maintenance = FindingCode("operation.maintenance")
+    static let noRecord = FindingCode("record.missing")
+    static let bootstrap = FindingCode("cluster.bootstrap")
+    static let foreignCluster = FindingCode("cluster.foreign")
+    static let fork = FindingCode("cluster.fork")
+    static let engines = FindingCode("cluster.engines")
+    static let votersAbsent = FindingCode("membership.incomplete")
+    static let tolerance = FindingCode("membership.tolerance")
+    static let unrecordedMembers = FindingCode("membership.unrecorded")
+
+    /// For advice on a symptom that precedes it.
+    static let advice = FindingCode("advice", .detail)
+}

@@ -1,0 +1,48 @@
+// Turns a series of reports into one that does not flap. A change counts once two observations in a row have shown it.
+
+package struct HealthTracker: Sendable {
+    package enum Change: Sendable, Equatable {
+        /// Also for a finding that has become more serious.
+        case began(Finding)
+        case ended(Finding)
+    }
+
+    private typealias Levels = [Finding.ID: ClusterReport.HealthLevel]
+
+    /// Findings that differ in every observation are accepted after this many.
+    private static let unconfirmedMax = 4
+
+    /// The last report whose findings were confirmed.
+    package private(set) var report: ClusterReport?
+    private var previous: Levels = [:]
+    private var unconfirmed = 0
+    private var startTimes: [Finding.ID: Int64] = [:]
+
+    package init() {}
+
+    /// Whether the last observation differs from `report`, and should be repeated soon.
+    package var isConfirming: Bool { unconfirmed > 0 }
+
+    /// `now` is in seconds since 1970.
+    package mutating func record(_ observed: ClusterReport, now: Int64) -> [Change] {
+        let known = report?.findings ?? []
+        let confirmed = Self.levels(known)
+        let current = Self.levels(observed.findings)
+        defer { previous = current }
+        startTimes = startTimes.filter { current[$0.key] != nil || confirmed[$0.key] != nil }
+        for id in current.keys where startTimes[id] == nil { startTimes[id] = now }
+
+        unconfirmed += 1
+        guard current == confirmed || current == previous || unconfirmed >= Self.unconfirmedMax else { return [] }
+        unconfirmed = 0
+        startTimes = startTimes.filter { current[$0.key] != nil }
+        var accepted = observed
+        accepted.startTimes = startTimes
+        report = accepted
+
+        let began = accepted.findings.filter { finding in confirmed[finding.id].map { $0 < finding.level } ?? true }
+        return known.filter { current[$0.id] == nil }.map(Change.ended) + began.map(Change.began)
+    }
+
+    private static func levels(_ findings: [Finding]) -> Levels { Levels(findings.map { ($0.id, $0.level) }, uniquingKeysWith: max) }
+}

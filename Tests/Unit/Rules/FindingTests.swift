@@ -1,0 +1,76 @@
+// How symptoms are folded into findings, and how a series of reports is kept from flapping.
+
+import Advice
+import AgentProtocol
+import Testing
+
+@testable import Rules
+
+@Suite struct FindingTests {
+    typealias ViewChange = @Sendable (inout ClusterView) throws -> Void
+
+    private static func report(_ change: ViewChange = { _ in }) throws -> ClusterReport {
+        var view = try Fixture.view()
+        try change(&view)
+        return ClusterReport(try Fixture.document().inventory, view, file: Remedy.defaultFile, now: UInt64(Fixture.now) * 1_000_000_000)
+    }
+
+    private static func fail(_ host: String, _ problems: [HealthProblem], in view: inout ClusterView) {
+        view.members[host] = MemberView(health: .down("connection refused"))
+        view.agents[host]?.problems = problems.map { .init(name: $0.rawValue, verdict: $0.verdict, evidence: $0.text) }
+    }
+
+    private static func names(_ findings: [Finding]) -> [String] { findings.map { "\($0.id.code.name) \($0.id.host ?? "*")" } }
+
+    @Test func `a healthy cluster has no findings`() throws { #expect(try Self.report().findings == []) }
+
+    @Test func `a full disk is the cause of the crashes, the failed probe and the lost margin`() throws {
+        let findings = try Self.report { Self.fail("kv2", [.restarts, .disk], in: &$0) }.findings
+        try #require(Self.names(findings) == ["disk.full kv2"])
+        #expect(findings[0].level == .atRisk && findings[0].remedies.first == .checkDisk(host: "kv2"))
+        #expect(Set(findings[0].consequences.map(\.code)).isSuperset(of: [.init(.restarts), .memberDown, .votersMissing]))
+    }
+
+    @Test func `a fault that does not stop the member is a finding of its own, after the more serious one`() throws {
+        let findings = try Self.report { Self.fail("kv2", [.backup, .data], in: &$0) }.findings
+        #expect(Self.names(findings) == ["data.gone kv2", "backup.missed kv2"])
+    }
+
+    @Test func `the member that is left without a quorum is not blamed`() throws {
+        let findings = try Self.report { view in
+            Self.fail("kv2", [.disk], in: &view)
+            Self.fail("kv3", [.data], in: &view)
+            view.members["kv1"]?.health = .unhealthy("RAFT NO LEADER")
+        }.findings
+        #expect(Self.names(findings) == ["disk.full kv2", "data.gone kv3"] && findings.allSatisfy { $0.level == .noQuorum })
+    }
+
+    @Test func `an alarm that all members report is one finding`() throws {
+        let findings = try Self.report { view in
+            for host in view.members.keys { view.members[host]?.facts?.errors = ["memberID:1 alarm:NOSPACE"] }
+        }.findings
+        #expect(Self.names(findings) == ["alarm.nospace *"])
+    }
+
+    @Test func `a change counts when it is observed twice, and dates from the first time`() throws {
+        let healthy = try Self.report()
+        let ill = try Self.report { Self.fail("kv2", [.disk], in: &$0) }
+        var tracker = HealthTracker()
+        for (time, report) in [healthy, ill, healthy, ill].enumerated() {
+            #expect(tracker.record(report, now: Int64(time)) == [] && tracker.report?.level == .healthy)
+            #expect(tracker.isConfirming == (report == ill))
+        }
+        let began = tracker.record(ill, now: 4)
+        let finding = try #require(tracker.report?.findings.first)
+        #expect(began == [.began(finding)] && finding.since == 3)
+        #expect(tracker.record(ill, now: 5) == [] && tracker.record(healthy, now: 6) == [] && tracker.report?.level == .atRisk)
+        #expect(tracker.record(healthy, now: 7) == [.ended(finding)])
+    }
+
+    @Test func `findings that keep changing are not hidden`() throws {
+        var tracker = HealthTracker()
+        _ = tracker.record(try Self.report(), now: 0)
+        for host in ["kv1", "kv2", "kv1", "kv2"] { _ = tracker.record(try Self.report { Self.fail(host, [.disk], in: &$0) }, now: 1) }
+        #expect(tracker.report?.level == .atRisk)
+    }
+}
