@@ -5,7 +5,7 @@ import AgentProtocol
 import Protobuf
 
 package struct LagMonitor: Sendable {
-    /// Members must have been caught up for this many seconds. Agents poll at this interval, independently of each other.
+    /// Members must have been caught up for this many seconds. Agents poll more often, independently of each other.
     package static let settleSeconds: Int64 = 10
 
     /// Every voter that lagged recently, not only the worst one, because a change may remove that one and must still check the others.
