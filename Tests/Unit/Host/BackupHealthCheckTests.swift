@@ -4,6 +4,7 @@
 import AgentProtocol
 import BackupModel
 import IO
+import Inventory
 import Linux
 import TestSupport
 import Testing
@@ -59,5 +60,22 @@ import Testing
             #expect(try host.machine.currentBackupReport()?.isTaking == false, "no worker runs on this host")
         }
         #expect(HealthProblem.backup.verdict == .warn && HealthProblem.backups.verdict == .fail)
+    }
+
+    @Test(arguments: [(1, HealthProblem.backupsAreGood), (155, .backups), (-60, .backups)])
+    func `a new timeline has missed only the backups since it began`(ageMinutes: Int, problem: HealthProblem) throws {
+        let now = try #require(BackupTimestamp.parse("2026-12-18T14:35:00Z")).seconds
+        let host = ManagedHost.make(temporaryDirectory("backup-timeline"), RecordingBackend(), time: { now })
+        var report = BackupReport(cluster: "main", since: BackupTimestamp(seconds: now - 86_400), written: BackupTimestamp(seconds: now))
+        report.isTaking = true
+        try FileSystem.makeDirectories(host.paths.backups)
+        try FileSystem.write(Array(report.json.text().utf8), to: host.paths.backups + "/report.json", mode: 0o600)
+        var record = ClusterRecord(uid: testUID, inventory: try InventoryDocument(parsing: Self.text))
+        record.membership = Ledger.pending(record.inventory.inventory, token: "main-2")
+        record.membership?.bootstrapped = now - Int64(ageMinutes) * 60
+        host.machine.recordState = .success(record)
+
+        let member = HealthCheckContext(inventory: record.inventory.inventory, unit: AgentPB.UnitState(), data: "", log: "")
+        #expect(try BackupHealthCheck.evaluate(member, host.machine)?.problem == problem)
     }
 }

@@ -112,6 +112,13 @@ extension Machine {
 
     package func backupReport() throws(SystemError) -> BackupReport? {
         // Without backups there is no file.
-        try disk.readIfExists(paths.backups + "/" + BackupRunner.reportName).flatMap { BackupReport($0) }
+        guard var report = try disk.readIfExists(paths.backups + "/" + BackupRunner.reportName).flatMap({ BackupReport($0) }) else {
+            return nil
+        }
+        // A recovery starts a timeline without backups, which cannot have missed those that were due before it began.
+        if let began = knownRecord?.membership?.bootstrapped, began > report.since.seconds, began <= now {
+            report.since = BackupTimestamp(seconds: began)
+        }
+        return report
     }
 }
