@@ -37,7 +37,8 @@ final class StatusLine: Sendable {
     }
 
     private func memberStatus(_ host: ManagedHost) -> String {
-        let (machine, observation) = (host.machine, metrics.observation)
+        let machine = host.machine
+        let observation = metrics.observation
         let state = machine.fileErrors.reporting(else: "unknown") { try machine.unit().active }
         var parts = ["\(machine.cluster) \(state)"]
         if state == "active" { parts.append(host.measurements.health ?? "health not known yet") }

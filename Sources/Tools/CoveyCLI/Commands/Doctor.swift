@@ -51,7 +51,8 @@ struct Doctor {
         do {
             try observer.prepare()
             let loop = try EventLoop()
-            let (mailbox, bound) = (loop.mailbox, EventLoopBound(loop))
+            let mailbox = loop.mailbox
+            let bound = EventLoopBound(loop)
             Task {
                 results.push(
                     await [observer].concurrentResults {
