@@ -82,6 +82,9 @@ def test_learner_lifecycle(scenario):
     for number in range(50):
         c[1].put("k%d" % number, number)
     learner = c.add(4, learner=True, start=False)
+    # Each member checks a promotion against what it has applied, and even the leader may apply after the member that responded.
+    for node in c.running:
+        until("%s lists the learner" % node.name, lambda: learner.member in [m.ID for m in node.call("Cluster/MemberList").members])
     c[1].refused("FAILED_PRECONDITION etcdserver: too many learner members in cluster",
                  "Cluster/MemberAdd", peerURLs=["http://127.0.0.1:1"], isLearner=True)
     for node in c.running:
