@@ -128,6 +128,10 @@ package final class InhibitorLock {
     // MARK: State
 
     package func status(_ unit: String) throws(DBusError) -> UnitStatus {
+        // Without a reference, systemd loads an inactive unit and its dependencies anew for each property. A masked one cannot be held.
+        let isHeld = unsafe (try? call("RefUnit") { unsafe Self.append($0, unit) }) != nil
+        // The reference also ends with the connection.
+        defer { if isHeld { unsafe try? call("UnrefUnit") { unsafe Self.append($0, unit) } } }
         let path = try path(of: unit)
         let unitInterface = "org.freedesktop.systemd1.Unit"
         let service = "org.freedesktop.systemd1.Service"
@@ -138,7 +142,8 @@ package final class InhibitorLock {
         status.activeState = activeState == "reloading" ? "active" : activeState
         status.subState = try text(path, unitInterface, "SubState")
         status.unitFileState = try text(path, unitInterface, "UnitFileState")
-        guard status.loadState == "loaded", unit.hasSuffix(".service") else { return status }
+        // A service keeps running when its file is deleted or masked.
+        guard unit.hasSuffix(".service"), status.loadState == "loaded" || status.activeState != "inactive" else { return status }
         status.statusText = try text(path, service, "StatusText")
         status.mainProcess = Int32(bitPattern: try number(path, service, "MainPID", "u"))
         status.restarts = try number(path, service, "NRestarts", "u")
