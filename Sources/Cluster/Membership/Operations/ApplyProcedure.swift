@@ -114,7 +114,9 @@ package final class ApplyProcedure: Procedure {
             throw OperationError(.refused, text: "COUNT: the change would leave no voters.\nTo end the cluster: \(Remedy.decommission)")
         }
         return try coordinator.edited(view) {
-            try $0.withVoters(voters).withoutAdoptedUnits(on: options.rebuilding + options.adding.filter { !members.contains($0) })
+            // Other absent voters join in the same plan.
+            let joining = options.adding.isEmpty ? [] : voters.filter { !members.contains($0) }.sorted()
+            return try $0.withVoters(voters).withoutAdoptedUnits(on: options.rebuilding + joining)
         }
     }
 
