@@ -330,6 +330,7 @@ final class RunningServer {
             return refuse(forGood: loss, .fenced)
         }
         self.member = member
+        systemdReporter = SystemdReporter(member, [tls?.clients, tls?.peers].compactMap { $0 })
         let wal = member.wal.log.disk
         logger.info("opened the write-ahead log", ["path": .text(wal.directory), "direct-io": .bool(wal.bypassesCache)])
         member.observe { [weak self] in self?.handle($0) }
@@ -622,10 +623,8 @@ final class RunningServer {
                 logger.info("serving client traffic insecurely; this is strongly discouraged!", ["address": .text(url.address)])
             }
         }
-        let report = SystemdReporter(member, [tls?.clients, tls?.peers].compactMap { $0 })
-        self.systemdReporter = report
         logger.info("notifying init daemon")
-        if let error = report.ready() {
+        if let error = systemdReporter?.ready() {
             logger.error("failed to notify systemd for readiness", ["error": .error(error)])
         } else {
             logger.info("successfully notified init daemon")

@@ -11,16 +11,19 @@ final class SystemdReporter {
     private let member: Replica
     private let certificates: [TLSContext]
     private var lastStatus = ""
+    private var isReady = false
 
     init(_ member: Replica, _ certificates: [TLSContext]) {
         self.member = member
         self.certificates = certificates
+        if manager.isPresent { scheduleUpdate() }
     }
 
     /// Returns nil if systemd was notified or is not the supervisor.
     func ready() -> SystemError? {
-        do throws(SystemError) { try manager.ready(status: line()) } catch { return error }
-        if manager.isPresent { updateStatus() }
+        isReady = true
+        lastStatus = line()
+        do throws(SystemError) { try manager.ready(status: lastStatus) } catch { return error }
         if let interval = manager.watchdogInterval { pingWatchdog(every: interval / 2) }
         return nil
     }
@@ -35,21 +38,33 @@ final class SystemdReporter {
         member.loop.schedule(after: interval) { [weak self] in self?.pingWatchdog(every: interval) }
     }
 
-    private func updateStatus() {
-        let text = line()
-        if text != lastStatus {
-            lastStatus = text
-            try? manager.status(text)
-        }
+    private func scheduleUpdate() {
         member.loop.schedule(after: 2_000_000_000) { [weak self] in
             guard let self, !member.isStopped else { return }
-            updateStatus()
+            if case let text = line(), text != lastStatus {
+                lastStatus = text
+                try? manager.status(text)
+            }
+            scheduleUpdate()
         }
     }
 
+    /// Such as `kv2 and kv3 are unreachable`; nil if this member is connected to all voters.
+    private var unreachableVoters: String? {
+        let absent = member.state.membership.voters.filter { member.leadership.connectivity($0.id) == .disconnected }
+        let names = absent.map { $0.name.isEmpty ? $0.peerURLs.first ?? "\($0.id)" : $0.name }.sorted()
+        guard let last = names.last else { return nil }
+        return names.count == 1 ? "\(last) is unreachable" : "\(names.dropLast().joined(separator: ", ")) and \(last) are unreachable"
+    }
+
     private func line() -> String {
-        let role = member.raft.isLearner ? "learner" : member.raft.isLeader ? "leader" : member.hasLeader ? "follower" : "NO LEADER"
-        var parts = [role]
+        let role = member.raft.isLearner ? "learner" : member.raft.isLeader ? "leader" : "follower"
+        var parts = [isReady ? role : "starting as a \(role): catching up, and checking its data"]
+        if !member.hasLeader {
+            parts = [(isReady ? "NO LEADER, " : "") + "waiting for a quorum" + (unreachableVoters.map { ": \($0)" } ?? "")]
+        } else if let unreachableVoters {
+            parts.append(unreachableVoters)
+        }
         if member.raft.fencedAfter != nil { parts.append("FENCED: lost acknowledged data and does not vote") }
         if let problem = member.stalls.problem { parts.append("STALLED: \(problem.explanation)") }
         if let leader = member.state.membership[member.raft.leader], !member.raft.isLeader { parts.append("leader \(leader.name)") }
