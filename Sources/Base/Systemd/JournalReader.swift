@@ -2,6 +2,7 @@
 
 import CSystemd
 import Glibc
+import Linux
 
 package enum JournalReader {
     /// How many of the most recent entries are searched.
@@ -41,6 +42,27 @@ package enum JournalReader {
         for _ in 0..<messagesMax where unsafe sd_journal_previous(journal) > 0 {
             if !goOn(unsafe field(journal, "MESSAGE", bytesMax: .max)) { return }
         }
+    }
+
+    /// The entries with a `NAME=value` pair, newest first. Times are in microseconds since 1970, and absent fields are left out.
+    package static func newestEntries(_ match: String, fields names: [String], count: Int) throws(SystemError)
+        -> [(time: UInt64, fields: [String: String])]
+    {
+        func check(_ result: Int32) throws(SystemError) { if result < 0 { throw SystemError("read", "the journal", code: -result) } }
+        var journal: OpaquePointer?
+        try check(unsafe sd_journal_open(&journal, Int32(SD_JOURNAL_LOCAL_ONLY)))
+        guard let journal = unsafe journal else { return [] }
+        defer { unsafe sd_journal_close(journal) }
+        try check(unsafe sd_journal_add_match(journal, match, 0))
+        try check(unsafe sd_journal_seek_tail(journal))
+        var entries: [(time: UInt64, fields: [String: String])] = []
+        while entries.count < count, unsafe sd_journal_previous(journal) > 0 {
+            var time: UInt64 = 0
+            try check(unsafe sd_journal_get_realtime_usec(journal, &time))
+            let values = names.map { ($0, unsafe field(journal, $0, bytesMax: 2_000)) }
+            entries.append((time, Dictionary(uniqueKeysWithValues: values.filter { !$0.1.isEmpty })))
+        }
+        return entries
     }
 
     /// The maximum number of entries to visit, which bounds a search to a few seconds.

@@ -18,6 +18,7 @@ package struct EventTimeline: Sendable, Equatable {
     }
 
     static let eventsMax = 300
+    private static let findingPrefix = "finding "
 
     /// In the order in which they were noticed.
     private(set) var events: [Event] = []
@@ -51,17 +52,31 @@ package struct EventTimeline: Sendable, Equatable {
             switch row.isMember ? row.view?.health : nil {
             case .healthy?: add(time, subject, .good, row.role == "learner" ? "\(name) is a learner" : "\(name) is serving")
             case .unhealthy?: add(time, subject, .warn, "\(name) is not serving")
-            case .down?: add(time, subject, .bad, "\(name) is down")
-            case .unknown?: add(time, subject, .bad, "\(name) is unreachable")
+            case .down?: add(time, subject, .bad, "\(name) has stopped")
+            case .unknown?: add(time, subject, .bad, "\(name) stopped answering")
             case nil: break
             }
         }
         let members = report.rows.filter(\.isMember).map(\.host.name).sorted().joined(separator: ", ")
         if report.level != .unknown { add(time, "members", .info, "The members are \(members)") }
         if let leader = report.leader { add(time, "leader", .info, "\(leader) is the leader, elected in term \(report.term)") }
-        let severity: Severity = report.level == .healthy ? .good : report.level < .noQuorum ? .warn : .bad
-        add(time, "health", severity, "The status is \(report.level.name)")
+        recordFindings(report.findings, time: time)
+        let cause = report.findings.first.map { ", because of \($0.id.code.name)" + ($0.id.host.map { " on \($0)" } ?? "") } ?? ""
+        add(time, "health", Severity(report.level), "The status is \(report.level.name)\(cause)")
         events = events.suffix(Self.eventsMax)
+    }
+
+    /// The text of a finding changes with its numbers, so it is recorded only when it begins.
+    private mutating func recordFindings(_ findings: [Finding], time: Int64) {
+        func subject(_ finding: Finding) -> String { "\(Self.findingPrefix)\(finding.id.code.name) \(finding.id.host ?? "*")" }
+        let subjects = Set(events.map(\.subject).filter { $0.hasPrefix(Self.findingPrefix) })
+        let open = subjects.sorted().compactMap(last).filter { $0.severity != .good }
+        for event in open where !findings.map(subject).contains(event.subject) {
+            add(time, event.subject, .good, "Resolved: \(event.text)")
+        }
+        for finding in findings where !open.contains(where: { $0.subject == subject(finding) }) {
+            add(time, subject(finding), Severity(max(.degraded, finding.level)), finding.cause.text)
+        }
     }
 
     /// The audit log also has the operations that began and ended between two observations. Each host has its own copy of a record.
@@ -91,4 +106,8 @@ package struct EventTimeline: Sendable, Equatable {
         guard last(subject)?.text != text.reported else { return }
         events.append(Event(time: time, subject: subject, severity: severity, text: text.reported))
     }
+}
+
+extension EventTimeline.Severity {
+    fileprivate init(_ level: ClusterReport.HealthLevel) { self = level == .healthy ? .good : level < .noQuorum ? .warn : .bad }
 }

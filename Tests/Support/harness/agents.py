@@ -213,7 +213,7 @@ class Machine:
         def matches():
             report.update(self.status())
             members = sorted(member["name"] for member in report["members"] if member["isMember"])
-            return report["level"] == level and voters in (None, members)
+            return report["level"] == level and voters in (None, members) and not (level == "HEALTHY" and report.get("runningOperation"))
         until(matches, "the status is not %s with voters %s" % (level, voters or "any"), lambda: json.dumps(report, indent=1))
         return report
 

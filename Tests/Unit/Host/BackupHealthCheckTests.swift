@@ -33,8 +33,8 @@ import Testing
     private static let cases = [
         Case(minutes: 20, problem: .backupsAreGood), Case(minutes: 95, problem: .backup), Case(minutes: 155, problem: .backups),
         Case(minutes: 20, isTaking: false), Case(minutes: 165, isTaking: false),
-        Case(minutes: 165, isTaking: false, reportAgeMinutes: 5, problem: .backup),
-        Case(minutes: 20, reportAgeMinutes: 5, problem: .backup), Case(minutes: 155, reportAgeMinutes: 150, problem: .backups),
+        Case(minutes: 165, isTaking: false, reportAgeMinutes: 5), Case(minutes: 20, reportAgeMinutes: 5),
+        Case(minutes: 155, reportAgeMinutes: 150, problem: .backups),
     ]
 
     @Test func `one missed backup degrades the cluster, two put it at risk`() throws {
@@ -55,7 +55,11 @@ import Testing
             try FileSystem.makeDirectories(place)
             try FileSystem.write(Array(report.json.text().utf8), to: place + "/report.json", mode: 0o600)
             let inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
-            let site = HealthCheckContext(inventory: inventory, unit: AgentPB.UnitState(), data: "", log: "")
+            var site = HealthCheckContext(inventory: inventory, unit: AgentPB.UnitState(), data: "", log: "")
+            #expect(try BackupWorkerCheck.evaluate(site, host.machine) == nil, "a worker gets a minute for its first report")
+            site.secondsWithBackups = 61
+            #expect(
+                try BackupWorkerCheck.evaluate(site, host.machine)?.problem == (one.reportAgeMinutes > 1 ? .backupWorker : nil), "\(one)")
             #expect(try BackupHealthCheck.evaluate(site, host.machine)?.problem == one.problem, "\(one)")
             #expect(try host.machine.currentBackupReport()?.isTaking == false, "no worker runs on this host")
         }

@@ -144,16 +144,6 @@ private struct CorporateCA {
         #expect(host.certificates.dueKinds() == [])
     }
 
-    @Test func `an expiry warning says what to do and where`() throws {
-        for kind in [CertificateKind.server, .client] { try put(kind, days: 20) }
-        try certify()
-        time.now += 14 * CorporateCA.day
-        let due = try #require(host.certificates.expiryStatus())
-        #expect(due.level >= .warn && due.text.contains("install it as /pki/kv/server.crt and .key on kv2"), "\(due.text)")
-        time.now += 5 * CorporateCA.day
-        #expect(host.certificates.expiryStatus()?.level == .fail)
-    }
-
     @Test func `an invalid external certificate is reported with its file and remedy, and nothing is installed`() throws {
         for kind in [CertificateKind.server, .client] { try put(kind) }
         try certify()
@@ -194,7 +184,6 @@ private struct CorporateCA {
             let text = refusal { try load(.server) }
             #expect(text.contains(expected) && text.contains(directory), "\(name): \(text)")
             #expect(host.certificates.dueKinds() == [], "\(name): half of it is not taken, either")
-            #expect(host.certificates.expiryStatus()?.text.contains("were rejected") == true, "\(name)")
             #expect(try host.observe().renewal.hasPrefix("failed: "), "\(name)")
             #expect(refusal { try certify() }.contains(expected), "\(name): nor by an operator")
             try host.end()

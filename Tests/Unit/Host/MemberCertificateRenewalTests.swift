@@ -100,7 +100,7 @@ import Testing
         #expect(error.message.contains("the previous certificates were restored"))
         again.renewalFailed(error.message)
         #expect(try server().serial == before && again.pendingRenewal() == nil)
-        #expect(again.dueKinds() == [] && again.expiryStatus()?.level == .warn)
+        #expect(again.dueKinds() == [])
         time.now += 301
         #expect(again.dueKinds() != [])
     }
@@ -175,7 +175,7 @@ import Testing
         #expect(failure { try replaceIdentity() }?.message.hasSuffix("the previous agent certificate was restored") == true)
         #expect(host.identity.state() == before && before.problem.isEmpty)
         time.now = before.notAfter + 1
-        #expect(host.identity.expiryStatus().text == "agent certificate has expired; run: covey host enroll kv1")
+        #expect(host.identity.state().problem == "has expired")
     }
 
     @Test func `a crash between replacing key and certificate is repaired before the agent serves`() throws {

@@ -200,6 +200,16 @@ import Transport
         #expect(timeline.events.count == EventTimeline.eventsMax && timeline.events.allSatisfy { $0.time > 1 })
     }
 
+    @Test func `the timeline names the cause of a change, and its end`() throws {
+        var report = ClusterReport(try inventory("metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n"), nil, [:], certificates: nil)
+        var timeline = EventTimeline()
+        for (time, text) in ["no agent for 1 s", "no agent for 2 s", nil, nil].enumerated() {
+            report.symptoms = text.map { [Symptom(.agentUnreachable, on: "kv1", .degraded, $0)] } ?? []
+            timeline.record(report, audit: [], time: Int64(time))
+        }
+        #expect(timeline.events.filter { $0.subject.hasSuffix(" kv1") }.map(\.text) == ["no agent for 1 s", "Resolved: no agent for 1 s"])
+    }
+
     // MARK: Numbers
 
     private static let rates: MemberRates = {

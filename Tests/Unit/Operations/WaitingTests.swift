@@ -48,6 +48,8 @@ import Testing
         #expect(!watch.isCrashLooping)
         watch.record(43, at: 1015)
         #expect(watch.isCrashLooping && watch.count == 3)
+        watch.record(43, at: 1046)
+        #expect(!watch.isCrashLooping && watch.count == 3, "it has run for half a minute")
         watch.record(43, at: 1130)
         #expect(!watch.isCrashLooping, "two of them are too long ago")
         watch.record(0, at: 1131)

@@ -110,8 +110,8 @@ import Testing
         #expect(
             try report([Self.leading, Self.good, Self.down], Self.certificates).text == """
                 t  AT-RISK  voters 3 quorum 2 can lose 0   leader m1 (term 3)   rev 77
-                  ! 1 of 3 voters are missing; 0 more may fail
-                  ! m3 is down: Connection refused
+                  ! [member.down] m3 is down: Connection refused
+                      1 of 3 voters are missing; 0 more may fail
                 HOST  ROLE    STATE  VER     TERM  LAG  DB/IN-USE    LEAF  ENDPOINT
                 m1    leader  ok     3.5.21  3     -    66 kB/33 kB  30 d  https://127.0.0.1:1001
                 m2    voter   ok     3.5.21  3     0    66 kB/33 kB  30 d  https://127.0.0.1:2001

@@ -52,6 +52,98 @@ import Testing
         #expect(Self.names(findings) == ["alarm.nospace *"])
     }
 
+    @Sendable private static func fill(_ view: inout ClusterView) {
+        for host in view.members.keys {
+            view.members[host]?.facts?.errors = ["memberID:1 alarm:NOSPACE"]
+            view.members[host]?.facts?.storeBytes = 1 << 40
+        }
+    }
+
+    @Test func `a full store says that writes fail, and asks for nothing while the agents can reclaim space`() throws {
+        let report = try Self.report(Self.fill)
+        try #require(Self.names(report.findings) == ["alarm.nospace *"])
+        #expect(report.service == .readOnly && report.summary.contains("cannot write"))
+        #expect(report.findings[0].repair != nil && report.remedies == [])
+
+        let paused = try Self.report { view in
+            Self.fill(&view)
+            try view.edit { $0.pauseReason = "audit" }
+        }
+        #expect(paused.findings.map(\.remedies) == [[.unpause]] && paused.findings[0].repair == nil)
+
+        let exhausted = try Self.report { view in
+            Self.fill(&view)
+            view.agents["kv1"]?.problems = [.init(name: HealthProblem.spaceExhausted.rawValue, verdict: .warn, evidence: "")]
+        }
+        #expect(exhausted.findings.map(\.remedies) == [[.apply]] && exhausted.findings[0].repair == nil)
+    }
+
+    @Test func `a corruption alarm is the cause of the lost quorum`() throws {
+        let report = try Self.report { view in
+            for host in view.members.keys {
+                view.members[host]?.health = .unhealthy("ALARM CORRUPT")
+                view.members[host]?.facts?.errors = ["memberID:1 alarm:CORRUPT"]
+            }
+        }
+        #expect(Self.names(report.findings) == ["alarm.corrupt *"] && report.service == .unavailable)
+    }
+
+    @Test(arguments: [0, 1, 2, 3]) func `an operation is no finding while most hosts hear its coordinator`(witnesses: Int) throws {
+        let report = try Self.report { view in
+            try view.edit { $0.open() }
+            for host in ["kv1", "kv2", "kv3"].prefix(witnesses) { view.agents[host]?.hearsCoordinator = true }
+        }
+        #expect(Self.names(report.findings) == (witnesses < 2 ? ["operation.open *"] : []))
+        #expect(report.detailedExitCode == (witnesses < 2 ? 11 : 10))
+    }
+
+    @Test func `a recovery is a finding even while it runs`() throws {
+        let report = try Self.report { view in
+            try view.edit {
+                $0.open()
+                $0.operation?.kind = AgentPB.Operation.recoveryKind
+            }
+            for host in view.agents.keys { view.agents[host]?.hearsCoordinator = true }
+        }
+        #expect(Self.names(report.findings) == ["operation.open *"] && report.remedies == [])
+    }
+
+    @Test func `a certificate that does not renew itself is a finding from when it is due`() throws {
+        func findings(_ change: @escaping @Sendable (inout AgentPB.CertificateState) -> Void) throws -> [Finding] {
+            try Self.report { view in
+                var leaf = AgentPB.CertificateState()
+                leaf.name = "server"
+                leaf.notAfter = Fixture.now + 9 * 86_400
+                leaf.due = Fixture.now - 1
+                change(&leaf)
+                view.agents["kv2"]?.certificates = [leaf]
+            }.findings
+        }
+        #expect(try findings { _ in } == [])
+        #expect(try findings { $0.isExternal = true }.map(\.level) == [.degraded])
+        #expect(try findings { $0.notAfter -= 3 * 86_400 }.map(\.level) == [.atRisk])
+        #expect(try Self.names(findings { $0.notAfter = 0 }) == ["certificate.unreadable kv2"])
+    }
+
+    @Test func `an agent that the others cannot reach is a finding, unless it has just started`() throws {
+        for hasJustStarted in [false, true] {
+            let report = try Self.report { view in
+                view.agents["kv1"]?.unreachableAgents = ["kv2", "kv9"]
+                view.agents["kv2"]?.hasJustStarted = hasJustStarted
+            }
+            #expect(Self.names(report.findings) == (hasJustStarted ? [] : ["agent.unreachable kv2"]))
+        }
+    }
+
+    @Test func `a host with a wrong clock blames itself`() throws {
+        var view = try Fixture.view()
+        view.agents["kv4"] = nil
+        view.agents["kv2"]?.wallClock += 600_000_000_000
+        let now = UInt64(Fixture.now + 600) * 1_000_000_000
+        let report = ClusterReport(try Fixture.document().inventory, view, file: Remedy.defaultFile, now: now, isOnHost: true)
+        #expect(Self.names(report.findings) == ["clock.skew kv2"])
+    }
+
     @Test func `a change counts when it is observed twice, and dates from the first time`() throws {
         let healthy = try Self.report()
         let ill = try Self.report { Self.fail("kv2", [.disk], in: &$0) }

@@ -52,22 +52,6 @@ import Testing
                 == ["tls-100-aa", "tls-200-bb", "tls-250000-dd"], "an abandoned directory is removed too, but never the current one")
     }
 
-    @Test func `a due certificate causes a warning, unless it renews automatically`() {
-        func warning(_ days: Int64, itself: Bool, _ failure: String? = nil) -> CertificateExpiryWarning {
-            let left = (30 - days) * Self.day
-            let age = rules.age(0, 30 * Self.day, now: days * Self.day)
-            return CertificateExpiryWarning(
-                [("server", .fresh, 25 * Self.day), ("peer", age, left)], renewsItself: itself, failure: failure, "kv1")
-        }
-        #expect(warning(6, itself: false).level == .good)
-        #expect(warning(21, itself: false).level == .warn)
-        #expect(warning(21, itself: false).text == "certificate peer expires in 9d, run: covey certs renew kv1")
-        #expect(warning(21, itself: true).level == .good)
-        #expect(warning(21, itself: true, "kv2 is unreachable").text.contains("renewal failed (kv2 is unreachable)"))
-        #expect(warning(28, itself: true).level == .fail)
-        #expect(warning(31, itself: false).text == "certificate peer expired, run: covey certs repair kv1")
-    }
-
     @Test func `times as people read them`() {
         let table: [(seconds: Int64, text: String)] = [
             (0, "Jan 01, 1970 00:00 UTC"), (951_782_400, "Feb 29, 2000 00:00 UTC"), (1_798_761_599, "Dec 31, 2026 23:59 UTC"),

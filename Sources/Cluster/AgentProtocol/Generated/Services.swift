@@ -121,6 +121,9 @@ extension RPC {
         package static let getHistory = MethodDescriptor(
             "/coveyagentpb.Agent/GetHistory",
             AgentPB.Empty.descriptor, AgentPB.Document.descriptor)
+        package static let getLog = MethodDescriptor(
+            "/coveyagentpb.Agent/GetLog",
+            AgentPB.Empty.descriptor, AgentPB.Document.descriptor)
         package static let readAudit = MethodDescriptor(
             "/coveyagentpb.Agent/ReadAudit",
             AgentPB.ReadAuditRequest.descriptor, AgentPB.ReadAuditResponse.descriptor)
@@ -193,6 +196,7 @@ extension RPC {
         Agent.probeAPIServer,
         Agent.findChange,
         Agent.getHistory,
+        Agent.getLog,
         Agent.readAudit,
         Agent.prepareUpload,
         Agent.uploadRelease,

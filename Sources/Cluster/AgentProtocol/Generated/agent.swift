@@ -1665,6 +1665,9 @@ package enum AgentPB {
         package var runningRelease: String = ""
         package var needsMove: Bool = false
         package var isRecordDamaged: Bool = false
+        package var hearsCoordinator: Bool = false
+        package var unreachableAgents: [String] = []
+        package var hasJustStarted: Bool = false
         package var auditCount: UInt64 = 0
         package var auditHead: String = ""
         package var auditDamage: String = ""
@@ -1681,7 +1684,8 @@ package enum AgentPB {
             agentCertificate: AgentPB.CertificateState? = nil, intermediates: [AgentPB.CertificateState] = [], renewal: String = "",
             isRenewalFailing: Bool = false, clientTrustDigests: [String] = [], peerTrustDigests: [String] = [],
             releases: [AgentPB.ReleaseState] = [], activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false,
-            isRecordDamaged: Bool = false, auditCount: UInt64 = 0, auditHead: String = "", auditDamage: String = ""
+            isRecordDamaged: Bool = false, hearsCoordinator: Bool = false, unreachableAgents: [String] = [], hasJustStarted: Bool = false,
+            auditCount: UInt64 = 0, auditHead: String = "", auditDamage: String = ""
         ) {
             self.host = host
             self.address = address
@@ -1720,6 +1724,9 @@ package enum AgentPB {
             self.runningRelease = runningRelease
             self.needsMove = needsMove
             self.isRecordDamaged = isRecordDamaged
+            self.hearsCoordinator = hearsCoordinator
+            self.unreachableAgents = unreachableAgents
+            self.hasJustStarted = hasJustStarted
             self.auditCount = auditCount
             self.auditHead = auditHead
             self.auditDamage = auditDamage
@@ -1765,6 +1772,9 @@ package enum AgentPB {
                 case 42: try reader.read(&runningRelease)
                 case 43: try reader.read(&needsMove)
                 case 44: try reader.read(&isRecordDamaged)
+                case 45: try reader.read(&hearsCoordinator)
+                case 46: try reader.read(&unreachableAgents)
+                case 47: try reader.read(&hasJustStarted)
                 case 50: try reader.read(&auditCount)
                 case 51: try reader.read(&auditHead)
                 case 52: try reader.read(&auditDamage)
@@ -1777,6 +1787,9 @@ package enum AgentPB {
             writer.field(52, auditDamage)
             writer.field(51, auditHead)
             writer.field(50, auditCount)
+            writer.field(47, hasJustStarted)
+            writer.field(46, unreachableAgents)
+            writer.field(45, hearsCoordinator)
             writer.field(44, isRecordDamaged)
             writer.field(43, needsMove)
             writer.field(42, runningRelease)
@@ -1856,6 +1869,9 @@ package enum AgentPB {
                 FieldDescriptor(42, "running_release", .string),
                 FieldDescriptor(43, "needs_move", .bool),
                 FieldDescriptor(44, "is_record_damaged", .bool),
+                FieldDescriptor(45, "hears_coordinator", .bool),
+                FieldDescriptor(46, "unreachable_agents", .string, .repeated),
+                FieldDescriptor(47, "has_just_started", .bool),
                 FieldDescriptor(50, "audit_count", .uint64),
                 FieldDescriptor(51, "audit_head", .string),
                 FieldDescriptor(52, "audit_damage", .string),

@@ -56,7 +56,10 @@ package struct BackupWorker: Sendable {
             let inventory = try InventoryFile.read(path).inventory
             guard let backupSettings = inventory.backup else { return 0 }
             var settings = try settings(inventory, backupSettings)
-            settings.isOutdated = { watched.map(text) != began }
+            // A target that has failed would otherwise be tried again only minutes after its credentials were repaired.
+            let directory = FileSystem.parent(of: directories[cluster].loginFile)
+            let unreadable = backupSettings.targets.map { $0.credentials ?? "\(directory)/\($0.name)" }.filter { text($0).isEmpty }
+            settings.isOutdated = { watched.map(text) != began || unreadable.contains { !text($0).isEmpty } }
             try FileSystem.makeDirectories(settings.directory)
             let task = Task { [settings] in await runBackups(settings) }
             while !settings.isOutdated() { try await Task.sleep(nanoseconds: 5_000_000_000) }

@@ -30,7 +30,8 @@ package enum TargetCredentials {
         }
         let file: FileSystem.Contents
         do throws(SystemError) { file = try FileSystem.readWithMode(path) } catch {
-            throw TargetError(.setup, title, "credentials: \(error)")
+            let advice = error.code == EACCES ? "; the file must belong to the user who takes or reads the backups" : ""
+            throw TargetError(.setup, title, "credentials: \(error)\(advice)")
         }
         guard file.mode & 0o077 == 0 else {
             throw TargetError(.setup, title, "the credentials in \(path) can be read by others; run: chmod 600 \(path)")

@@ -43,7 +43,6 @@ extension AgentPaths {
 }
 
 package final class AgentCertificateManager {
-    private var loggedLevel = CertificateExpiryWarning.Level.good
     private let machine: Machine
 
     package init(_ machine: Machine) { self.machine = machine }
@@ -59,23 +58,6 @@ package final class AgentCertificateManager {
         var state = AgentPB.CertificateState(AgentIdentity.name, chain.first, problem: problem)
         state.due = state.notAfter
         return state
-    }
-
-    /// For the status line. Changes are logged.
-    package func expiryStatus() -> CertificateExpiryWarning {
-        machine.fileErrors.reporting { try removeOldIdentity() }
-        let own = state()
-        var warning = CertificateExpiryWarning()
-        if !own.problem.isEmpty {
-            warning.level = .fail
-            warning.text = "agent certificate \(own.problem); run: \(Remedy.enroll(host: machine.name))"
-        } else if case let left = own.notAfter - machine.now, left < 90 * 86_400 {
-            warning.level = .warn
-            warning.text = "agent certificate expires in \(CertificateExpiryWarning.span(left)), run: \(Remedy.rotateCA(role: "agent"))"
-        }
-        if warning.level != loggedLevel { machine.emit(.identityAge(warning)) }
-        loggedLevel = warning.level
-        return warning
     }
 
     /// Generates a new key beside the one in use.
@@ -127,7 +109,7 @@ package final class AgentCertificateManager {
         } catch { return "port \(host.port): \(error)" }
     }
 
-    private func removeOldIdentity() throws(SystemError) {
+    package func removeOldIdentity() throws(SystemError) {
         guard let status = try machine.disk.statusIfExists(machine.paths.previousKey),
             machine.now - status.modified > TLSGenerations.retentionSeconds
         else { return }

@@ -77,7 +77,6 @@ package final class MemberCertificates {
     private let intermediates: IntermediateCAs
     /// Why the last automatic renewal failed, and when.
     private var failure: (reason: String, time: Int64)?
-    private var loggedLevel = CertificateExpiryWarning.Level.good
     /// Why this spare's last trial of its issuers failed.
     package var spareIssuerFailure: String?
 
@@ -173,27 +172,6 @@ package final class MemberCertificates {
         machine.knownRecord?.activeMembership?.member(named: machine.name) == nil ? nil : machine.renderedInventory
     }
 
-    /// For the status line. Changes are logged.
-    package func expiryStatus() -> CertificateExpiryWarning? {
-        guard let inventory = memberInventory() else { return nil }
-        let leaves = leaves(inventory)
-        let ages = leaves.compactMap { leaf in
-            leaf.certificate.map { (name: leaf.kind.rawValue, age: leaf.age, left: $0.secondsLeft(now: machine.now)) }
-        }
-
-        var warning = CertificateExpiryWarning(
-            ages, renewsItself: leaves.allSatisfy(\.renewsItself), failure: failure?.reason, machine.name,
-            given: Dictionary(uniqueKeysWithValues: leaves.compactMap { leaf in leaf.directory.map { (leaf.kind.rawValue, $0) } }))
-        if warning.level == .good, let refusal = leaves.compactMap(\.refusal).first {
-            (warning.level, warning.text) = (.warn, "externally issued certificates were rejected: \(refusal)")
-        }
-        if warning.level != loggedLevel {
-            loggedLevel = warning.level
-            machine.emit(.certificatesAge(warning))
-        }
-        return warning
-    }
-
     func describe(_ seen: inout AgentPB.ObserveResponse) {
         seen.clientTrustDigests = trustDigests(.client)
         seen.peerTrustDigests = trustDigests(.peer)
@@ -215,7 +193,7 @@ package final class MemberCertificates {
             return "manual: \(Remedy.renewCertificates(host: machine.name))"
         }
         let next = leaves.filter { $0.directory == nil }.map(\.begins).min() ?? machine.now
-        return next > machine.now ? "automatically in \(CertificateExpiryWarning.span(next - machine.now))" : "automatically, now"
+        return next > machine.now ? "automatically in \(CertificateExpiry.span(next - machine.now))" : "automatically, now"
     }
 
     private func trustDigests(_ role: CARole) -> [String] {

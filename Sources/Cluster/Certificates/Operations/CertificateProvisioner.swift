@@ -161,7 +161,7 @@ package struct CertificateProvisioner: Sendable {
         guard ahead.count * 2 > view.agents.count, let offset = ahead.min() else { return }
         throw OperationError(
             .refused,
-            text: "CLOCK: this machine's clock is \(CertificateExpiryWarning.span(offset)) ahead of most hosts', so it cannot issue "
+            text: "CLOCK: this machine's clock is \(CertificateExpiry.span(offset)) ahead of most hosts', so it cannot issue "
                 + "certificates. Synchronize the clocks: \(Remedy.synchronizeClock(host: "this machine"))")
     }
 
@@ -181,7 +181,7 @@ package struct CertificateProvisioner: Sendable {
             return OperationError(
                 .refused,
                 text:
-                    "CLOCK: the clocks of \(host) and of this machine differ by \(CertificateExpiryWarning.span(abs(own - others[0]))), so "
+                    "CLOCK: the clocks of \(host) and of this machine differ by \(CertificateExpiry.span(abs(own - others[0]))), so "
                     + "no certificate can be issued. Synchronize the one that is wrong: \(remedy)")
         }
         return OperationError(

@@ -67,7 +67,7 @@ package struct RenewalRules: Sendable, Equatable {
         guard !sorted.isEmpty else { return hasPeers ? "no other agent responds, so this host's clock cannot be checked" : nil }
         let (low, high) = (sorted[(sorted.count - 1) / 2], sorted[sorted.count / 2])
         guard low > clockOffsetMax || high < -clockOffsetMax else { return nil }
-        let offset = low > 0 ? "\(CertificateExpiryWarning.span(low)) ahead of" : "\(CertificateExpiryWarning.span(-high)) behind"
+        let offset = low > 0 ? "\(CertificateExpiry.span(low)) ahead of" : "\(CertificateExpiry.span(-high)) behind"
         return "this host's clock is \(offset) those of the other hosts; synchronize it"
     }
 

@@ -4,24 +4,33 @@ const levels = {
   "HEALTHY": "good", "DEGRADED": "warn", "AT-RISK": "warn", "NO-QUORUM": "bad", "UNKNOWN": "bad"
 };
 
+const memberLink = name => node("a", { href: "#member/" + encodeURIComponent(name) }, name);
+const finding = one => node("li", {},
+  node("strong", {}, sentence(one.cause)),
+  node("p", { class: "quiet" }, node("code", {}, one.code), one.host ? [" on ", memberLink(one.host)] : null, one.since ? ", since " + moment(one.since) : null),
+  one.consequences.map(text => node("p", {}, sentence(text))),
+  one.repair ? node("p", {}, node("strong", {}, "In progress: "), one.repair) : null,
+  one.remedies.length ? node("p", {}, node("strong", {}, "Remedy: "), one.remedies.map((command, index) => [index ? " or " : null, node("code", {}, command)])) : null);
+const findingList = findings => findings.length ? node("ul", { class: "problems" }, findings.map(finding)) : null;
+
 const verdict = ({ status }) => node("header", { class: "verdict " + levels[status.level] },
   node("h1", {}, status.cluster, " ", node("span", { class: "level" }, status.level)),
   node("p", { class: "sentence" }, status.summary),
-  status.reasons.length ? node("ul", { class: "problems" }, status.reasons.map(reason => node("li", {}, sentence(reason)))) : null);
+  findingList(status.findings));
 const observed = ({ status, source }) => "As seen by " + source + (status.observed ? " at " + clock(status.observed) : "");
 
 const fact = (name, value, mark) => value === null ? [] : [node("dt", {}, name), node("dd", { class: mark || null }, value)];
 
-const member = (one, pace) => {
+const member = (one, pace, findings) => {
   const isDown = one.isMember && ["down", "unreachable"].includes(one.health), isIll = one.isMember && one.health === "unhealthy";
   const used = one.diskSize ? 1 - one.diskFree / one.diskSize : null;
   const left = one.certificateSecondsLeft;
-  const danger = used > 0.95 ? "! disk nearly full" : left !== null && left <= 0 ? "! certificate expired" : null;
+  const danger = findings.filter(finding => finding.host === one.name).map(finding => "! " + finding.code)[0];
   const mark = !one.isMember ? "none" : isDown ? "bad" : isIll || danger ? "warn" : "good";
   const state = !one.isMember ? "not a member" : isDown ? "✕ " + one.health : isIll ? "! unhealthy" : danger || "✓ serving";
   const role = { leader: "leader", voter: "follower", learner: "learner (catching up, not voting)", spare: "spare" }[one.role];
   return node("li", { class: "card member " + mark },
-    node("h3", {}, node("span", {}, one.name), node("span", { class: "state" }, state)),
+    node("h3", {}, memberLink(one.name), node("span", { class: "state" }, state)),
     node("p", { class: "quiet role" }, isDown ? one.reason || "unreachable" : isIll ? one.reason : role || one.role),
     node("dl", {},
       fact("Replication lag", one.lag > 250 ? one.lag.toLocaleString("en") + " entries" : null, "warn"),
@@ -41,7 +50,7 @@ const member = (one, pace) => {
 };
 
 const members = ({ status, rates }) => [node("h2", {}, "Members"),
-  node("ul", { class: "cards plain-list" }, status.members.map(one => member(one, rates[one.name])))];
+  node("ul", { class: "cards plain-list" }, status.members.map(one => member(one, rates[one.name], status.findings)))];
 
 // One member above its quota stops the writes of the whole cluster, so the fullest one is shown.
 const quota = ({ status, quotas }) => {
@@ -63,6 +72,20 @@ const timelineEvents = ({ timeline }) => [...timeline,
 ].sort((a, b) => a.time - b.time).reverse();
 const eventList = events => node("ol", { class: "events" }, events.map(event => node("li", { class: event.severity },
   node("span", { class: "quiet" }, moment(event.time)), node("span", { class: "mark", "aria-hidden": true }, signs[event.severity]), node("span", {}, event.text))));
+
+// The page of the member that the address names.
+const memberPage = ({ status, rates, timeline }) => {
+  const one = status.members.find(one => location.hash === memberLink(one.name).hash);
+  if (!one) return [node("h2", {}, "Member"), remark("This cluster has no such host.")];
+  const findings = status.findings.filter(finding => finding.host === one.name);
+  const events = timeline.filter(event => event.subject.split(" ").slice(1).includes(one.name)).reverse();
+  return [node("h2", {}, "Member " + one.name), node("ul", { class: "cards plain-list" }, member(one, rates[one.name], status.findings),
+    node("li", { class: "card" }, node("h3", {}, "Raft and unit"), node("dl", {},
+      fact("Member ID", one.id ?? null), fact("Term", one.term ?? null), fact("Applied index", one.appliedIndex ?? null),
+      fact("Revision", one.revision ?? null), fact("Unit", one.unit ?? null)))),
+  node("h2", {}, "Findings"), node("div", { class: "card" }, findingList(findings) || remark("There is no finding about this host.")),
+  node("h2", {}, "Events"), node("div", { class: "card" }, events.length ? eventList(events) : remark("Nothing has happened yet."))];
+};
 
 const watchers = ({ rates }) => table("Watchers by member", ["Member", "Watchers"],
   Object.entries(rates).map(([name, one]) => [name, digits(one.watchers)])) || remark("No member has reported its watchers yet.");
@@ -138,11 +161,14 @@ const notes = ({ status, backupAge }) => {
 
 // Only changed parts are drawn again, so that screen readers and selections are not disturbed.
 const parts = {
-  verdict, observed, operation, members, quota, growth, notes, audit, watchers,
+  verdict, observed, operation, members, quota, growth, notes, audit, watchers, "member-view": memberPage,
   timeline: cluster => eventList(timelineEvents(cluster).slice(0, recentEvents)),
   earlier: cluster => eventList(timelineEvents(cluster).slice(recentEvents))
 };
-const draw = ({ clusters: [cluster] }) => {
+let state = { clusters: [] };
+const draw = newState => {
+  state = newState;
+  const [cluster] = state.clusters;
   byID("waiting").hidden = Boolean(cluster);
   byID("cluster").hidden = !cluster;
   document.title = cluster ? `${cluster.status.level === "HEALTHY" ? "✓" : "!"} ${cluster.status.cluster} ${cluster.status.level}` : "Covey";
@@ -153,6 +179,8 @@ const draw = ({ clusters: [cluster] }) => {
   }
   for (const name of ["earlier", "audit"]) byID(name).parentNode.hidden = !byID(name).textContent;
 };
+
+addEventListener("hashchange", () => draw(state));
 
 let heard = Date.now();
 const connect = () => {

@@ -104,12 +104,14 @@ const backupList = () => load("backups", {}, ({ periods, backups, problems }) =>
 const views = { keys: () => keyTree(toHex(byID("prefix").value), true), leases: () => leaseList(0), clients: clientList, backups: backupList };
 const refresh = name => byID(name + "-result").replaceChildren(views[name]());
 const route = () => {
-  const current = Object.keys(views).find(name => location.hash === "#" + name) || "overview";
+  const isMember = location.hash.startsWith("#member/");
+  const current = Object.keys(views).find(name => location.hash === "#" + name) || (isMember ? "member" : "overview");
+  byID("member-view").hidden = !isMember;
   for (const link of document.querySelectorAll("nav a")) {
     link.setAttribute("aria-current", link.hash === "#" + current ? "page" : "false");
     byID(link.hash.slice(1) + "-view").hidden = link.hash !== "#" + current;
   }
-  if (current !== "overview") refresh(current);
+  if (current in views) refresh(current);
 };
 for (const name of Object.keys(views)) byID(name + "-view").querySelector("form").onsubmit = event => { event.preventDefault(); refresh(name); };
 addEventListener("hashchange", route);

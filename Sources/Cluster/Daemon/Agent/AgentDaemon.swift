@@ -161,7 +161,7 @@ final class AgentDaemon {
         let (actor, notifier) = (agent.actor, notifier)
         let statusLine = StatusLine(metrics, notifier)
         var controllers: [any Controller] = [
-            ClusterMonitor(loop, actor, agent.cluster, paths, metrics, statusLine, page),
+            ClusterMonitor(loop, actor, agent.healthObserver(ClusterProbe(isRoutine: true)), paths, metrics, statusLine, page),
             StatusReporter(agent: actor, statusLine: statusLine, http: MemberHTTPClient(lazilyOn: loop, .none)),
             WebhookNotifier(loop, actor, metrics, webhookReceipts, host: host.name, root: paths.root),
         ]

@@ -25,6 +25,7 @@ enum AgentQueryRegistry {
         DescribeQuery.self, ObserveQuery.self, PromiseHandler.self, AcceptHandler.self, EndorseHandler.self, RecordQuery.self,
         MemberProbeQuery.self, MemberHashQuery.self, MemberPageQuery.self, QuarantineQuery.self, AuditLogQuery.self,
         HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self, TrustedCAsQuery.self, RollbackTargetQuery.self,
-        MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self, BackupFileQuery.self,
+        LogQuery.self, MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self,
+        BackupFileQuery.self,
     ]
 }

@@ -3,6 +3,7 @@
 import Advice
 import AgentProtocol
 import Host
+import IO
 import Inventory
 import Operations
 import Protobuf
@@ -73,6 +74,8 @@ package struct HostAgent: Sendable {
 
     // MARK: Controllers
 
+    package func healthObserver(_ probe: ClusterProbe) -> HealthObserver { HealthObserver(actor, cluster, probe) }
+
     /// Runs until the runtime is interrupted. `inhibitor` is nil if the host's shutdown cannot be delayed.
     package func runControllers(inhibitor: (any ShutdownInhibitor)?, and others: [any Controller] = []) async {
         await actor.run { [maintenance] in $0.acceptor.objectionToReplacing = maintenance.objection }
@@ -99,6 +102,7 @@ package struct HostAgent: Sendable {
         }
         host.enforceRecord()
         if machine.knownRecord?.membership != nil { host.server.reloadUnitsIfNeeded() }
+        machine.fileErrors.reporting { try host.identity.removeOldIdentity() }
         BackupWorkerSupervisor(machine: machine).update()
     }
 }

@@ -26,7 +26,8 @@ package final class ManagedHost {
     package var maintenanceFindings: [AgentPB.Check] = []
     /// An operator's operation has checked that the host may go down.
     package var isRebootApproved = false
-    private var progress: OperationStatus?
+    /// With the monotonic time of its arrival.
+    private var progress: (status: OperationStatus, at: UInt64)?
 
     package init(_ machine: Machine, signatures: any SignatureScheme) {
         (self.machine, log, server) = (machine, StepLog(machine), ServerLifecycle(machine))
@@ -101,8 +102,8 @@ package final class ManagedHost {
         guard let record = try machine.record(), record.openOperation?.id == update.operation,
             caller.isOperator || record.ballot.coordinator == caller.description
         else { throw machine.denied("\(update.operation.reported) is not an open operation of \(caller) on this host") }
-        if let progress, progress.operation == update.operation, progress.number >= update.number { return }
-        progress = update.sanitized
+        let newer = progress.flatMap { $0.status.operation == update.operation && $0.status.number >= update.number ? $0.status : nil }
+        progress = (newer ?? update.sanitized, machine.runtime.monotonic)
     }
 
     // MARK: Observing
@@ -121,7 +122,11 @@ package final class ManagedHost {
         let data = machine.paths.data(machine.inventory ?? wanted)
         var seen = AgentPB.ObserveResponse()
         acceptor.describe(&seen)
-        if let progress, progress.operation == machine.knownRecord?.openOperation?.id { seen.progress = progress }
+        if let progress, progress.status.operation == machine.knownRecord?.openOperation?.id {
+            seen.progress = progress.status
+            seen.hearsCoordinator = machine.runtime.monotonic < progress.at + OperationStatus.silenceMax.nanoseconds
+        }
+        health.describeConnections(&seen)
         seen.lastStep = log.lastStep
         seen.data = MemberData(machine).read(fallback: wanted)
         seen.engine = errors.reporting(else: "") { try DataDirectoryFormat.engine(data, on: machine.disk) }

@@ -33,10 +33,8 @@ package enum HostEvent: Sendable {
     case fileNeedsOperator(_ text: String)
     case maintenance(_ text: String, isFailure: Bool)
 
-    case certificatesAge(CertificateExpiryWarning)
     case certificatesRenewed(_ evidence: String)
     case certificatesNotRenewed(_ reason: String)
-    case identityAge(CertificateExpiryWarning)
     case identityRenewed(serial: String)
 
     fileprivate struct Message {
@@ -83,7 +81,7 @@ package enum HostEvent: Sendable {
                 "\(host) is no longer a member of \(cluster): its server was stopped and masked. To rejoin: \(Remedy.apply)")
         case .maintenance(let text, let isFailure): return here(JournalMessageID.maintenance, isFailure ? .warning : .notice, text)
         case .finding(.began(let finding)):
-            let text = "\(finding.level.name): \(finding.cause.line(file: Remedy.defaultFile))"
+            let text = "\(finding.level.name): \(finding.cause.line(file: Remedy.defaultFile))\(finding.repair.map { "; \($0)" } ?? "")"
             return Message(
                 JournalMessageID.findingBegan, Level(finding.level), "\(cluster) is \(text)", line: line(text), Self.fields(finding))
         case .finding(.ended(let finding)):
@@ -95,9 +93,6 @@ package enum HostEvent: Sendable {
         case .reconcileStatus(let text, let isFailure):
             return Message(JournalMessageID.reconcileStatus, isFailure ? .warning : .notice, text, line: line(text))
         case .fileNeedsOperator(let text): return Message(JournalMessageID.convergenceNeedsOperator, .warning, text, line: line(text))
-        case .certificatesAge(let expiry):
-            let text = expiry.level == .good ? "certificates of \(cluster) are valid" : "\(cluster): \(expiry.text)"
-            return Message(JournalMessageID.certificatesAge, Level(expiry.level), text, line: line(text))
         case .certificatesRenewed(let evidence):
             return Message(
                 JournalMessageID.certificatesRenewed, .notice, "certificates of \(cluster) renewed: \(evidence)",
@@ -106,9 +101,6 @@ package enum HostEvent: Sendable {
             return Message(
                 JournalMessageID.certificatesNotRenewed, .warning, "certificates of \(cluster) were not renewed: \(reason)",
                 line: line("certificates were not renewed: \(reason)"), [("COVEY_RESULT", "failed")])
-        case .identityAge(let expiry):
-            let text = expiry.level == .good ? "the agent certificate is valid" : expiry.text
-            return Message(JournalMessageID.identityAge, Level(expiry.level), text, line: line(text))
         case .identityRenewed(let serial):
             return Message(
                 JournalMessageID.identityRenewed, .notice, "agent certificate of \(host) renewed: now serving serial \(serial)",
@@ -120,11 +112,12 @@ package enum HostEvent: Sendable {
     /// The catalog's texts use these, so none but the subject may be empty.
     private static func fields(_ finding: Finding) -> [(name: String, value: String)] {
         let consequences = finding.consequences.map { $0.line(file: Remedy.defaultFile) }
-        let remedies = finding.remedies.isEmpty ? [.show(.diagnosis)] : finding.remedies
+        let remedy = finding.remedies.first?.description ?? finding.repair.map { "none is needed, because \($0)" }
         return [
             ("COVEY_CODE", finding.id.code.name), ("COVEY_SUBJECT", finding.id.host ?? ""), ("COVEY_LEVEL", finding.level.name),
             ("COVEY_CONSEQUENCES", consequences.isEmpty ? "none so far" : consequences.joined(separator: "; ")),
-            ("COVEY_REMEDY", remedies[0].description), ("COVEY_SINCE", finding.since.map { UTCTime.stamp($0) + " UTC" } ?? "now"),
+            ("COVEY_REMEDY", remedy ?? Remedy.show(.diagnosis).description),
+            ("COVEY_SINCE", finding.since.map { UTCTime.stamp($0) + " UTC" } ?? "now"),
         ]
     }
 
@@ -173,8 +166,6 @@ extension HostEvent.Level {
         case .noQuorum: self = .critical
         }
     }
-
-    fileprivate init(_ level: CertificateExpiryWarning.Level) { self = level == .fail ? .error : level == .warn ? .warning : .notice }
 }
 
 /// The permanent ids of the events, for `journalctl MESSAGE_ID=` and the catalog.
@@ -194,9 +185,7 @@ enum JournalMessageID {
     static let reconcileStatus = "5e1d70c94b3a4d1f8c26a0f7e9b31c02"
     static let convergenceNeedsOperator = "5e1d70c94b3a4d1f8c26a0f7e9b31c03"
     static let maintenance = "5e1d70c94b3a4d1f8c26a0f7e9b31c04"
-    static let certificatesAge = "b1f4d6a07c3e4f52a9c81e0d35f7a201"
     static let certificatesRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a202"
     static let certificatesNotRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a203"
-    static let identityAge = "b1f4d6a07c3e4f52a9c81e0d35f7a205"
     static let identityRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a206"
 }

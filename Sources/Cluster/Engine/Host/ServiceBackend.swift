@@ -2,6 +2,7 @@
 
 import AgentProtocol
 import Linux
+import Rules
 
 package struct SupervisorError: Error, Equatable, CustomStringConvertible {
     package var description: String
@@ -37,6 +38,10 @@ package protocol ServiceBackend: AnyObject {
     /// Whether the backup worker runs.
     func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool
     func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError)
+    /// How the backup worker has ended; nil unless it has failed, and has not been started again.
+    func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String?
+    /// The newest entries of the logs, oldest first. `agent` is the name of the agent's unit.
+    func recentLog(_ cluster: String, agent: String) throws -> [RedactedLogEntry]
     /// Reboots the host, unless it is already shutting down. Other programs may delay that.
     func reboot() throws(SupervisorError)
     /// Called from time to time to restart children that have ended.
@@ -50,6 +55,8 @@ extension ServiceBackend {
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func runHealthCheck(_ cluster: String) throws(SupervisorError) {}
     package func lastErrorMessage(_ cluster: String) -> String { "" }
+    package func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String? { nil }
+    package func recentLog(_ cluster: String, agent: String) throws -> [RedactedLogEntry] { [] }
     package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool { false }
     package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
 }

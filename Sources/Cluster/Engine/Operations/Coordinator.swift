@@ -160,7 +160,9 @@ package struct Coordinator: Sendable {
         defer { environment.runtime.deferSignals(false) }
         let operation = try await begin(open.kind, open.arguments, open.options, proposal, view, resuming: open)
         var failure: OperationError?
-        do throws(OperationError) { try await procedure?.abort(operation) } catch { failure = error }
+        do throws(OperationError) {
+            try await operation.withHeartbeats { () async throws(OperationError) in try await procedure?.abort(operation) }
+        } catch { failure = error }
         try await operation.close("aborted", "by \(environment.owner)", isAborted: true)
         console.log("operation \(open.id) was aborted")
         if open.options == nil, open.maintenance == nil {
@@ -181,7 +183,9 @@ package struct Coordinator: Sendable {
         let operation = try await begin(kind, procedure.arguments, options, proposal, view, resuming: resuming)
         defer { environment.runtime.deferSignals(false) }
         do throws(OperationError) {
-            try await operation.run(try await procedure.phases(operation))
+            try await operation.withHeartbeats { () async throws(OperationError) in
+                try await operation.run(try await procedure.phases(operation))
+            }
             try await operation.close("done", "")
             if operation.hasMadeChanges { console.noteCompletedChange() }
         } catch {

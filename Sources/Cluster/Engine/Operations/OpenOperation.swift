@@ -132,6 +132,19 @@ package final class OpenOperation: Sendable {
         AgentPB.StepHeader(cluster: agents.cluster, operation: id, ballot: lock.ballot, step: step)
     }
 
+    /// Repeats the progress report for as long as `work` takes, so that the hosts can tell this operation from an abandoned one.
+    func withHeartbeats(_ work: () async throws(OperationError) -> Void) async throws(OperationError) {
+        async let _: Void = sendHeartbeats()
+        try await work()
+    }
+
+    private func sendHeartbeats() async {
+        while !Task.isCancelled, !runtime.isInterrupted {
+            await report { $0.number += 1 }
+            if !Task.isCancelled { await runtime.sleep(OperationStatus.heartbeatInterval) }
+        }
+    }
+
     /// Reports progress to the hosts, for `covey op show` and the status page. A lost report is replaced by the next one.
     func report(_ change: (inout OperationStatus) -> Void) async {
         let status = state.withLock { state -> OperationStatus? in

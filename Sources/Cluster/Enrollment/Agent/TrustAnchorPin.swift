@@ -75,7 +75,7 @@ struct TrustAnchorPin {
         let text =
             switch refusal {
             case .used: "has already been used"
-            case .expired(let seconds): "expired \(CertificateExpiryWarning.span(seconds)) ago"
+            case .expired(let seconds): "expired \(CertificateExpiry.span(seconds)) ago"
             case .notValid, .otherHost: "was not created on this host"
             case .records(let reason): "cannot be checked: \(reason)"
             }
@@ -94,7 +94,7 @@ struct TrustAnchorPin {
             TerminalOutput.error(
                 """
                 This host is enrolled with the CA "\(current.commonName)". For \
-                \(CertificateExpiryWarning.span(Self.releaseSeconds)), this token allows one enrollment with another CA:
+                \(CertificateExpiry.span(Self.releaseSeconds)), this token allows one enrollment with another CA:
                 \(Remedy.enroll(host: "HOST", .releasing)), or the same option of `covey agent join`.
                 After that, the machine with the current CA can no longer manage this host. Its member keeps running.
                 A host with member data or a running server can be enrolled only for the same cluster UID.

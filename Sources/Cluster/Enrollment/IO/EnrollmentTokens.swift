@@ -32,7 +32,7 @@ package struct EnrollmentTokens: Sendable {
             return switch self {
             case .notValid: "the token is not valid: compare it with the printed command, or \(again)"
             case .used: "the token has been used already (tokens are single-use); \(again)"
-            case .expired(let seconds): "the token expired \(CertificateExpiryWarning.span(seconds)) ago: \(again)"
+            case .expired(let seconds): "the token expired \(CertificateExpiry.span(seconds)) ago: \(again)"
             case .otherHost(let asked, let meant): "the token is for \(meant), not for \(asked)"
             case .records(let reason): "cannot read the enrollment tokens: \(reason)"
             }

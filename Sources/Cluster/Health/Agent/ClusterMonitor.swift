@@ -1,8 +1,6 @@
-// Observes and judges the cluster as `covey status` does, and passes the confirmed report to the status line, the journal, the health unit,
-// the metrics and the status page (ADR 49). The observations also serve the safety checks that need a quiet period, and a leader with a
-// slow disk is asked to transfer its leadership.
+// Passes the confirmed report of the `HealthObserver` to the status line, the health unit, the metrics and the status page (ADR 49). The
+// observations also serve the safety checks that need a quiet period, and a leader with a slow disk is asked to transfer its leadership.
 
-import Advice
 import AgentProtocol
 import Console
 import Host
@@ -15,7 +13,6 @@ import Rules
 
 struct ClusterMonitor: Controller {
     private let agent: HostActor
-    private let cluster: ClusterAccess
     private let metrics: AgentMetrics
     private let statusLine: StatusLine
     private let page: EventLoopBound<AgentStatusPage>?
@@ -23,8 +20,7 @@ struct ClusterMonitor: Controller {
     /// For the metrics pages of members with and without TLS.
     private let secure: MemberHTTPClient
     private let plain: MemberHTTPClient
-    private let probe = ClusterProbe(isRoutine: true)
-    private var tracker = HealthTracker()
+    private var observer: HealthObserver
     private var slowLeader = SlowLeaderDetector()
     private var nextDiskSample: UInt64 = 0
     let initialDelay = Duration.seconds(2)
@@ -36,12 +32,12 @@ struct ClusterMonitor: Controller {
     private static let diskSampleInterval: UInt64 = 10_000_000_000
 
     init(
-        _ loop: EventLoop, _ agent: HostActor, _ cluster: ClusterAccess, _ paths: ClusterPaths, _ metrics: AgentMetrics,
+        _ loop: EventLoop, _ agent: HostActor, _ observer: HealthObserver, _ paths: ClusterPaths, _ metrics: AgentMetrics,
         _ statusLine: StatusLine,
         _ page: AgentStatusPage?
     ) {
         self.agent = agent
-        self.cluster = cluster
+        self.observer = observer
         self.metrics = metrics
         self.statusLine = statusLine
         self.page = page.map { EventLoopBound($0) }
@@ -54,16 +50,21 @@ struct ClusterMonitor: Controller {
 
     mutating func runRound() async -> Duration {
         let isWatched = await withPage { $0.isWatched } == true
-        let (secondsLeft, member) = await agent.run { ($0.identity.state().notAfter - $0.machine.now, Member($0)) }
-        metrics.recordAgentCertificate(secondsLeft: secondsLeft)
-        guard let member else {
-            await clear()
-            return Self.shortPause
-        }
-        do throws(OperationError) { try await poll(member, isUrgent: isWatched || tracker.isConfirming) } catch {
-            agent.environment.events.warn("the cluster cannot be observed: \(error)")
-        }
-        return isWatched || tracker.isConfirming ? Self.shortPause : Self.pause
+        metrics.recordAgentCertificate(secondsLeft: await agent.run { $0.identity.state().notAfter - $0.machine.now })
+        let before = observer.tracker.report?.level
+        let began = ContinuousClock.now
+        do throws(OperationError) {
+            guard let round = try await observer.observe(isUrgent: isWatched) else {
+                await clear()
+                return Self.shortPause
+            }
+            await publish(isNewVerdict: observer.tracker.report?.level != before, own: round.view.agents[round.host])
+            await updatePage(round)
+            await record(round.report, round.host, round.inventory)
+        } catch { agent.environment.events.warn("the cluster cannot be observed: \(error)") }
+        // A round that has waited for a silent host has already taken that long.
+        if observer.tracker.isConfirming { return max(.zero, Self.shortPause - began.duration(to: .now)) }
+        return isWatched ? Self.shortPause : Self.pause
     }
 
     private func withPage<Value: Sendable>(_ body: @escaping @Sendable (AgentStatusPage) -> Value) async -> Value? {
@@ -71,25 +72,7 @@ struct ClusterMonitor: Controller {
         return await withCheckedContinuation { continuation in mailbox.post { continuation.resume(returning: body(page.value)) } }
     }
 
-    /// This host, if it has a member.
-    private struct Member: Sendable {
-        var name: String
-        var record: VerifiedRecord
-        var credentials: TLSCredentials
-
-        init?(_ host: ManagedHost) {
-            // The status line reports a record that cannot be read.
-            guard let record = try? host.acceptor.record(), record.membership?.member(named: host.machine.name) != nil,
-                let inventory = host.machine.inventory
-            else { return nil }
-            self.record = record
-            name = host.machine.name
-            credentials = TLSCredentials(toMembersOf: inventory, in: host.machine.paths.client)
-        }
-    }
-
-    private mutating func clear() async {
-        tracker = HealthTracker()
+    private func clear() async {
         guard metrics.observation != nil else { return }
         metrics.record(nil)
         _ = await withPage { $0.clear() }
@@ -100,40 +83,24 @@ struct ClusterMonitor: Controller {
         }
     }
 
-    private mutating func poll(_ member: Member, isUrgent: Bool) async throws(OperationError) {
-        let known = member.record
-        let reader = try cluster.coordinator(known.inventory, at: Remedy.defaultFile, uid: known.uid, known: known).reader
-        let others = Set(reader.agents.hosts).subtracting([member.name])
-        let view = await probe.view(through: reader, member.credentials, recent: isUrgent ? [] : others)
-        let inventory = (view.record ?? known).inventory.inventory
-        let report = ClusterReport(inventory, view, file: Remedy.defaultFile, now: agent.runtime.wall)
-
-        let before = tracker.report?.level
-        let changes = tracker.record(report, now: agent.runtime.now)
-        await publish(changes, isNewVerdict: tracker.report?.level != before, own: view.agents[member.name])
-        await updatePage(member, report)
-        await record(report, member.name, inventory)
-    }
-
     /// `own` is nil if this agent has not reached its own port.
-    private func publish(_ changes: [HealthTracker.Change], isNewVerdict: Bool, own: AgentPB.ObserveResponse?) async {
-        await agent.run { [metrics, statusLine, report = tracker.report] host in
-            let machine = host.machine
-            for change in changes { machine.emit(.finding(change)) }
+    private func publish(isNewVerdict: Bool, own: AgentPB.ObserveResponse?) async {
+        await agent.run { [metrics, statusLine, report = observer.tracker.report] host in
+            let (machine, before) = (host.machine, metrics.observation?.text)
             if let seen = own ?? machine.fileErrors.reporting(else: nil, { try host.observe() }) {
                 host.health.logDrift(seen)
                 metrics.record(ClusterObservation(machine, seen, report))
             }
             if let report { machine.fileErrors.reporting { try PublishedHealth.write(report, root: machine.paths.root) } }
             if isNewVerdict { machine.fileErrors.reporting { try machine.backend.runHealthCheck(machine.cluster) } }
-            if isNewVerdict || !changes.isEmpty { statusLine.update(host) }
+            if metrics.observation?.text != before { statusLine.update(host) }
         }
     }
 
-    private func updatePage(_ member: Member, _ report: ClusterReport) async {
+    private func updatePage(_ round: HealthObserver.Round) async {
         guard let observation = metrics.observation, let isDue = await withPage({ $0.needsMetrics(at: Clock.monotonic()) }) else { return }
-        let http = member.credentials.isPlaintext ? plain : secure
-        let hosts = isDue && member.record.activeMembership != nil ? report.rows.filter(\.isMember).map(\.host) : []
+        let http = round.credentials.isPlaintext ? plain : secure
+        let hosts = isDue && round.view.record?.activeMembership != nil ? round.report.rows.filter(\.isMember).map(\.host) : []
         let counters = await MetricsSampler.scrape(hosts, http)
         // The certificates may be renewed before the next round.
         await http.resetConnections()
@@ -192,15 +159,12 @@ extension ClusterObservation {
         var operation = record?.operation
         operation?.progress = seen.progress
         operation?.changed = max(record?.operation?.changed ?? 0, record?.openOperation == nil ? 0 : seen.lastStep)
-        var problems = seen.problems.filter { $0.verdict != .pass }.compactMap { HealthProblem(rawValue: $0.name) }
-        if seen.isRenewalFailing { problems.append(.renewal) }
-        if seen.certificates.contains(where: { $0.notAfter > 0 && $0.notAfter <= machine.now }) { problems.append(.expiredCertificate) }
         let inventory = machine.inventory
         self.init(
             cluster: machine.cluster, at: Clock.monotonic(), report: report, unit: seen.unit ?? AgentPB.UnitState(),
             certificates: Dictionary(seen.certificates.map { ($0.name, $0.notAfter - machine.now) }, uniquingKeysWith: min),
             operation: operation, isPaused: record?.pauseReason.isEmpty == false, syncTime: seen.syncTime == 0 ? nil : seen.syncTime,
-            problems: problems, differences: seen.differences.count, backup: inventory.flatMap(machine.backupAge),
+            differences: seen.differences.count, backup: inventory.flatMap(machine.backupAge),
             disk: seen.diskSize == 0 ? nil : DiskCapacity(freeBytes: seen.diskFree, sizeBytes: seen.diskSize),
             metricsPort: inventory?.hosts.first { $0.name == machine.name }?.metricsPort)
     }

@@ -2,6 +2,8 @@
 
 import AgentProtocol
 import Host
+import IO
+import JSON
 import Protobuf
 import Rules
 
@@ -37,6 +39,22 @@ enum ObserveQuery: AgentQuery {
         let seen = try await agent.run { host throws(AgentError) in try host.observe(against: request.inventory) }
         if request.inventory.isEmpty { agent.recent.record(seen, at: agent.runtime.monotonic) }
         return seen
+    }
+}
+
+enum LogQuery: AgentQuery {
+    static let method = RPC.Agent.getLog
+    static let access = RequestAccess.operators
+
+    static func respond(_ request: AgentPB.Empty, _ caller: Caller, _ agent: HostActor) async throws(AgentError) -> AgentPB.Document {
+        try await agent.run { host throws(AgentError) in
+            let machine = host.machine
+            let unit = machine.paths.agent.instance.unit
+            let entries = try machine.perform {
+                try machine.backend.recentLog(machine.cluster, agent: unit.hasSuffix(".service") ? unit : unit + ".service")
+            }
+            return AgentPB.Document(.array(entries.map(\.json)))
+        }
     }
 }
 

@@ -31,8 +31,8 @@ final class StatusLine: Sendable {
         if !host.reconcileStatus.message.isEmpty, !host.reconcileStatus.isSettled {
             parts.append("inventory file: \(host.reconcileStatus.message.split(separator: "\n").joined(separator: " ").prefix(300))")
         }
-        parts += host.maintenanceFindings.map { String($0.evidence.prefix(300)) }
-        if case let expiry = host.identity.expiryStatus(), expiry.level > .good { parts.append(expiry.text) }
+        // What self-healing waits for is no finding.
+        parts += host.maintenanceFindings.filter { $0.verdict == .pass }.map { String($0.evidence.prefix(300)) }
         return parts.joined(separator: " · ")
     }
 
@@ -43,9 +43,10 @@ final class StatusLine: Sendable {
         var parts = ["\(machine.cluster) \(state)"]
         if state == "active" { parts.append(host.measurements.health ?? "health not known yet") }
         parts.append(observation?.text ?? "")
-        if observation?.differences ?? 0 > 0 { parts.append("differs from the inventory: \(Remedy.apply)") }
-        if let operation = machine.knownRecord?.openOperation { parts.append("operation \(operation.kind) in progress") }
-        if let expiry = host.certificates.expiryStatus(), expiry.level > .good { parts.append(expiry.text) }
+        if observation?.differences ?? 0 > 0, observation?.report?.level == .healthy {
+            parts.append("differs from the inventory: \(Remedy.apply)")
+        }
+        if let operation = observation?.report?.runningOperation { parts.append("operation \(operation) in progress") }
         return parts.filter { !$0.isEmpty }.joined(separator: ", ")
     }
 }

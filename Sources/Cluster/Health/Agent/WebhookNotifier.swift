@@ -78,15 +78,18 @@ struct WebhookNotifier: Controller {
 
     private mutating func observeHealth(_ observation: ClusterObservation, _ report: ClusterReport) {
         // An open status page causes more polls, which must not shorten the time that a state has to last.
-        guard observation.at >= lastPoll + 7_000_000_000 else { return }
+        guard observation.at >= lastPoll + 4_500_000_000 else { return }
         lastPoll = observation.at
-        let problems = Set(report.findings.map(\.id.code.name)).sorted()
+        let findings = report.findings
+        let problems = Set(findings.map(\.id.code.name)).sorted()
         let state = "\(report.level.name) \(report.votersHealthy)/\(report.voters)"
         let details: [JSONValue.Member] = [
             .init("level", .string(report.level.name)), .init("problems", .array(problems.map { .string($0) })),
-            .init("reasons", .array(report.reasons.map { .string($0) })),
+            .init("reasons", .array(report.reasons.map { .string($0) })), .init("service", .string(report.service.rawValue)),
+            .init("findings", .array(findings.map { $0.json(file: report.file) })),
         ]
-        let text = ([state] + report.reasons.prefix(5)).joined(separator: "; ")
+        let lines = findings.prefix(5).flatMap { [$0.cause.line(file: report.file), $0.repair].compactMap(\.self) }
+        let text = ([state] + lines).joined(separator: "; ")
         let message = body(.health, cluster: report.name, text: text, details)
         queue.observeHealth(key: ([state] + problems).joined(separator: " "), body: message, at: monotonicSeconds)
     }

@@ -1,5 +1,5 @@
 // Checks the age of the last verified backup, and whether the targets accept uploads. Only the host that takes the backups reports this,
-// or the one whose worker has stopped reporting, because a target directory can be local to each host.
+// because a target directory can be local to each host.
 
 import Advice
 import Backup
@@ -9,38 +9,26 @@ import Linux
 import Rules
 
 enum BackupHealthCheck: HostHealthCheck {
-    /// A report of this age means that the worker has stopped.
-    private static let staleReportSeconds: Int64 = 180
-
     static func evaluate(_ member: HealthCheckContext, _ machine: Machine) throws(SystemError) -> HealthFinding? {
-        // There is no finding before the first report.
-        guard let backupSettings = member.inventory?.backup, let report = try machine.backupReport() else { return nil }
+        guard let backupSettings = member.inventory?.backup, let report = try machine.backupReport(), report.isTaking else { return nil }
         let now = BackupTimestamp(seconds: machine.now)
 
-        let reportAge = now.seconds - report.written.seconds
-        let isStale = reportAge > staleReportSeconds
-        guard isStale || report.isTaking else { return nil }
-        let level =
-            report.isTaking
-            ? report.health(backupSettings.schedule, now: now).level : .good
+        // A worker that has just been started may still have to replace the report of its predecessor.
+        let isStale = now.seconds - report.written.seconds > BackupWorkerCheck.silenceSecondsMax
+        if isStale, member.secondsWithBackups <= BackupWorkerCheck.silenceSecondsMax { return nil }
         let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup has been verified yet"
-        let problem =
-            isStale
-            ? "the backup process on \(machine.name) has not reported for \(reportAge / 60) min"
-                + (report.isTaking ? ", so nothing is uploaded; " : "; ")
-                + "see journalctl -u covey-backup@\(machine.cluster)"
-            : report.targets.lazy.compactMap { $0.failure ?? $0.changesFailure }.first
-        switch level {
+        let problem = report.targets.lazy.compactMap { $0.failure ?? $0.changesFailure }.first
+        switch report.health(backupSettings.schedule, now: now).level {
         case .missedTwo: return HealthFinding(problem: .backups, evidence: last + (problem.map { "; \($0)" } ?? ""))
         case .missedOne: return HealthFinding(problem: .backup, evidence: last + (problem.map { "; \($0)" } ?? ""))
         case .good: break
         }
-        if isStale { return HealthFinding(problem: .backup, evidence: problem ?? last) }
+        if isStale { return nil }
         if let problem { return HealthFinding(problem: .backupTarget, evidence: problem) }
         if let target = report.targets.first(where: { $0.damage != nil }), let damage = target.damage {
             return HealthFinding(
                 problem: .backupDamage,
-                evidence: "\(target.name): \(damage). See \(Remedy.show(.backupIntegrity)), and then run: \(Remedy.backUpNow)")
+                evidence: "\(target.name): \(damage). See \(Remedy.show(.backupIntegrity)), and then run")
         }
         if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
             return HealthFinding(problem: .backupTarget, evidence: late)

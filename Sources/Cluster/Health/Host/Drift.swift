@@ -27,7 +27,7 @@ package struct Drift {
             let names = own.filter { $0.file == file }.map { $0.section.isEmpty ? $0.key : "\($0.section).\($0.key)" }
             seen.localSettings.append("\(file.dropFirst(machine.paths.root.utf8.count)) (\(names.joined(separator: ", ")))")
         }
-        seen.localSettings += machine.fileErrors.reporting(else: []) { try UnitOverrideCheck.dropIns(machine) }
+        seen.localSettings += machine.fileErrors.reporting(else: []) { try OwnUnit.server.dropIns(on: machine) }
     }
 
     private static let units = "/etc/systemd/system"
@@ -132,7 +132,7 @@ package struct Drift {
             guard let problem = leaf.problem ?? unreadable("\(machine.paths.tls)/\(name).key") else { return nil }
             return .init(
                 kind: .certificate, what: "certificate \(name): \(problem)",
-                remedy: leaf.directory.map { CertificateExpiryWarning.remedy(name, $0, machine.name) } ?? "")
+                remedy: leaf.directory.map { CertificateExpiry.externalRemedy(name, $0, machine.name) } ?? "")
         }
     }
 

@@ -15,7 +15,8 @@ protocol HostHealthCheck: SendableMetatype {
 enum HostHealthCheckRegistry {
     static let all: [any HostHealthCheck.Type] = [
         DiskSpaceCheck.self, MissingDataCheck.self, StoreDamageCheck.self, DataOwnerCheck.self, FencedMemberCheck.self, PortCheck.self,
-        CrashLoopCheck.self, UnitOverrideCheck.self, InstallationCheck.self, BackupHealthCheck.self, CAExpiryCheck.self,
+        CrashLoopCheck.self, UnitOverrideCheck.self, InstallationCheck.self, BackupWorkerCheck.self, BackupHealthCheck.self,
+        CAExpiryCheck.self,
     ]
 }
 
@@ -40,11 +41,12 @@ extension HealthFinding {
 
 /// A member that has been started, and the paths of its data.
 struct HealthCheckContext {
-
     var inventory: Inventory?
     var unit: AgentPB.UnitState
     /// An absolute path that includes the agent's root.
     var data: String
     var log: String
     var crashLoopDetector = CrashLoopDetector()
+    /// For how long this agent has seen the member run with backups configured.
+    var secondsWithBackups: Int64 = 0
 }

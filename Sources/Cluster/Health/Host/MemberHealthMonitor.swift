@@ -5,15 +5,35 @@ import AgentProtocol
 import Compatibility
 import Glibc
 import Inventory
+import Operations
 import Rules
 
 package final class MemberHealthMonitor {
     private var crashLoopDetector = CrashLoopDetector()
     private var memberID: UInt64?
     private var loggedDrift: Set<String> = []
+    /// These times are monotonic.
+    private var withBackupsSince: UInt64?
+    private var unreachableAgents: (hosts: [String], at: UInt64) = ([], 0)
+    private let startedAt: UInt64
     private let machine: Machine
 
-    package init(_ machine: Machine) { self.machine = machine }
+    /// Every agent has observed the cluster again after this long.
+    private static let roundMax = Duration.seconds(20)
+
+    package init(_ machine: Machine) {
+        self.machine = machine
+        startedAt = machine.runtime.monotonic
+    }
+
+    /// A host cannot see that its own port is blocked, so the others tell it.
+    package func recordUnreachableAgents(_ hosts: [String]) { unreachableAgents = (hosts, machine.runtime.monotonic) }
+
+    func describeConnections(_ seen: inout AgentPB.ObserveResponse) {
+        func isRecent(_ time: UInt64) -> Bool { machine.runtime.monotonic < time + Self.roundMax.nanoseconds }
+        seen.hasJustStarted = isRecent(startedAt)
+        seen.unreachableAgents = isRecent(unreachableAgents.at) ? unreachableAgents.hosts : []
+    }
 
     func findings(_ inventory: Inventory?, _ unit: AgentPB.UnitState) -> [AgentPB.Check] {
         // A rebuilt member does not inherit the crashes of its predecessor.
@@ -21,12 +41,16 @@ package final class MemberHealthMonitor {
             (memberID, crashLoopDetector) = (id, CrashLoopDetector())
         }
         crashLoopDetector.record(unit.restarts, at: machine.now)
+        let now = machine.runtime.monotonic
+        withBackupsSince = unit.active == "active" && inventory?.backup != nil ? withBackupsSince ?? now : nil
         guard let ledger = machine.knownRecord?.membership, ledger.state == .active,
             ledger.members.contains(where: { $0.name == machine.name && $0.wasStarted })
         else { return installationFindings() }
         let data = machine.paths.data(inventory)
         let log = inventory?.walDirectory.map { machine.paths.root + $0 } ?? data + "/member/wal"
-        let member = HealthCheckContext(inventory: inventory, unit: unit, data: data, log: log, crashLoopDetector: crashLoopDetector)
+        let member = HealthCheckContext(
+            inventory: inventory, unit: unit, data: data, log: log, crashLoopDetector: crashLoopDetector,
+            secondsWithBackups: Int64((now - min(now, withBackupsSince ?? now)) / 1_000_000_000))
         return HostHealthCheckRegistry.all.compactMap { check in
             machine.fileErrors.reporting(else: nil) { try check.evaluate(member, machine)?.check }
         }

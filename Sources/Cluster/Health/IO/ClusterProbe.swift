@@ -6,13 +6,31 @@ import Linux
 import Operations
 import Rules
 
+package protocol MemberProbing: Sendable {
+    func probe(isDetailed: Bool) async -> AgentPB.MemberReport
+    func close()
+}
+
+extension MemberClient: MemberProbing {}
+
 package final class ClusterProbe: Sendable {
     /// By client URL. The connections are kept for the next observation.
-    private let clients = Mutex<[String: MemberClient]>([:])
+    private let clients = Mutex<[String: any MemberProbing]>([:])
     private let isRoutine: Bool
+    private let executor: (any TaskExecutor)?
+    private let connect: @Sendable (Inventory.Host, TLSCredentials) -> any MemberProbing
 
     /// A routine probe connects only to the members that it needs, and so takes longer when an agent has just become unreachable.
-    package init(isRoutine: Bool = false) { self.isRoutine = isRoutine }
+    package init(
+        isRoutine: Bool = false, executor: (any TaskExecutor)? = nil,
+        connect: @escaping @Sendable (Inventory.Host, TLSCredentials) -> any MemberProbing = {
+            MemberClient(host: $0, address: $0.address, credentials: $1)
+        }
+    ) {
+        self.isRoutine = isRoutine
+        self.executor = executor
+        self.connect = connect
+    }
 
     /// The agents of the hosts in `recent` may respond with an observation that they have just made.
     package func view(through reader: ClusterReader, _ credentials: TLSCredentials, recent: Set<String> = []) async -> ClusterView {
@@ -20,7 +38,7 @@ package final class ClusterProbe: Sendable {
         let connected = clients.withLock { Set($0.keys) }
         let early = (reader.record?.hosts ?? reader.agents.inventoryHosts)
             .filter { !reader.agents.excluded.contains($0.name) && (!isRoutine || connected.contains($0.clientURL)) }
-            .map { host in (host: host, report: Task { await probe(host, credentials) }) }
+            .map { host in (host: host, report: Task(executorPreference: executor) { [self] in await probe(host, credentials) }) }
         var view = await reader.observe(.full, policy: .probe, recent: recent)
 
         let members = view.ledger?.members.map(\.name) ?? reader.agents.inventoryHosts.filter { $0.role == .voter }.map(\.name)
@@ -47,7 +65,7 @@ package final class ClusterProbe: Sendable {
 
     private func probe(_ host: Inventory.Host, _ credentials: TLSCredentials) async -> AgentPB.MemberReport {
         let client = clients.withLock { clients in
-            let client = clients[host.clientURL] ?? MemberClient(host: host, address: host.address, credentials: credentials)
+            let client = clients[host.clientURL] ?? connect(host, credentials)
             clients[host.clientURL] = client
             return client
         }

@@ -13,12 +13,15 @@ extension ClusterReport {
             default: "the cluster survives the loss of any \(tolerance) of them"
             }
         return switch level {
+        case _ where service == .readOnly: "Applications can read, but cannot write: the store is full."
+        case _ where service == .unavailable && (level != .noQuorum || symptoms.contains { $0.code == .corruption }):
+            "Applications cannot read or write."
         case .healthy: "The cluster is healthy: \(serving), and \(margin)."
         case .degraded: "The cluster is available but needs attention: \(serving), and \(margin)."
         case .atRisk where votersHealthy == voters: "The cluster is available but at risk, although \(serving)."
         case .atRisk: "The cluster is available but at risk: \(serving), and \(margin)."
-        case .noQuorum: "The cluster has lost quorum: writes fail until more members are back."
-        case .unknown: "The state of the cluster is not known."
+        case .noQuorum: "The cluster has lost quorum: applications cannot write until more members are back."
+        case .unknown: "It is not known whether applications can read and write."
         }
     }
 }

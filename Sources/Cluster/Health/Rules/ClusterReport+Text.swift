@@ -7,13 +7,20 @@ import JSON
 import Primitives
 
 extension ClusterReport {
-    /// The verdict with the most important numbers, followed by the reasons and notes.
+    /// The verdict with the most important numbers, followed by the findings and notes.
     package var heading: String {
         var out = "\(name)  \(level.name)  voters \(voters) quorum \(quorum) can lose \(tolerance)"
         if let leader { out += "   leader \(leader) (term \(term))   rev \(revision)" }
         if let observed { out += "   as of \(UTCTime.clock(observed).prefix(8))Z" }
         out += "\n"
-        for reason in reasons { out += "  ! \(reason)\n" }
+        // Several findings can have the same consequence.
+        let findings = findingsInOrderOfRepair
+        var printed = Set(findings.map { $0.cause.line(file: file) })
+        for finding in findings {
+            out += "  ! [\(finding.id.code.name)] \(finding.cause.line(file: file))\n"
+            let details = finding.consequences.map { $0.line(file: file) } + [finding.repair].compactMap(\.self)
+            for line in details where printed.insert(line).inserted { out += "      \(line)\n" }
+        }
         for difference in drift { out += "  ~ \(difference)\n" }
         for note in notes { out += "  - \(note)\n" }
         return out
@@ -81,6 +88,7 @@ extension ClusterReport {
         .object([
             .init("schemaVersion", .number(1)), .init("cluster", .string(name)), .init("clusterID", .string(clusterID)),
             .init("level", .string(level.name)), .init("summary", .string(summary)), .init("reasons", .array(reasons.map { .string($0) })),
+            .init("service", .string(service.rawValue)), .init("runningOperation", runningOperation.map { .string($0) } ?? .null),
             .init("findings", .array(findings.map { $0.json(file: file) })),
             .init("remedies", .array(remedies.map { .string($0.command(file: file)) })),
             .init("drift", .array(drift.map { .string($0) })), .init("notes", .array(notes.map { .string($0) })),

@@ -8,8 +8,8 @@ extension ClusterReport {
     /// Clocks that differ by more than this are reported. The limit allows for the time that the reports take to arrive.
     private static let clockSkewMax: Int64 = 30
 
-    /// `file` is the path of `inventory`, and `now` is in nanoseconds since 1970.
-    package init(_ inventory: Inventory, _ view: ClusterView, file: String, now: UInt64) {
+    /// `file` is the path of `inventory`, and `now` is in nanoseconds since 1970. On a host, `now` is no second opinion on the time.
+    package init(_ inventory: Inventory, _ view: ClusterView, file: String, now: UInt64, isOnHost: Bool = false) {
         var evidence = Observations(ledger: view.ledger, source: "agents of \(view.agents.keys.sorted().joined(separator: ", "))")
         (evidence.file, evidence.applyCommand, evidence.observed) = (file, Remedy.apply.command(file: file), now)
         evidence.generationInEffect = view.record?.inventory.inventory.generation ?? 0
@@ -23,19 +23,26 @@ extension ClusterReport {
         evidence.evicted = view.record?.evicted ?? []
         evidence.unreachableAgents = Set(view.unreachable.keys)
         // Certificates are judged by the hosts' median clock, so that one wrong clock, even this machine's, raises no false alarm.
-        let clocks = (view.agents.values.map(\.wallClock) + [Int64(clamping: now)]).map { $0 / 1_000_000_000 }.sorted()
         let own = Int64(now / 1_000_000_000)
+        let clocks = (view.agents.values.map { $0.wallClock / 1_000_000_000 } + (isOnHost && !view.agents.isEmpty ? [] : [own])).sorted()
         let time = max(clocks[(clocks.count - 1) / 2], min(own, clocks[clocks.count / 2]))
         var certificates: [String: Int64] = [:]
         for (host, var agent) in view.agents.sorted(by: { $0.key < $1.key }) {
             if isRecovering { agent.problems.removeAll { $0.name == HealthProblem.foreignData.rawValue } }
-            certificates[host] = agent.certificates.map { $0.notAfter - time }.min()
+            if let first = agent.certificates.min(by: { $0.notAfter < $1.notAfter }) {
+                // A certificate that cannot be read has no dates.
+                if first.notAfter > 0 { certificates[host] = first.notAfter - time }
+                if first.due <= time, first.isExternal || !inventory.renewsOnHosts { evidence.dueCertificates.insert(host) }
+                evidence.externalCertificates[host] = first.externalDirectory(inventory).map {
+                    CertificateExpiry.externalRemedy(first.name, $0, host)
+                }
+            }
             evidence.identities[host] = agent.agentCertificate.map { $0.notAfter - time }
             if !agent.activeRelease.isEmpty, agent.unit?.active == "active" {
                 evidence.releases[host] = .init(runs: agent.runningRelease, next: agent.activeRelease)
             }
             if agent.syncTime > 0 { evidence.syncTimes[host] = agent.syncTime }
-            evidence.add(host, agent, hasQuorum: view.members.values.contains { $0.isHealthy })
+            evidence.add(host, agent, of: inventory.name, hasQuorum: view.members.values.contains { $0.isHealthy })
             if agent.isProvenEmpty { evidence.emptyHosts.append(host) }
             if let unit = agent.unit, unit.active != "active" {
                 let isExplained = agent.problems.contains { $0.verdict == .fail }
@@ -49,7 +56,11 @@ extension ClusterReport {
         remedies = []
         let operation = assessOperation(view)
         assessRecord(inventory, view)
+        assessDifferences(view)
         assessHosts(inventory, view, time: time)
+        assessClocks(view, time: time, own: isOnHost ? time : own)
+        assessAgentLinks(view)
+        describeRepairs(view)
         // A restore loses data, so it comes after everything that may bring a host back.
         if rows.filter(\.isVoter).allSatisfy(\.isUnknown) {
             advise(.quorumUnknown, "if all hosts are lost", [view.record?.openOperation?.repeatedRestore ?? .restore])
@@ -70,11 +81,22 @@ extension ClusterReport {
         #if PLANTED_DEFECTS
             if PlantedDefect.ignoreStoppedOperation.isPlanted { return nil }
         #endif
+        if view.isOperationRunning {
+            runningOperation = operation.id
+            // Until a recovery has ended, the cluster has fewer voters than it seems to need.
+            if operation.isRecovery {
+                worsen(.operation, .degraded, view.operationSummary)
+            } else {
+                notes.append(view.operationSummary)
+            }
+            return nil
+        }
         if let action = operation.maintenance {
             worsen(.maintenance, .degraded, "\(operation.owner) is \(action.text) (operation \(operation.id))")
             return nil
         }
-        let state = operation.outcome.isEmpty ? "is open. If it is no longer running" : "has stopped (\(operation.outcome.reported))"
+        let state =
+            operation.outcome.isEmpty ? "is open, but its command is no longer running" : "has stopped (\(operation.outcome.reported))"
         add(Symptom(.operation, .degraded, "operation \(operation.id) of \(operation.owner) \(state)", operation.remedies))
         return symptoms.last
     }
@@ -88,7 +110,9 @@ extension ClusterReport {
         if record.openOperation == nil, record.membership == nil {
             worsen(.noRecord, .unknown, "the cluster record has no members", inventory.hasAdoptedUnits ? .adopt : .apply)
         }
-        if record.openOperation == nil, record.membership?.isClosed == true {
+        if record.openOperation != nil, record.activeMembership?.isClosed == true {
+            worsen(.closed, .atRisk, "the cluster is closed to clients until the operation has ended")
+        } else if record.openOperation == nil, record.membership?.isClosed == true {
             let isPlaced = record.membership?.voters.contains { view.dataOwner(on: $0.name) == .currentMember } == true
             worsen(.closed, .atRisk, "the cluster is closed to clients, because a recovery was not completed", isPlaced ? .apply : .recover)
         }
@@ -152,6 +176,9 @@ extension ClusterReport {
                 worsen(.evicted, on: name, .atRisk, "\(name) was evicted, but is still a member", .evict(host: name))
                 continue
             }
+            if !isBusy, !member.isLeaving, view.agreedMembers?.contains(where: { $0.id == member.memberID }) == false {
+                advise(.memberRemoved, on: name, "\(name) was removed from the cluster, but not by a completed operation", [.apply])
+            }
             guard let agent = view.agents[name] else {
                 var replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? [.enroll(host: name)]
                 // An open operation holds the lock, and cannot be completed without a host that is to stay a voter.
@@ -169,6 +196,9 @@ extension ClusterReport {
                 // A replacement needs a quorum.
                 let remedies = [.startAgent(host: name, unit: inventory.instance.unit)] + (votersHealthy < quorum ? [] : replacement)
                 advise(.hostUnreachable, on: name, "\(name) may be down, or cut off from this machine", remedies)
+                if health?.isUnknown != false, let peer = view.hosts(connectedTo: member.memberID).first {
+                    advise(on: name, "\(peer) is still connected to the member on \(name)")
+                }
                 continue
             }
             if agent.isProvenEmpty, !isBusy {
@@ -196,11 +226,7 @@ extension ClusterReport {
             } else if !isBusy, votersHealthy >= quorum, !agent.problems.contains(where: { $0.verdict == .fail }),
                 agent.certificates.allSatisfy(\.problem.isEmpty)
             {
-                // A server that is ready, but does not answer its own agent, hangs.
-                let hangs = agent.unit?.active == "active" && health?.isReachable == false && !agent.needsMove
-                let unit = inventory.adoptedUnit(of: name) == nil ? "covey-server@\(inventory.name)" : nil
-                let first = unit.flatMap { hangs ? Remedy.restartServer(host: name, unit: $0) : nil } ?? .show(.connections)
-                advise(on: name, "if \(name) does not recover", [first, .apply, .rebuild(host: name)])
+                assessRunningServer(of: member, agent, inventory, view)
             }
         }
         for (name, agent) in view.agents.sorted(by: { $0.key < $1.key }) {
@@ -253,12 +279,13 @@ extension ClusterReport {
                     "the spare \(name) cannot replace a member: its certificate request \(agent.renewal)")
             }
             // With another inventory, the problem may be about names that are not in effect yet.
-            if isMember, !isBusy, inventory.renewsOnHosts, agent.inventoryDigest == inventory.digest.hex, agent.file?.isSettled != false,
-                let ca = agent.intermediates.first(where: { !$0.problem.isEmpty })
-            {
-                worsen(
-                    .init(.renewal), on: name, .degraded, "\(name) cannot renew: its intermediate \(ca.name) CA \(ca.problem)",
-                    .renewCertificates(host: name))
+            if isMember, !isBusy, inventory.renewsOnHosts, agent.inventoryDigest == inventory.digest.hex, agent.file?.isSettled != false {
+                for role in CARole.issuedByCovey(inventory) {
+                    let problem = agent.intermediates.first { $0.name == role.rawValue }?.problem ?? "is missing"
+                    guard !problem.isEmpty else { continue }
+                    let text = "\(name) cannot renew: its intermediate \(role.rawValue) CA \(problem)"
+                    worsen(.init(.renewal), on: name, .degraded, text, .renewCertificates(host: name))
+                }
             }
             if let serial = agent.agentCertificate?.serial, !isBusy, view.record?.revoked.contains(where: { $0.serial == serial }) == true {
                 worsen(
@@ -269,7 +296,6 @@ extension ClusterReport {
                 notes.append("\(name): \(file.path) \(file.problem.isEmpty ? file.message : "ignored: \(file.problem)")")
             }
         }
-        assessClocks(view, time: time)
         if !inventory.renewsOnHosts, !CARole.inUse(inventory).isEmpty {
             notes.append(
                 "certificates do not renew automatically (spec.tls.renewal); before they expire, run: "
@@ -278,9 +304,87 @@ extension ClusterReport {
         }
     }
 
-    private mutating func assessClocks(_ view: ClusterView, time: Int64) {
+    /// For a member that does not serve, although the others do and its host has no known fault.
+    private mutating func assessRunningServer(
+        of member: Ledger.Member, _ agent: AgentPB.ObserveResponse, _ inventory: Inventory, _ view: ClusterView
+    ) {
+        let (name, health) = (member.name, view.members[member.name])
+        var first = Remedy.show(.connections)
+        // A server that is ready, but does not answer its own agent, hangs.
+        if agent.unit?.active == "active", health?.facts == nil, !agent.needsMove {
+            if inventory.adoptedUnit(of: name) == nil { first = .restartServer(host: name, unit: "covey-server@\(inventory.name)") }
+            let text = "the server on \(name) runs, but does not respond; it hangs, or waits for its disk"
+            if health?.isRejected != true { advise(.memberHung, on: name, text, [first]) }
+        } else if agent.isRunning, view.members.values.contains(where: { $0.peers != nil }),
+            view.hosts(connectedTo: member.memberID).isEmpty
+        {
+            advise(.memberIsolated, on: name, "the server on \(name) runs, but has no connection to the other members", [first])
+        }
+        advise(on: name, "if \(name) does not recover", [first, .apply, .rebuild(host: name)])
+    }
+
+    /// An agent that this machine reaches may be unreachable for the others.
+    private mutating func assessAgentLinks(_ view: ClusterView) {
+        let members = view.ledger?.members.map(\.name) ?? []
+        for name in members where view.agents[name]?.hasJustStarted == false {
+            let others = members.filter { $0 != name && view.agents[$0]?.unreachableAgents.contains(name) == true }
+            guard !others.isEmpty else { continue }
+            let text = "the agent on \(name) runs, but \(others.joined(separator: ", ")) cannot reach its port \(view.instance.agentPort)"
+            worsen(.agentUnreachable, on: name, .degraded, text, .show(.connections))
+        }
+    }
+
+    /// Edited settings are only drift. Anything else that a host lacks would stop it at its next start, or leave it unmonitored.
+    private mutating func assessDifferences(_ view: ClusterView) {
+        guard view.record?.openOperation == nil else { return }
+        for (name, agent) in view.agents.sorted(by: { $0.key < $1.key }) where view.record?.evicted.contains(name) != true {
+            // Other rules report a server that is merely stopped, and the faults that `covey apply` does not repair.
+            let isOnlyStopped = !agent.isRunning && agent.unit?.isMasked == false && view.members[name]?.isReachable != true
+            let hasFault = agent.isProvenEmpty || symptoms.contains { $0.host == name && $0.code.role == .hostFault }
+            for difference in agent.differences where difference.lines.isEmpty && !(isOnlyStopped && difference.kind == .unit) {
+                let text = "\(name): \(difference.sentence)" + (difference.remedy.isEmpty ? "" : "; \(difference.remedy)")
+                add(Symptom(.differs, on: name, .degraded, text, difference.remedy.isEmpty && !hasFault ? [.apply] : []))
+            }
+        }
+    }
+
+    private mutating func describeRepairs(_ view: ClusterView) {
+        guard let record = view.record else { return }
+        let (settings, open) = (record.inventory.inventory.maintenance, record.openOperation)
+        func isReported(_ problem: HealthProblem) -> Bool { view.agents.values.contains { $0.has(problem) } }
+        let isActive = record.pauseReason.isEmpty && (open == nil || open?.maintenance != nil || runningOperation != nil)
+        let mayReplace = settings.replacesMembers && isActive && votersHealthy >= quorum && !isReported(.healingBlocked)
+        for name in rows.filter(\.isMember).map(\.host.name) {
+            if let open, open.maintenance.map({ $0.arguments.contains(name) }) ?? (runningOperation != nil) {
+                repairs.members[name] = view.operationSummary
+            } else if let agent = view.agents[name], agent.unit?.sub == "auto-restart", !agent.has(.restarts) {
+                repairs.members[name] = "systemd is about to start the server on \(name) again"
+            } else if mayReplace, view.agents[name] == nil || view.hasLostData(name), !record.drained.contains(name) {
+                repairs.members[name] = "the agents will replace \(name) unless it returns within spec.policy.replaceAfter"
+            }
+        }
+        if isReported(.healingBlocked), let spare = rows.first(where: { !$0.isMember && view.unreachable[$0.host.name] != nil })?.host,
+            settings.replacesMembers, !record.evicted.contains(spare.name)
+        {
+            let start = Remedy.startAgent(host: spare.name, unit: spare.instance.unit)
+            advise(.init(.healingBlocked), "the agent on the spare \(spare.name) is unreachable", [start])
+        }
+
+        guard symptoms.contains(where: { $0.code == .noSpace }) else { return }
+        let manually = "delete keys (\(Remedy.show(.diskUsage))), or raise spec.storage.quota and run"
+        if !settings.reclaimsSpace {
+            advise(.noSpace, "compact and defragment, or raise spec.storage.quota and apply it. Then", [.client(.disarmAlarms)])
+        } else if !record.pauseReason.isEmpty {
+            advise(.noSpace, "the agents reclaim no space while operations are paused", [.unpause])
+        } else if isReported(.spaceExhausted) {
+            advise(.noSpace, manually, [.apply])
+        } else if isActive {
+            repairs.space = "the agents are compacting and defragmenting the store, and will then clear the alarm"
+        }
+    }
+
+    private mutating func assessClocks(_ view: ClusterView, time: Int64, own: Int64) {
         let clocks = view.agents.mapValues { $0.wallClock / 1_000_000_000 }.sorted { $0.key < $1.key }
-        let own = Int64((observed ?? 0) / 1_000_000_000)
         if !clocks.isEmpty, clocks.allSatisfy({ abs($0.value - own) > RenewalRules.clockOffsetMax }) {
             notes.append("this machine's clock differs from every host's, so its certificates may be rejected; synchronize the clocks")
         }
@@ -296,9 +400,24 @@ extension ClusterReport {
     }
 }
 
+extension ClusterView {
+    /// The hosts whose members serve, and have a connection to this member.
+    fileprivate func hosts(connectedTo id: UInt64) -> [String] {
+        members.filter { $0.value.isHealthy && $0.value.peers?.contains(id) == true }.keys.sorted()
+    }
+
+    /// For an open operation that is at work.
+    fileprivate var operationSummary: String {
+        guard let operation else { return "" }
+        if let action = operation.maintenance { return "\(operation.owner) is \(action.text) (operation \(operation.id))" }
+        let step = operation.progress.flatMap { $0.step.isEmpty ? nil : ", step \($0.step)" } ?? ""
+        return "operation \(operation.id) of \(operation.owner) is running\(step)"
+    }
+}
+
 extension ClusterReport.Observations {
     /// Adds what the host's agent observed.
-    fileprivate mutating func add(_ host: String, _ seen: AgentPB.ObserveResponse, hasQuorum: Bool) {
+    fileprivate mutating func add(_ host: String, _ seen: AgentPB.ObserveResponse, of cluster: String, hasQuorum: Bool) {
         for check in seen.problems {
             let text = "\(host): \(check.evidence)"
             guard check.verdict == .warn || check.verdict == .fail else {
@@ -306,12 +425,14 @@ extension ClusterReport.Observations {
                 continue
             }
             let problem = HealthProblem(rawValue: check.name)
-            let remedies = [problem?.remedy(on: host)].compactMap(\.self).filter { hasQuorum || $0 != .rebuild(host: host) }
+            let remedies = [problem?.remedy(on: host, of: cluster)].compactMap(\.self).filter { hasQuorum || $0 != .rebuild(host: host) }
             let code = problem.map(FindingCode.init) ?? .otherProblem
-            problems.append(Symptom(code, on: host, check.verdict == .fail ? .atRisk : .degraded, text, remedies))
+            let subject = problem?.concernsCluster == true ? nil : host
+            problems.append(Symptom(code, on: subject, check.verdict == .fail ? .atRisk : .degraded, text, remedies))
         }
-        if !seen.differences.isEmpty {
-            differences[host] = seen.differences.map { $0.sentence + ($0.remedy.isEmpty ? "" : "; \($0.remedy)") }
+        // The others are findings, unless an operation is about to change the host.
+        if case let edits = seen.differences.filter({ hasOpenOperation || !$0.lines.isEmpty }), !edits.isEmpty {
+            differences[host] = edits.map { $0.sentence + ($0.remedy.isEmpty ? "" : "; \($0.remedy)") }
         }
         if seen.diskSize > 0 { disks[host] = DiskCapacity(freeBytes: seen.diskFree, sizeBytes: seen.diskSize) }
         if !seen.localSettings.isEmpty { localSettings[host] = seen.localSettings }

@@ -3,6 +3,7 @@
 
 import Advice
 import CLI
+import Compatibility
 import Inventory
 import JSON
 import Primitives
@@ -80,6 +81,21 @@ package struct ClusterReport: Sendable, Equatable {
         }
     }
 
+    /// What applications can do.
+    package enum Service: String, Sendable {
+        case readWrite = "read-write"
+        case readOnly = "read-only"
+        case unavailable, unknown
+    }
+
+    /// What is being done without an operator.
+    struct Repairs: Sendable, Equatable {
+        /// By host, for a member that does not serve.
+        var members: [String: String] = [:]
+        /// For a NOSPACE alarm.
+        var space: String?
+    }
+
     package static let certificateWarning: Int64 = 7 * 86_400
 
     package var name: String
@@ -88,6 +104,9 @@ package struct ClusterReport: Sendable, Equatable {
     package var symptoms: [Symptom] = []
     /// When each finding was first observed, in seconds since 1970. Only a `HealthTracker` knows that.
     var startTimes: [Finding.ID: Int64] = [:]
+    var repairs = Repairs()
+    /// The ID of the open operation, if its coordinator is at work.
+    package internal(set) var runningOperation: String?
     /// The commands that the reasons recommend, the most urgent first.
     package var remedies: [Remedy] = []
     /// Which voters have to come back, if that would restore a lost quorum.
@@ -117,8 +136,14 @@ package struct ClusterReport: Sendable, Equatable {
     /// One line for each symptom.
     package var reasons: [String] { symptoms.map { $0.line(file: file) } }
     package var exitCode: Int32 { level.exitCode }
-    /// Distinguishes a healthy cluster with drift from one that matches its inventory.
-    package var detailedExitCode: Int32 { level == .healthy && !drift.isEmpty ? 10 : level.exitCode }
+    /// Distinguishes a healthy cluster with drift, or in the middle of a change, from one that matches its inventory.
+    package var detailedExitCode: Int32 { level == .healthy && (!drift.isEmpty || runningOperation != nil) ? 10 : level.exitCode }
+
+    package var service: Service {
+        func has(_ code: FindingCode) -> Bool { symptoms.contains { $0.code == code } }
+        if level == .noQuorum || has(.closed) || has(.corruption) { return .unavailable }
+        return level == .unknown ? .unknown : has(.noSpace) ? .readOnly : .readWrite
+    }
 
     /// Everything known besides the members' own responses.
     package struct Observations: Sendable, Equatable {
@@ -129,6 +154,10 @@ package struct ClusterReport: Sendable, Equatable {
         /// The remaining validity of each host's certificate in seconds. A host without an entry has none that can be read. Nil
         /// when the certificates are on other hosts.
         package var certificates: [String: Int64]?
+        /// The hosts whose certificates are due, but do not renew automatically.
+        var dueCertificates: Set<String> = []
+        /// By host, how to replace the certificate that expires first, if Covey does not issue it.
+        var externalCertificates: [String: String] = [:]
         /// The remaining validity of the agents' own certificates in seconds, by host.
         package var identities: [String: Int64] = [:]
         /// Hosts whose agents are unreachable, so their certificates are unknown.
@@ -227,7 +256,9 @@ package struct ClusterReport: Sendable, Equatable {
         remedies += evidence.problems.flatMap(\.remedies)
         for row in rows
         where row.isMember && !(evidence.evicted + evidence.emptyHosts).contains(row.host.name) && !CARole.inUse(inventory).isEmpty {
-            if evidence.certificates != nil, !evidence.unreachableAgents.contains(row.host.name) { assessCertificate(row, inventory) }
+            if evidence.certificates != nil, !evidence.unreachableAgents.contains(row.host.name) {
+                assessCertificate(row, inventory, evidence)
+            }
         }
         if let open = inventory.unencryptedTrafficWarning { notes.append(open) }
         notes += evidence.notes
@@ -427,15 +458,17 @@ package struct ClusterReport: Sendable, Equatable {
 
     /// If a member's agent is unreachable, its disk, files and certificates are unchecked, so the cluster is not reported healthy.
     private mutating func assessUnreachableAgents(_ agents: Set<String>) {
-        let unseen = rows.filter { $0.isMember && $0.view?.isReachable == true && agents.contains($0.host.name) }.map(\.host.name)
-        for host in agents.sorted() where !unseen.contains(host) { notes.append("the agent on \(host) is unreachable") }
-        guard !unseen.isEmpty else { return }
-        let who = unseen.count == 1 ? "the agent on \(unseen[0]) is" : "the agents on \(unseen.joined(separator: ", ")) are"
-        worsen(
-            .agentUnreachable, on: unseen[0], .degraded,
-            "\(who) unreachable, so disks, files and certificates there are not monitored",
-            .startAgent(host: unseen[0], unit: rows[0].host.instance.unit))
-        advise(on: unseen[0], "if the agent on \(unseen[0]) does not start", [.enroll(host: unseen[0])])
+        for host in agents.sorted() {
+            guard let row = rows.first(where: { $0.host.name == host && $0.isMember && $0.view?.isReachable == true }) else {
+                notes.append("the agent on \(host) is unreachable")
+                continue
+            }
+            worsen(
+                .agentUnreachable, on: host, .degraded,
+                "the agent on \(host) is unreachable, so disks, files and certificates there are not monitored",
+                .startAgent(host: host, unit: row.host.instance.unit))
+            advise(on: host, "if the agent on \(host) does not start", [.enroll(host: host)])
+        }
     }
 
     private mutating func assess(_ row: Row, _ inventory: Inventory) {
@@ -450,39 +483,43 @@ package struct ClusterReport: Sendable, Equatable {
                 )
             }
             for error in facts.errors {
-                let repair =
-                    error.contains("NOSPACE")
-                    ? "Delete keys, compact and defragment, or raise spec.storage.quota and apply it"
-                    : "Rebuild the corrupt member, if there is one"
-                if error.contains("alarm:") {
-                    let code = error.contains("NOSPACE") ? FindingCode.noSpace : .corruption
-                    worsen(code, .atRisk, "\(host): \(error). \(repair). Then: \(Remedy.client(.disarmAlarms))")
+                if error.contains("alarm:NOSPACE") {
+                    guard !symptoms.contains(where: { $0.code == .noSpace }) else { continue }
+                    worsen(.noSpace, .atRisk, "writes are refused, because the store has reached its quota (alarm NOSPACE)")
+                } else if error.contains("alarm:") {
+                    let text = "requests are refused (\(error)). Rebuild the corrupt member, if there is one. Then"
+                    if !symptoms.contains(where: { $0.text == text }) { worsen(.corruption, .atRisk, text, .client(.disarmAlarms)) }
+                } else if error.contains(StatusMarker.stalled) {
+                    worsen(.memberStalled, on: host, .atRisk, "\(host): \(error)", .checkDisk(host: host))
                 } else {
                     worsen(.memberError, on: host, .atRisk, "\(host): \(error)")
                 }
             }
             if facts.storeBytes > inventory.quotaBytes / 5 * 4 {
-                worsen(
-                    .quota, .atRisk,
-                    "\(host): the database uses \(SizeLiteral.format(facts.storeBytes)) of its "
-                        + "\(SizeLiteral.format(inventory.quotaBytes)) quota"
-                )
+                let (used, quota) = (SizeLiteral.format(facts.storeBytes), SizeLiteral.format(inventory.quotaBytes))
+                worsen(.quota, .atRisk, "\(host): the database uses \(used) of its \(quota) quota")
             }
         }
     }
 
-    private mutating func assessCertificate(_ row: Row, _ inventory: Inventory) {
+    private mutating func assessCertificate(_ row: Row, _ inventory: Inventory, _ evidence: Observations) {
         let host = row.host.name
-        switch row.certificateSecondsLeft {
-        case nil:
-            worsen(.unreadableCertificate, on: host, .atRisk, "\(host): its certificate cannot be read", .repairCertificates(host: host))
-        case .some(let left) where left <= 0:
-            worsen(.init(.expiredCertificate), on: host, .atRisk, "\(host): its certificate has expired", .repairCertificates(host: host))
-        case .some(let left) where left < min(Self.certificateWarning, inventory.leafLifetime / GoDuration.second / 4):
-            worsen(
-                .certificateExpiry, on: host, .atRisk, "\(host): its certificate expires in \(Self.age(left))",
+        func report(_ code: FindingCode, _ level: HealthLevel, _ state: String, _ remedy: Remedy) {
+            let external = evidence.externalCertificates[host]
+            let text = "\(host): \(state)" + (external.map { "; \($0)" } ?? "")
+            add(Symptom(code, on: host, level, text, external == nil ? [remedy] : []))
+        }
+        guard let left = row.certificateSecondsLeft else {
+            return report(.unreadableCertificate, .atRisk, "its certificate cannot be read", .repairCertificates(host: host))
+        }
+        if left <= 0 {
+            report(.init(.expiredCertificate), .atRisk, "its certificate has expired", .repairCertificates(host: host))
+        } else if left < min(Self.certificateWarning, inventory.leafLifetime / GoDuration.second / 4) {
+            report(.certificateExpiry, .atRisk, "its certificate expires in \(Self.age(left))", .renewCertificates(host: host))
+        } else if evidence.dueCertificates.contains(host) {
+            report(
+                .certificateExpiry, .degraded, "its certificate expires in \(Self.age(left)), and does not renew itself",
                 .renewCertificates(host: host))
-        default: break
         }
     }
 

@@ -77,13 +77,15 @@ package struct ClusterView: Sendable {
             "Revert the setting. To use another disk, mount it at the old path, and rebuild one member at a time.")
     }
 
-    /// Refuses with the cause if a server does not start because of its host.
-    package func checkStartObstacles(on hosts: [String]) throws(Refusal) {
+    /// Refuses with the cause if a host has one of these problems, which only its administrator can repair.
+    package func checkStartObstacles(on hosts: [String], among problems: [HealthProblem] = HealthProblem.startObstacles) throws(Refusal) {
         for host in hosts {
-            guard let obstacle = agents[host]?.startObstacle, let remedy = HealthProblem(rawValue: obstacle.name)?.remedy(on: host) else {
-                continue
+            for problem in problems {
+                guard let found = agents[host]?.problems.first(where: { $0.name == problem.rawValue }),
+                    let remedy = problem.remedy(on: host, of: ledger?.cluster ?? "")
+                else { continue }
+                throw Refusal("HOSTS", "\(host): \(found.evidence)", "Repair the host first", remedy)
             }
-            throw Refusal("HOSTS", "\(host): \(obstacle.evidence)", "Repair the host first", remedy)
         }
     }
 
@@ -218,6 +220,13 @@ package struct ClusterView: Sendable {
         operation.changed = max(operation.changed, agents.values.map(\.lastStep).max() ?? 0)
         operation.progress = agents.values.compactMap(\.progress).filter { $0.operation == operation.id }.max { $0.number < $1.number }
         return operation
+    }
+
+    /// Whether the coordinator of the open operation is at work. One host among three cannot pretend that.
+    package var isOperationRunning: Bool {
+        guard let record, record.openOperation?.outcome.isEmpty == true else { return false }
+        let witnesses = record.acceptors.compactMap { agents[$0] }
+        return !witnesses.isEmpty && witnesses.count(where: \.hearsCoordinator) * 2 >= witnesses.count
     }
 
     /// Stores a member's report, unless it comes from another member than the one that the record has on this host.

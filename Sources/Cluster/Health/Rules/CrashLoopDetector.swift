@@ -4,6 +4,7 @@ package struct CrashLoopDetector: Sendable {
     /// The length of the window in seconds, and how many restarts within it mean that the server keeps failing.
     package static let window: Int64 = 120
     package static let threshold = 3
+    private static let recoverySeconds: Int64 = 30
 
     private var last: (restarts: UInt32, at: Int64)?
     private var times: [Int64] = []
@@ -22,5 +23,10 @@ package struct CrashLoopDetector: Sendable {
 
     /// The number of restarts in the last two minutes.
     package var count: Int { times.count }
-    package var isCrashLooping: Bool { times.count >= Self.threshold }
+
+    /// The loop has ended when the server has run for longer than it took, and for at least `recoverySeconds`.
+    package var isCrashLooping: Bool {
+        guard times.count >= Self.threshold, let now = last?.at, let first = times.first, let latest = times.last else { return false }
+        return now - latest <= max(Self.recoverySeconds, latest - first)
+    }
 }

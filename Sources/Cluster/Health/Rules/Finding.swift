@@ -38,22 +38,31 @@ package struct Finding: Sendable, Equatable {
     package var consequences: [Symptom] = []
     /// When it was first observed, in seconds since 1970; nil for a single observation.
     package var since: Int64?
+    /// What the agents or a running operation are doing about it.
+    package var repair: String?
 
     package var id: ID { ID(code: cause.code, host: cause.host) }
     package var level: ClusterReport.HealthLevel { consequences.reduce(cause.level) { max($0, $1.level) } }
 
+    var symptoms: [Symptom] { [cause] + consequences }
+
     /// Those of the cause come first.
     package var remedies: [Remedy] {
-        ([cause] + consequences).flatMap(\.remedies).reduce(into: []) { if !$0.contains($1) { $0.append($1) } }
+        symptoms.flatMap(\.remedies).reduce(into: []) { if !$0.contains($1) { $0.append($1) } }
     }
 
-    func json(file: String) -> JSONValue {
+    fileprivate func explains(_ other: Finding) -> Bool {
+        id != other.id && cause.code.consequences.contains(other.cause.code)
+            && (id.host == nil || other.id.host == nil || id.host == other.id.host)
+    }
+
+    package func json(file: String) -> JSONValue {
         .object([
             .init("code", .string(cause.code.name)), .init("host", cause.host.map { .string($0) } ?? .null),
             .init("level", .string(level.name)), .init("cause", .string(cause.text)),
             .init("consequences", .array(consequences.map { .string($0.text) })),
             .init("remedies", .array(remedies.map { .string($0.command(file: file)) })),
-            .init("since", since.map { .number($0) } ?? .null),
+            .init("since", since.map { .number($0) } ?? .null), .init("repair", repair.map { .string($0) } ?? .null),
         ])
     }
 }
@@ -61,6 +70,33 @@ package struct Finding: Sendable, Equatable {
 extension ClusterReport {
     /// The most serious first.
     package var findings: [Finding] {
+        func weight(_ finding: Finding) -> (HealthLevel, Int) {
+            (finding.level, finding.symptoms.contains { FindingCode.outages.contains($0.code) } ? 1 : 0)
+        }
+        return findingsInOrderOfRepair.sorted { weight($0) > weight($1) }
+    }
+
+    /// A remedy may be refused until those of the earlier findings have been applied.
+    package var findingsInOrderOfRepair: [Finding] {
+        var found = groupedSymptoms
+        while let effect = found.firstIndex(where: { one in found.contains { $0.explains(one) } }) {
+            let merged = found.remove(at: effect)
+            if let cause = found.firstIndex(where: { $0.explains(merged) }) { found[cause].consequences += merged.symptoms }
+        }
+        for index in found.indices {
+            let id = found[index].id
+            let isOfMember = found[index].symptoms.contains { $0.code.role == .memberState && $0.host == id.host }
+            found[index].since = startTimes[id]
+            found[index].repair = id.code == .noSpace ? repairs.space : id.host.flatMap { isOfMember ? repairs.members[$0] : nil }
+        }
+        func position(_ finding: Finding) -> Int {
+            let own = symptoms.indices.filter { finding.symptoms.contains(symptoms[$0]) }
+            return own.first { !symptoms[$0].remedies.isEmpty } ?? own.first ?? 0
+        }
+        return found.sorted { position($0) < position($1) }
+    }
+
+    private var groupedSymptoms: [Finding] {
         let ailing = hostsWithFailedMembers
         var found = ailing.map { host in
             let related = symptoms.filter { $0.host == host && $0.code.role <= .detail }.sorted { $0.code.role < $1.code.role }
@@ -72,7 +108,7 @@ extension ClusterReport {
                 availability.append(symptom)
             } else if let index = found.lastIndex(where: { Self.belongs(symptom, to: $0) }) {
                 found[index].consequences.append(symptom)
-            } else if symptom.code.role == .detail, votersHealthy < quorum {
+            } else if votersHealthy < quorum, symptom.code.role == .detail || FindingCode.ofBackups.contains(symptom.code) {
                 availability.append(symptom)
             } else {
                 found.append(Finding(cause: symptom))
@@ -83,8 +119,7 @@ extension ClusterReport {
         if voters.isEmpty, let first = availability.first {
             found.insert(Finding(cause: first, consequences: Array(availability.dropFirst())), at: 0)
         }
-        for index in found.indices { found[index].since = startTimes[found[index].id] }
-        return found.sorted { $0.level > $1.level }
+        return found
     }
 
     /// Without a quorum no member serves, so one that responds is not counted unless its host has a fault.

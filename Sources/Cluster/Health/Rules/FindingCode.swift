@@ -32,6 +32,30 @@ package struct FindingCode: Sendable, Hashable {
         case .restarts: self.init(problem.rawValue, .serverState)
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .renewal, .caExpiry, .waiting:
             self.init(problem.rawValue)
+        case .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted: self.init(problem.rawValue)
+        }
+    }
+
+    static let ofBackups = [HealthProblem.backups, .backup, .backupTarget, .backupWorker].map(FindingCode.init)
+    /// Applications cannot write.
+    static let outages: [FindingCode] = [.noSpace, .corruption, .closed]
+
+    /// The findings that follow from one with this code, and are reported under it.
+    var consequences: [FindingCode] {
+        switch self {
+        case .noSpace: [.quota, .init(.growth), .init(.spaceExhausted)]
+        case .corruption: [.quorumLost, .quorumUnknown]
+        case .quota: [.init(.growth)]
+        case .operation: [.closed, .bootstrap]
+        case .memberRemoved: [.unrecordedMembers]
+        case .agentRevoked: [.agentUnreachable]
+        case .clock: [.init(.renewal), .certificateExpiry, .differs] + Self.ofBackups
+        case .init(.renewal): [.certificateExpiry]
+        case .init(.backupCredentials): [.differs] + Self.ofBackups
+        case .init(.backupOverride), .init(.backupWorker): Self.ofBackups
+        // The worker reads the changes from its own host's member.
+        case _ where role <= .memberState: [.differs, .init(.backupTarget)]
+        default: []
         }
     }
 
@@ -50,6 +74,10 @@ package struct FindingCode: Sendable, Hashable {
     // One member.
     static let hostUnreachable = FindingCode("host.unreachable", .serverState)
     static let serverStopped = FindingCode("unit.stopped", .serverState)
+    static let memberHung = FindingCode("member.hung", .serverState)
+    static let memberIsolated = FindingCode("member.isolated", .serverState)
+    static let memberStalled = FindingCode("member.stalled", .hostFault)
+    static let memberRemoved = FindingCode("member.removed", .hostFault)
     static let memberDown = FindingCode("member.down", .memberState)
     static let memberUnreachable = FindingCode("member.unreachable", .memberState)
     static let memberNotServing = FindingCode("member.not-serving", .memberState)
@@ -64,6 +92,8 @@ package struct FindingCode: Sendable, Hashable {
     static let agentRevoked = FindingCode("agent.revoked")
     /// An agent of another release has reported a problem that this one does not know.
     static let otherProblem = FindingCode("host.other")
+    /// The host lacks something that its member or its backups need, at the latest when they are started again.
+    static let differs = FindingCode("host.differs", .detail)
     static let clock = FindingCode("clock.skew")
     static let unreadableCertificate = FindingCode("certificate.unreadable", .hostFault)
     static let certificateExpiry = FindingCode("certificate.expiry")

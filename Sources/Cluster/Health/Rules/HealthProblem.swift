@@ -20,7 +20,11 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case backup = "backup.missed"
     case backupTarget = "backup.target"
     case backupDamage = "backup.damaged"
+    case backupWorker = "backup.worker"
+    case backupOverride = "backup.override"
+    case backupCredentials = "backup.credentials"
     case growth = "space.growth"
+    case spaceExhausted = "space.exhausted"
     case healingBlocked = "healing.blocked"
     case renewal = "certificate.renewal"
     case expiredCertificate = "certificate.expired"
@@ -31,7 +35,11 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case backupsAreGood = "backup.verified"
 
     /// They keep a server from starting until an administrator repairs the host.
-    static let startObstacles: [HealthProblem] = [.portInUse, .unitOverride]
+    package static let startObstacles: [HealthProblem] = [.portInUse, .unitOverride]
+    package static let backupObstacles: [HealthProblem] = [.backupOverride, .backupWorker]
+
+    /// Whether it is the same problem, whichever hosts report it.
+    var concernsCluster: Bool { [.growth, .spaceExhausted, .healingBlocked, .caExpiry].contains(self) }
 
     /// `fail`: the cluster is at risk; `warn`: it is degraded.
     package var verdict: AgentPB.Check.Verdict {
@@ -40,6 +48,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
             .fail
         case .unitOverride, .portInUse: .fail
         case .backup, .backupTarget, .backupDamage, .growth, .healingBlocked, .caExpiry, .renewal: .warn
+        case .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted: .warn
         case .backupsAreGood, .waiting: .pass
         }
     }
@@ -50,7 +59,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .installation, .unitOverride, .portInUse: true
         case .restarts: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
-        case .renewal, .expiredCertificate: false
+        case .renewal, .expiredCertificate, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted: false
         }
     }
 
@@ -60,12 +69,15 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     }
 
     /// Nil if the finding's text says what to check.
-    package func remedy(on host: String) -> Remedy? {
+    package func remedy(on host: String, of cluster: String) -> Remedy? {
         switch self {
         case .disk, .unreadableFile: .checkDisk(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
-        case .restarts, .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: nil
-        case .unitOverride: .reloadUnits(host: host)
+        case .restarts, .backupsAreGood, .growth, .spaceExhausted, .healingBlocked, .caExpiry, .waiting: nil
+        case .backups, .backup, .backupTarget, .backupDamage: .backUpNow
+        case .backupWorker: .restartServer(host: host, unit: "covey-backup@\(cluster)")
+        case .backupCredentials: .apply
+        case .unitOverride, .backupOverride: .reloadUnits(host: host)
         case .portInUse: .findListeners(host: host)
         case .installation: .enroll(host: host)
         case .renewal: .renewCertificates(host: host)
@@ -90,6 +102,10 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .backup: "a backup was missed"
         case .backupTarget: "backups cannot be uploaded to their target"
         case .backupDamage: "a backup target has damaged or lost a file"
+        case .backupWorker: "its backup worker does not work"
+        case .backupOverride: "its backup worker does not start with local overrides of its unit"
+        case .backupCredentials: "its backup worker cannot read its credentials"
+        case .spaceExhausted: "the agents cannot reclaim enough space"
         case .growth: "its store will soon reach the quota"
         case .healingBlocked: "self-healing needs an operator"
         case .renewal: "its certificates cannot be renewed"

@@ -44,6 +44,8 @@ package struct MemberView: Sendable, Equatable {
             + "create the directory). If an attacker has changed every such password, restore other data"
     }
 
+    /// The member runs, but has refused the probe's certificate or login.
+    var isRejected: Bool { rejection != .notRejected }
     package var isLoginRefused: Bool { isUnknown && rejection == .login }
     /// A learner accepts no login, so without client certificates it may not even report its status.
     package var isLearnerWithoutLogin: Bool { facts == nil && rejection == .learner }

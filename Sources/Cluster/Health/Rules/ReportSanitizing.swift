@@ -62,6 +62,7 @@ extension AgentPB.ObserveResponse {
                 kind: $0.kind, what: $0.what.reported, lines: $0.lines.map(\.reported),
                 remedy: $0.remedy.isEmpty ? "" : Self.remedy($0.kind))
         }
+        copy.unreachableAgents = unreachableAgents.map(\.reported)
         copy.localSettings = localSettings.map(\.reported)
         copy.certificates = certificates.map(\.sanitized)
         copy.intermediates = intermediates.map(\.sanitized)

@@ -182,9 +182,9 @@ package enum UnitFiles {
 
         [Timer]
         OnActiveSec=60
-        OnUnitActiveSec=60
+        OnUnitActiveSec=30
         # Keeps the hosts from all checking in the same second.
-        RandomizedDelaySec=10
+        RandomizedDelaySec=5
         AccuracySec=1
 
         [Install]

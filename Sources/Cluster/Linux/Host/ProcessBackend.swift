@@ -129,6 +129,10 @@ package final class ProcessBackend: ServiceBackend {
         LogTail.lastError(log(cluster), from: services[cluster]?.logStart ?? 0) ?? ""
     }
 
+    package func recentLog(_ cluster: String, agent: String) throws -> [RedactedLogEntry] {
+        try LogTail.lines(log(cluster)).suffix(RedactedLogEntry.countMax).map { RedactedLogEntry(serverLine: $0) }
+    }
+
     package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool {
         guard let process = backups[cluster] else { return false }
         guard process.exit() == nil else {

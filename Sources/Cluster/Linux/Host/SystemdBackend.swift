@@ -6,6 +6,7 @@ import Glibc
 import IO
 import Inventory
 import Linux
+import Rules
 import Systemd
 
 package final class SystemdBackend: ServiceBackend {
@@ -159,7 +160,19 @@ package final class SystemdBackend: ServiceBackend {
     }
 
     package func lastErrorMessage(_ cluster: String) -> String {
-        do throws(SupervisorError) { return JournalReader.lastMessage(of: try unit(cluster)) } catch { return error.description }
+        do throws(SupervisorError) {
+            let (unit, state) = (try unit(cluster), try state(cluster))
+            let hasCrashed = state.exitSignal != 0 && state.mainProcess == 0
+            return hasCrashed ? Self.cause(ofCrashIn: unit) : JournalReader.lastMessage(of: unit)
+        } catch { return error.description }
+    }
+
+    /// A process that ends with a signal has said why only if it wrote to standard error just before. Its ordinary log explains nothing.
+    private static func cause(ofCrashIn unit: String) -> String {
+        // Without a journal, the cause is unknown.
+        let entries = try? JournalReader.newestEntries("_SYSTEMD_UNIT=\(unit)", fields: ["MESSAGE", "_TRANSPORT"], count: 2)
+        let lines = (entries ?? []).prefix { $0.fields["_TRANSPORT"] == "stdout" }
+        return lines.last?.fields["MESSAGE"] ?? ""
     }
 
     package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool {
@@ -172,6 +185,24 @@ package final class SystemdBackend: ServiceBackend {
             let unit = "covey-backup@\(cluster).service"
             if on { try bus.start(unit) } else { try bus.stop(unit) }
         }
+    }
+
+    package func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String? {
+        let unit = "covey-backup@\(cluster).service"
+        let status = try withBus { bus throws(DBusError) in try bus.status(unit) }
+        guard status.activeState == "failed" || status.subState == "auto-restart" else { return nil }
+        return status.exitSignal == 0 ? "exit \(status.exitStatus): \(JournalReader.lastMessage(of: unit))" : "signal \(status.exitSignal)"
+    }
+
+    package func recentLog(_ cluster: String, agent: String) throws -> [RedactedLogEntry] {
+        func entries(_ match: String, _ source: RedactedLogEntry.Source) throws -> [RedactedLogEntry] {
+            try JournalReader.newestEntries(match, fields: RedactedLogEntry.journalFields, count: RedactedLogEntry.countMax)
+                .map { RedactedLogEntry(source, time: $0.time, journalFields: $0.fields) }
+        }
+        let (server, worker) = (try unit(cluster), "covey-backup@\(cluster).service")
+        let own = try entries("_SYSTEMD_UNIT=\(server)", .server) + entries("_SYSTEMD_UNIT=\(agent)", .agent)
+        let ofSystemd = try [server, agent, worker].flatMap { try entries("UNIT=\($0)", .systemd) }
+        return (try own + entries("_SYSTEMD_UNIT=\(worker)", .backupWorker) + ofSystemd).sorted { $0.time < $1.time }
     }
 
     package func reboot() throws(SupervisorError) {

@@ -11,13 +11,11 @@ import TLS
 import Transport
 
 /// The calls that an agent makes to its member. `MemberClient` documents them.
-package protocol MemberAPI: Sendable {
-    func probe(isDetailed: Bool) async -> AgentPB.MemberReport
+package protocol MemberAPI: MemberProbing {
     func hash(revision: Int64) async throws(OperationError) -> AgentPB.HashMemberResponse
     func page(_ path: String) async throws(OperationError) -> [UInt8]
     func loopbackMetrics() async throws(OperationError) -> [UInt8]
     func perform(_ request: AgentPB.ChangeClusterRequest) async throws(OperationError)
-    func close()
 }
 
 extension MemberClient: MemberAPI {}

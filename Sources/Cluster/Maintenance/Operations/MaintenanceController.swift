@@ -80,8 +80,9 @@ package final class MaintenanceController: Sendable {
                 case .needsOperator(let text): return (.healingBlocked, text)
                 case .start(let action):
                     guard let attempts = state.attempts[action.kind], attempts.failures > 0 else { return nil }
+                    let problem: HealthProblem = action == .space(host: nil) ? .spaceExhausted : .healingBlocked
                     return (
-                        attempts.failures < Self.failuresMax ? .waiting : .healingBlocked,
+                        attempts.failures < Self.failuresMax ? .waiting : problem,
                         "\(action.text) failed, and is retried: \(attempts.lastError)"
                     )
                 }

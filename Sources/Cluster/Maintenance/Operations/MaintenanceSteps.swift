@@ -26,7 +26,10 @@ package struct MaintenanceSteps: Sendable {
             try await SafetyChecker(coordinator).run(context, SafetyCheckOverrides(), view)
         }
         let operation = try await coordinator.begin(action, view)
-        do throws(OperationError) { try await operation.run(Self(operation: operation).phases(action, view)) } catch {
+        let phases = Self(operation: operation).phases(action, view)
+        do throws(OperationError) {
+            try await operation.withHeartbeats { () async throws(OperationError) in try await operation.run(phases) }
+        } catch {
             do throws(OperationError) { try await operation.close("aborted", error.text) } catch let second {
                 operation.console.log("\(operation.id) stays open for now: \(second.text)")
             }

@@ -20,6 +20,7 @@ package struct FilePermissionCheck {
         let closed = try closedPlaces(files, owner).first
         let foreign = try dataDirectories().compactMap { try firstForeignOwnedPath(owner, $0) }.first
         return [
+            try unreadableBackupCredentials().first.map { "the backup worker cannot read \(machine.displayPath($0))" },
             closed.map { "the server cannot read \(machine.displayPath($0.path))" },
             foreign.map { "\(machine.displayPath($0)) is not owned by the server's user" },
         ].compactMap { $0 }
@@ -28,7 +29,14 @@ package struct FilePermissionCheck {
     /// What was found is put right, and nothing else is touched.
     package func repair(_ files: [RenderedFile]) throws(AgentError) -> [String] {
         guard let owner = machine.serverOwner else { return [] }
-        var repaired: [String] = []
+        // These come first, because they decide whether their directory is opened.
+        var repaired = try machine.perform { try unreadableBackupCredentials() }
+        for path in repaired {
+            try machine.perform {
+                try machine.disk.setOwner(path, user: owner.user, group: owner.group)
+                try machine.disk.setMode(path, 0o600)
+            }
+        }
         for place in try machine.perform({ try closedPlaces(files, owner) }) {
             try machine.perform {
                 if place.isForGroupOnly { try machine.disk.setOwner(place.path, user: 0, group: owner.group) }
@@ -43,6 +51,19 @@ package struct FilePermissionCheck {
             if isChanged { repaired.append(directory) }
         }
         return repaired
+    }
+
+    /// Only files in Covey's own directory count, so that no inventory can obtain another file. With a drop-in, systemd may pass them on.
+    func unreadableBackupCredentials() throws(SystemError) -> [String] {
+        guard let owner = machine.serverOwner, let targets = machine.renderedInventory?.backup?.targets else { return [] }
+        let login = machine.paths.loginFile
+        let usual = targets.filter { $0.credentials == nil }.map { "\(FileSystem.parent(of: login))/\($0.name)" }
+        var unreadable: [String] = []
+        for path in usual + [login] where try machine.disk.statusIfExists(path, followingLinks: false)?.isRegularFile == true {
+            if try !hasAccess(owner, read: path) { unreadable.append(path) }
+        }
+        guard !unreadable.isEmpty, try OwnUnit.backupWorker.dropIns(on: machine).isEmpty else { return [] }
+        return unreadable
     }
 
     /// A file or a directory, and the mode that a repair gives it.

@@ -24,6 +24,12 @@ package enum LogTail {
         return nil
     }
 
+    /// The last complete lines.
+    package static func lines(_ path: String) throws(SystemError) -> [String] {
+        let bytes = try tail(path, from: 0)
+        return bytes.split(separator: 0x0a).dropFirst(bytes.count < bytesMax ? 0 : 1).map { String(decoding: $0, as: UTF8.self) }
+    }
+
     /// Zero if unknown, so that the log is searched from its start.
     package static func size(_ path: String) -> Int64 {
         bestEffort { Int64(try FileSystem.status(path).size) } ?? 0

@@ -20,8 +20,7 @@ struct ClusterObservation: Sendable {
     var isPaused: Bool
     /// Nanoseconds within which 99 of 100 syncs of this host's member ended in the last minute; nil when there were too few.
     var syncTime: UInt64?
-    /// Problems of this host's member and of its files.
-    var problems: [HealthProblem] = []
+    /// How many of this host's files and units differ from the inventory.
     var differences = 0
     /// Nil when no backups are taken.
     var backup: BackupAge?
@@ -43,7 +42,11 @@ struct ClusterObservation: Sendable {
         guard let report else { return "" }
         let verdict = "cluster \(report.level.name) \(report.votersHealthy)/\(report.voters) can lose \(report.tolerance)"
         guard case let findings = report.findings, let first = findings.first else { return verdict }
-        return "\(verdict): \(first.cause.text.prefix(300))" + (findings.count > 1 ? " (and \(findings.count - 1) more)" : "")
+        // A host that is cut off names all hosts that it cannot see.
+        let alike = findings.filter { $0.id.code == first.id.code }.prefix(4)
+        let parts = alike.map { String($0.cause.text.prefix(300)) } + [first.repair].compactMap(\.self)
+        let others = findings.count - alike.count
+        return "\(verdict): \(parts.joined(separator: "; "))" + (others > 0 ? " (and \(others) more)" : "")
     }
 }
 
@@ -155,13 +158,6 @@ final class AgentMetrics: Sendable {
             "covey_member_fsync_seconds", "Member's WAL fsync latency, p99 over the last minute. Absent if there were too few samples."
         ) { $0.syncTime.map { Double($0) / 1e9 } }
         each("covey_member_differences", "Number of differences between this host and the inventory.") { Double($0.differences) }
-        registry.read("covey_member_problem", "1 while the labeled problem affects this host's member.") { [values] in
-            values.observations.flatMap { observed in
-                HealthProblem.allCases.map {
-                    .init(observed.problems.contains($0) ? 1 : 0, [("cluster", observed.cluster), ("problem", $0.rawValue)])
-                }
-            }
-        }
         each("covey_member_disk_free_bytes", "Free space on the file system with the data of this host's member.") {
             $0.disk.map { Double($0.freeBytes) }
         }

@@ -49,6 +49,8 @@
         case replaceOnOneVote
         /// A reboot waits for nothing.
         case uncoordinatedReboots
+        /// A host judges the cluster by its members, and assumes that the other hosts are like itself.
+        case hostsSeeOnlyMembers
 
         private static let planted = Mutex<PlantedDefect?>(nil)
 

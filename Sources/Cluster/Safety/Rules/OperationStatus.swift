@@ -7,6 +7,9 @@ package typealias OperationStatus = AgentPB.OperationStatus
 
 extension OperationStatus {
     private static let checksMax = 32
+    package static let heartbeatInterval = Duration.seconds(2)
+    /// A coordinator that has been silent for this long has ended, or is cut off.
+    package static let silenceMax = Duration.seconds(8)
 
     /// The report comes from another machine.
     package var sanitized: Self {

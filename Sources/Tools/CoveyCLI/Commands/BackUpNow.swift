@@ -42,7 +42,7 @@ extension OperatorSession {
         let view = await reader.observe(.health)
         _ = try membership(view)
         agents.exclude(view.unreachable.keys)
-        let (taker, before) = try await backupHost()
+        let (taker, before) = try await workingBackupHost(view)
         let requested = view.agents[taker]?.wallClock ?? 0
         try await coordinator.run(
             BackupRequest(
@@ -74,8 +74,22 @@ extension RecoveryKit {
 }
 
 extension OperatorSession {
+    /// No host takes over from a worker that fails, so the request would never be served.
+    fileprivate func workingBackupHost(_ view: ClusterView) async throws(OperationError) -> (host: String, report: BackupReport) {
+        func checkWorkers(on hosts: [String]) throws(OperationError) {
+            try coordinator.checking { try view.checkStartObstacles(on: hosts, among: HealthProblem.backupObstacles) }
+        }
+        let elected: (host: String, report: BackupReport)
+        do throws(OperationError) { elected = try await backupHost() } catch {
+            try checkWorkers(on: view.agents.keys.sorted())
+            throw error
+        }
+        try checkWorkers(on: [elected.host])
+        return elected
+    }
+
     /// The elected backup host, and the state of its backups.
-    fileprivate func backupHost() async throws(OperationError) -> (host: String, report: BackupReport) {
+    private func backupHost() async throws(OperationError) -> (host: String, report: BackupReport) {
         // After a bootstrap or a change of members, the hosts need a moment to elect one.
         let end = runtime.monotonic + (reader.record?.inventory.inventory.backup == nil ? 0 : 20_000_000_000)
         var reporter = WaitReporter(since: runtime.monotonic)

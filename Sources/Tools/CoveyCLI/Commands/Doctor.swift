@@ -1,4 +1,4 @@
-// `covey doctor`: lists everything that is wrong, and how to repair it. Hosts report findings; the remedies are chosen on this machine.
+// `covey doctor`: lists the findings of `covey status`, and adds tests of the network, the disks and this machine's certificates.
 
 import Advice
 import AgentProtocol
@@ -66,79 +66,44 @@ struct Doctor {
         guard let report = try results.takeAll()?.first?.get() else { throw OperationError(text: "the members were not probed") }
         TerminalOutput.error(
             "This is what a host can see. On an operator's machine, \(Remedy.show(.diagnosis)) also tests disks and connections.\n")
-        let members = report.rows.filter(\.isMember).map { row in
-            let (name, evidence) = (row.host.name, row.view?.health.text ?? "not probed")
-            let remedy = "journalctl -u covey-server@\(inventory.name) (on \(name))"
-            return (name, AgentPB.Check("member.health", passes: row.view?.isHealthy == true, evidence, remedy: remedy))
+        return checks(report)
+    }
+
+    /// The verdict and the findings of `covey status`.
+    private func checks(_ report: ClusterReport) -> [(host: String, check: AgentPB.Check)] {
+        func check(_ name: String, _ level: ClusterReport.HealthLevel, _ evidence: [String], _ remedies: [Remedy] = []) -> AgentPB.Check {
+            AgentPB.Check(
+                name, passes: level == .healthy, evidence.joined(separator: "; "),
+                remedy: Array(remedies.prefix(2)).text(file: report.file),
+                otherwise: level == .degraded ? .warn : .fail)
         }
-        let remedy = "\(Remedy.show(.diagnosis)), on an operator's machine"
-        let drift = report.drift.map { ("*", AgentPB.Check("host.differs", passes: false, $0, remedy: remedy, otherwise: .warn)) }
-        return [("*", healthCheck(report, remedy: remedy))] + members + drift
+        let findings = report.findingsInOrderOfRepair.map { finding in
+            let evidence =
+                [finding.cause.text] + finding.consequences.filter(\.remedies.isEmpty).map(\.text) + [finding.repair].compactMap(\.self)
+            return (finding.id.host ?? "*", check(finding.id.code.name, max(.degraded, finding.level), evidence, finding.remedies))
+        }
+        let drift = report.drift.map { ("*", check("inventory", .degraded, [$0])) }
+        return [("*", check("cluster.health", report.level, [report.level.name, report.summary]))] + findings + drift
     }
 
-    private func healthCheck(_ report: ClusterReport, remedy: String) -> AgentPB.Check {
-        AgentPB.Check(
-            "cluster.health", passes: report.level == .healthy, ([report.level.name] + report.reasons).joined(separator: "; "),
-            remedy: remedy, otherwise: report.level == .degraded ? .warn : .fail)
-    }
-
+    /// Adds the checks that cost too much for every observation, or that need this machine's files.
     private func diagnose(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
-        let now = session.runtime.now
         let certificates = CertificateChecks(file: file)
-        var found = await ClusterPreflight(file: file).hostChecks(session, view)
-        // A recovery that has not ended is about to replace that data.
-        if view.record?.openOperation?.isRecovery == true { found.removeAll { $0.check.name == HealthProblem.foreignData.rawValue } }
-        if view.ledger != nil {
-            let report = ClusterReport(inventory, view, file: file.path, now: session.runtime.wall)
-            found.append(("*", healthCheck(report, remedy: Array(report.remedies.prefix(2)).text(file: file.path))))
+        var probes = await ClusterPreflight(file: file).hostChecks(session, view)
+        var found: [(host: String, check: AgentPB.Check)] = []
+        if view.record != nil {
+            found = checks(ClusterReport(inventory, view, file: file.path, now: session.runtime.wall))
+            // The findings and the network checks cover these.
+            probes.removeAll { ["agent", HealthProblem.foreignData.rawValue].contains($0.check.name) }
         }
-        if let open = view.record?.openOperation {
-            let remedy = open.remedies.text(file: file.path)
-            found.insert(("*", .init("operation", passes: false, "\(open.id) is still open", remedy: remedy, otherwise: .warn)), at: 0)
-        }
+        found += probes
         if let reason = view.record?.pauseReason, !reason.isEmpty {
             found.append(("*", .init("paused", passes: false, reason, remedy: text(.unpause), otherwise: .warn)))
         }
-        for member in view.ledger?.members ?? [] {
-            found += memberChecks(member, view).map { (member.name, $0) }
-            if let agent = view.agents[member.name] {
-                found += certificates.memberChecks(session, member.name, agent, now).map { (member.name, $0) }
-            }
-        }
-        found += certificates.operatorChecks(session, now).map { ("operator", $0) }
+        found += certificates.operatorChecks(session, session.runtime.now).map { ("operator", $0) }
         for (host, agent) in view.agents.sorted(by: { $0.key < $1.key }) {
-            if let check = certificates.identityCheck(host, agent, now) { found.append((host, check)) }
+            if view.ledger?.member(named: host) != nil { found += certificates.issuerChecks(session, agent).map { (host, $0) } }
             found += hostChecks(host, agent).map { (host, $0) }
-        }
-        return found
-    }
-
-    private func memberChecks(_ member: Ledger.Member, _ view: ClusterView) -> [AgentPB.Check] {
-        let (name, health) = (member.name, view.members[member.name])
-        let journal = "on \(name): journalctl -u covey-server@\(inventory.name)"
-        var found = [
-            AgentPB.Check("member.health", passes: health?.isHealthy == true, health?.health.text ?? "not probed", remedy: journal)
-        ]
-        guard let agent = view.agents[name] else { return found }
-        let isOutdated = inventory.generation < view.record?.inventory.inventory.generation ?? 0
-        found.append(
-            .init(
-                "inventory", passes: agent.inventoryDigest == inventory.digest.hex, "digest \(agent.inventoryDigest.reported.prefix(12))",
-                remedy: text(isOutdated ? .pull : .apply), otherwise: .warn))
-        found += agent.differences.map {
-            .init(
-                "host.differs", passes: false, $0.sentence, remedy: text(.apply) + ($0.remedy.isEmpty ? "" : " --dry-run"), otherwise: .warn
-            )
-        }
-        if agent.differences.isEmpty { found.append(AgentPB.Check(name: "host.differs", evidence: "matches the inventory")) }
-        // The preflight checks have already reported whose data it is.
-        found += agent.problems.filter { $0.name != HealthProblem.foreignData.rawValue }.map { problem in
-            let remedy =
-                problem.name == HealthProblem.restarts.rawValue ? journal : CheckRemedies(file: file).remedy(for: problem.name, on: name)
-            return .init(problem.name, passes: problem.verdict == .pass, problem.evidence, remedy: remedy, otherwise: problem.verdict)
-        }
-        if member.wasStarted, agent.isProvenEmpty, agent.problems.isEmpty, view.record?.openOperation == nil {
-            found.append(.init(HealthProblem.data.rawValue, passes: false, HealthProblem.data.text, remedy: text(.rebuild(host: name))))
         }
         return found
     }
@@ -162,8 +127,6 @@ struct Doctor {
             )
             found.append(.init("inventory.file", passes: isFine, "\(state.path): \(state.message)", remedy: remedy, otherwise: .warn))
         }
-        let repair = text(agent.isRecordDamaged ? .apply : .checkDisk(host: host))
-        found.append(.init("record", passes: agent.recordProblem.isEmpty, agent.recordProblem, remedy: repair))
         found.append(
             .init(
                 "audit", passes: agent.auditDamage.isEmpty, agent.auditDamage, remedy: Remedy.show(.auditIntegrity).command(file: file.path)

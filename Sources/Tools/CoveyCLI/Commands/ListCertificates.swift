@@ -24,7 +24,7 @@ enum CertificateTimeFormat {
     static var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
 
     static func left(_ end: Int64) -> String {
-        end > now ? CertificateExpiryWarning.span(end - now) : "EXPIRED"
+        end > now ? CertificateExpiry.span(end - now) : "EXPIRED"
     }
 
     /// The common name alone: `main peer CA` for `O=main,CN=main peer CA`.
@@ -59,7 +59,7 @@ private struct CertificateListing {
                 // A host that is no longer a member should have no valid certificates.
                 guard !leaf.problem.isEmpty, members.contains(host) else { continue }
                 let remedy =
-                    leaf.externalDirectory(inventory).map { CertificateExpiryWarning.remedy(leaf.name, $0, host) }
+                    leaf.externalDirectory(inventory).map { CertificateExpiry.externalRemedy(leaf.name, $0, host) }
                     ?? "repair: \(Remedy.repairCertificates(host: nil))"
                 problems.append("\(host): \(leaf.name) \(leaf.problem); \(remedy)")
             }
@@ -144,13 +144,6 @@ private struct CertificateListing {
                     .init("revoked", .number(one.revoked)), .init("notAfter", .number(one.notAfter)),
                 ])
             })
-    }
-}
-
-extension AgentPB.CertificateState {
-    /// The directory of an externally issued certificate; nil if Covey issues it.
-    func externalDirectory(_ inventory: Inventory) -> String? {
-        isExternal ? CertificateKind(rawValue: name).flatMap { ExternalCertificate.directory($0, inventory) } : nil
     }
 }
 

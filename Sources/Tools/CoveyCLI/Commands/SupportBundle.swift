@@ -1,5 +1,5 @@
-// `covey support-bundle`: writes what a bug report needs to one JSON file. Fields are selected one by one. Log lines, hooks, URLs and the
-// arguments and results of operations are left out, because they can quote a key or a secret.
+// `covey support-bundle`: writes what a bug report needs to one JSON file. Fields are selected one by one. Hooks, URLs, the fields of log
+// entries, and the arguments and results of operations are left out, because they can quote a key or a secret.
 
 import Advice
 import AgentProtocol
@@ -18,8 +18,8 @@ extension Subcommand {
         Command(
             "support-bundle", CommonOptions.inventory, "gather what a bug report needs",
             description: """
-                Writes versions, settings, health checks, recent steps and metrics to one JSON file. It has host names and
-                addresses, but no keys, values or secrets. It needs no quorum.
+                Writes versions, settings, findings, checks, recent steps and logs, and metrics to one JSON file. It has host
+                names and addresses, but no keys, values or secrets. It needs no quorum.
                 """,
             options: CommonOptions.standard + [Option("output-file", .text, default: "covey-support.json", "The file to write.")])
     ) { command, session throws(OperationError) in
@@ -66,6 +66,7 @@ private struct SupportBundle: Sendable {
         return object([
             "schemaVersion": .number(1), "version": .string(ReleaseVersion.covey), "time": .number(session.runtime.now),
             "status": Self.select(status, of: report.json), "operation": operation ?? .null,
+            "findings": .array((report.json["findings"]?.array ?? []).map { Self.select(["code", "host", "level"], of: $0) }),
             "inventory": Self.settings(inventory.resolved, name: ""), "checks": .array(results), "hosts": .object(hosts),
         ])
     }
@@ -104,6 +105,7 @@ private struct SupportBundle: Sendable {
             let lines = PublicMemberMetrics.filter(try await agents.memberPage("/metrics", of: name)).split(separator: 0x0a)
             return .array(lines.filter { $0.first != UInt8(ascii: "#") }.map { .string(String(decoding: $0, as: UTF8.self)) })
         }
+        let log = await part { try await agents.document(RPC.Agent.getLog, AgentPB.Empty(), of: name) }
         let unit = seen.unit.map {
             object([
                 "state": .string($0.active), "restarts": .number($0.restarts), "exitStatus": .number($0.exitStatus),
@@ -116,7 +118,7 @@ private struct SupportBundle: Sendable {
             "recordSequence": view.records[name].map { .number($0.content.sequence) } ?? .null,
             "diskFree": .number(seen.diskFree), "diskSize": .number(seen.diskSize),
             "certificatesExpire": .object(seen.certificates.map { .init($0.name, .number($0.notAfter)) }), "steps": steps,
-            "metrics": metrics,
+            "metrics": metrics, "log": log,
         ])
     }
 

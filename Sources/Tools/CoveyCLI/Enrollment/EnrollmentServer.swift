@@ -52,7 +52,7 @@ final class EnrollmentServer {
                     instance: host.instance.arguments
                 ).description
             commands.append(.object([.init("host", .string(host.name)), .init("command", .string(command))]))
-            TerminalOutput.data("# on \(host.name), as root, within \(CertificateExpiryWarning.span(seconds)):\n\(command)\n")
+            TerminalOutput.data("# on \(host.name), as root, within \(CertificateExpiry.span(seconds)):\n\(command)\n")
         }
         if TerminalOutput.isJSONMode.isSet { TerminalOutput.json(["seconds": .number(seconds), "hosts": .array(commands)]) }
         loop.schedule(after: UInt64(seconds) * 1_000_000_000) { loop.stop() }

@@ -112,7 +112,7 @@ struct ClusterObserver: Sendable {
             try checkClusterExists(view)
             memory.operation = view.operation
             // The commands in a host's report are for an operator's machine.
-            report = ClusterReport(inventory, view, file: isOnHost ? Remedy.defaultFile : file.path, now: Clock.wall())
+            report = ClusterReport(inventory, view, file: isOnHost ? Remedy.defaultFile : file.path, now: Clock.wall(), isOnHost: isOnHost)
             if view.record?.openOperation == nil { report.notes += unfinishedRotations() }
             if view.agents.isEmpty {
                 report.level = .unknown

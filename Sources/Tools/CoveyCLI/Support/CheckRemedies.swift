@@ -11,7 +11,7 @@ struct CheckRemedies {
 
     /// Empty for an unknown check.
     func remedy(for check: String, on host: String) -> String {
-        if let remedy = HealthProblem(rawValue: check)?.remedy(on: host) { return remedy.command(file: file.path) }
+        if let remedy = HealthProblem(rawValue: check)?.remedy(on: host, of: inventory.name) { return remedy.command(file: file.path) }
         let data = inventory.dataDirectory
         return switch check {
         case "clock.synchronized": "run an NTP service (systemd-timesyncd, chrony)"
