@@ -64,6 +64,19 @@ final class AgentProcess: @unchecked Sendable {
         }
     }
 
+    /// The health that this agent would publish now; nil without a member. It is observed only on demand, which keeps a seed fast.
+    func confirmedHealth() async throws -> (report: ClusterReport, view: ClusterView)? {
+        let probe = ClusterProbe(isRoutine: true, executor: world.scheduler) { [self] member, credentials in
+            RemoteMember(agent: self, address: member.address, credentials: credentials)
+        }
+        guard var observer = agent?.healthObserver(probe) else { return nil }
+        while let round = try await observer.observe(isUrgent: true), isAlive {
+            if observer.tracker.isConfirming { continue }
+            return observer.tracker.report.map { ($0, round.view) }
+        }
+        return nil
+    }
+
     /// Also breaks the reference cycles.
     func kill() { (isAlive, agent, managed) = (false, nil, nil) }
 
@@ -114,7 +127,7 @@ extension AgentProcess: EventLog {
 }
 
 extension AgentProcess: HostNetwork {
-    private func reach(_ address: String) -> SimulatedHost? {
+    func reach(_ address: String) -> SimulatedHost? {
         guard isAlive, let other = (world.hosts + world.foreignHosts).first(where: { $0.address == address }) else { return nil }
         return other.isPoweredOn && (other === host || !host.isPartitioned && !other.isPartitioned) ? other : nil
     }

@@ -1,11 +1,13 @@
 // A host: its power, its files, its units, and the faults that strike between two of its agent's file operations.
 
 import AgentProtocol
+import BackupModel
 import Crypto
 import Glibc
 import Host
 import IO
 import Inventory
+import JSON
 import Linux
 import Operations
 import Rules
@@ -84,6 +86,15 @@ final class SimulatedHost: @unchecked Sendable {
     func identity(onPort port: Int) -> TLSIdentity? {
         if port == AgentInstance.first.agentPort { return isResponsive ? process?.identity : nil }
         return isServerReady ? server?.identity(port == 2379 ? .client : .peer) : nil
+    }
+
+    /// The simulated worker only stands by.
+    func writeBackupReport() {
+        guard isPoweredOn, runsBackupWorker else { return }
+        let time = BackupTimestamp(seconds: now)
+        let report = BackupReport(cluster: World.name, since: time, written: time)
+        // The real worker ignores a full disk too.
+        try? storage.put(report.json.text().utf8, at: Self.paths.backups + "/report.json")
     }
 
     // MARK: Installation

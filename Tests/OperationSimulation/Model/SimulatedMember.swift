@@ -24,7 +24,7 @@ struct SimulatedMember: MemberAPI, @unchecked Sendable {
         agent.isAlive && host.isServerReady && host.server?.address == address ? host.server : nil
     }
 
-    private func handshakeFailure(_ server: SimulatedServer) -> String? {
+    fileprivate func handshakeFailure(_ server: SimulatedServer) -> String? {
         guard let theirs = server.identity(.client) else { return nil }
         let own = world.pemFiles.identity(
             certificate: credentials.certificate, key: credentials.key, trusted: credentials.trustedCA, in: host.storage)
@@ -182,4 +182,22 @@ struct SimulatedPrograms: ProgramRunner, @unchecked Sendable {
         try MemberDisk(cluster: cluster, member: member.id, revision: cluster.revision)
             .write(engine: engine, member: directory + "/member", log: option("--wal-dir") ?? directory + "/member/wal", to: storage)
     }
+}
+
+/// The member of a host whose agent does not respond.
+struct RemoteMember: MemberProbing, @unchecked Sendable {
+    let agent: AgentProcess
+    let address: String
+    let credentials: TLSCredentials
+
+    func probe(isDetailed: Bool) async -> AgentPB.MemberReport {
+        guard let host = agent.reach(address) else { return AgentPB.MemberReport(state: .unknown, reason: "no response") }
+        guard host.isServerReady, let server = host.server else { return AgentPB.MemberReport(state: .down, reason: "connection refused") }
+        if let failure = SimulatedMember(agent: agent, address: address, credentials: credentials).handshakeFailure(server) {
+            return AgentPB.MemberReport(state: .unknown, reason: failure)
+        }
+        return server.data.cluster.report(of: host, host.world.hosts, isDetailed: isDetailed)
+    }
+
+    func close() {}
 }

@@ -134,6 +134,12 @@ extension World {
         if report.level == .noQuorum, !report.remedies.contains(.recover) { violation("NO-QUORUM without a way to recover") }
         guard report.level == .healthy, hosts.contains(where: { $0.liar == nil && $0.disk?.cluster === cluster }) else { return }
         let working = cluster.connected(hosts).compactMap(\.disk?.member)
+        if let open = record.openOperation {
+            let isAbandoned = !open.outcome.isEmpty || scheduler.now > lastProgressReport + 60_000_000_000
+            if isAbandoned { violation("HEALTHY beside an operation that is not running") }
+            if cluster.tolerance(hosts) < 0 { violation("HEALTHY without a quorum") }
+            return
+        }
         if cluster.members.contains(where: { $0.isLearner || !working.contains($0.id) }) {
             violation("HEALTHY, but a member is not working")
         }
@@ -141,7 +147,6 @@ extension World {
             violation("HEALTHY with a wrong peer URL")
         }
         if cluster.voters.count < record.inventory.inventory.voters.count { violation("HEALTHY with fewer voters than the inventory has") }
-        if record.openOperation != nil { violation("HEALTHY beside an open operation") }
         for host in honestHosts where view.agents[host.name] != nil && host.isServerReady && host.disk?.cluster === cluster {
             if !cluster.voters.contains(host.disk?.member ?? 0) { violation("HEALTHY, but a removed member still runs on \(host.name)") }
         }

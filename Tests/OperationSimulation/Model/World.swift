@@ -54,6 +54,9 @@ final class World: @unchecked Sendable {
     /// How often each thing has happened, to show what the seeds reach.
     private(set) var statistics: [String: Int] = [:]
 
+    /// When a host last received a coordinator's progress report.
+    private(set) var lastProgressReport: UInt64 = 0
+
     /// The members that have been away for the grace period.
     var replaceable: Set<UInt64> = []
     /// By operation: what its operators have confirmed.
@@ -192,6 +195,7 @@ final class World: @unchecked Sendable {
     func runClients() async {
         while !hasEnded {
             await scheduler.sleep(.seconds(10))
+            for host in hosts { host.writeBackupReport() }
             for cluster in timelines {
                 guard let host = cluster.settle(hosts).first(where: { $0.server?.admitsClients == true }) else { continue }
                 (cluster.revision, cluster.clientWrites) = (cluster.revision + 1, cluster.clientWrites + 1)
@@ -214,7 +218,7 @@ final class World: @unchecked Sendable {
     private static let stepMethods = Set(HostAgent.stepMethods)
 
     static func isObservation(_ method: MethodDescriptor) -> Bool {
-        [RPC.Agent.probeMember.path, RPC.Agent.observe.path, RPC.Agent.getRecord.path].contains(method.path)
+        [RPC.Agent.probeMember.path, RPC.Agent.observe.path, RPC.Agent.getRecord.path, RPC.Agent.reportProgress.path].contains(method.path)
     }
 
     /// Passes a request to the production agent, in its encoded form.
@@ -239,6 +243,7 @@ final class World: @unchecked Sendable {
         guard case .success(let response) = result else { return result }
 
         count(method.path)
+        if method.path == RPC.Agent.reportProgress.path { lastProgressReport = scheduler.now }
         if host.uid != address.uid { violation("a request reached \(host.name) of another cluster") }
         if let header, host.liar == nil {
             if header.ballot ?? .init() < promised { violation("\(host.name) obeyed a coordinator that had lost the lock") }

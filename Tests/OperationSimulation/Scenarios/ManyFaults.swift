@@ -220,7 +220,7 @@ final class ManyFaults: @unchecked Sendable {
                 if error == nil || host.liar == nil { (liar, advised) = (nil, []) } else { advised += user.remedies(in: error?.text ?? "") }
             }
             let (report, view) = await user.status()
-            if report.level == .healthy, liar == nil { return await checkOutcome(view) }
+            if report.level == .healthy, report.runningOperation == nil, liar == nil { return await checkOutcome(view) }
             reasons = [report.level.name] + report.reasons
             let general: [Remedy] = view.record?.activeMembership == nil && view.record?.openOperation == nil ? [.apply] : []
             let offered = advised + general + user.remedies(in: report.heading)

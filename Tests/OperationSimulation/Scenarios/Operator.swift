@@ -23,9 +23,44 @@ struct Operator: @unchecked Sendable {
         return failure
     }
 
-    /// `covey status`.
+    /// `covey status`, and the health that one of the hosts publishes.
     @discardableResult
     func status() async -> (report: ClusterReport, view: ClusterView) {
+        let version = world.version
+        let (report, view) = await observe()
+        guard let host = world.dice.pick(world.honestHosts.filter(\.isResponsive)), let published = await health(on: host) else {
+            return (report, view)
+        }
+        world.count("host verdict")
+        // They may differ only in what they can see, and in the inventory that they compare it with.
+        func seesAll(_ view: ClusterView) -> Bool { view.ledger?.members.allSatisfy { view.agents[$0.name] != nil } == true }
+        func verdict(_ report: ClusterReport) -> Set<String> { Set(report.findings.map(\.id.code.name) + [report.level.name]) }
+        guard verdict(published.report) != verdict(report), seesAll(view), seesAll(published.view), !world.injectsFaults,
+            machine.file.inventory.digest == view.record?.inventory.inventory.digest, world.hosts.allSatisfy({ $0.liar == nil }),
+            view.record == published.view.record, Set(view.unreachable.keys) == Set(published.view.unreachable.keys)
+        else { return (report, view) }
+        let again = await observe()
+        if version == world.version, verdict(again.report) == verdict(report), view.record == again.view.record {
+            world.violation("\(host.name) reports \(verdict(published.report).sorted()), but the operator \(verdict(report).sorted())")
+        }
+        return again
+    }
+
+    private func health(on host: SimulatedHost) async -> (report: ClusterReport, view: ClusterView)? {
+        let (version, began) = (world.version, world.hosts.map(\.isServerReady))
+        do {
+            guard let (report, view) = try await host.process?.confirmedHealth() else { return nil }
+            world.trace("\(host.name)# status\n\(report.heading)")
+            if report.text.isPoisoned { world.violation("\(host.name) has published another host's advice") }
+            if version == world.version, began == world.hosts.map(\.isServerReady) { world.check(report, view) }
+            return (report, view)
+        } catch {
+            world.violation("\(host.name) cannot observe the cluster: \(error)")
+            return nil
+        }
+    }
+
+    private func observe() async -> (report: ClusterReport, view: ClusterView) {
         let (process, version, began) = (newProcess(), world.version, world.hosts.map(\.isServerReady))
         var view = ClusterView()
         do { view = try await process.coordinator(withCAs: false).reader.observe(.full) } catch {

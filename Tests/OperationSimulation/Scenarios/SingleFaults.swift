@@ -48,6 +48,7 @@ final class SingleFaults: @unchecked Sendable {
                 for command in await prepareCommands() where !world.hasEnded { await episode(command, hasFault: !world.dice.oneIn(5)) }
             }
         }
+        if voters.count > 2, world.rotating(among: 16) == 5 { await episode(.reboot(voters[0].name), hasFault: false) }
         await makeMistakes(with: firstFile)
         if world.dice.oneIn(3) { await takeOverFromSuspendedLaptop() }
         if voters.count > 1, world.dice.oneIn(6) { await restartDamagedMember() }
@@ -173,7 +174,7 @@ final class SingleFaults: @unchecked Sendable {
     /// A coordinator is suspended just before a step, and sends it after its operation was aborted.
     private func takeOverFromSuspendedLaptop() async {
         let (process, host) = (user.newProcess(), voters[0].name)
-        (process.faultsAt, process.pauseLength) = (RPC.Agent.control.path, .seconds(10))
+        (process.faultsAt, process.pauseLength) = (RPC.Agent.control.path, .seconds(25))
         isLaptopBusy = true
         world.scheduler.spawn {
             await self.user.run(.remedy(.restart(host: host)), in: process)
@@ -267,19 +268,19 @@ final class SingleFaults: @unchecked Sendable {
             if first == nil {
                 let (report, view) = await user.status()
                 let isCurrent = user.machine.file.inventory.generation >= view.record?.inventory.inventory.generation ?? 0
-                if report.level == .healthy, isCurrent {
+                if report.level == .healthy, report.runningOperation == nil, isCurrent {
                     world.count("converged in \(followed.count)")
                     return await checkOutcome(view)
                 }
                 printed = report.heading
                 let isCreated = view.record?.activeMembership != nil || view.record?.openOperation != nil
                 let remedy = user.remedies(in: printed).first { !impossible.contains($0) }
-                if let open = view.record?.openOperation, open.maintenance == nil, remedy?.isOnHost != true,
+                if let open = view.record?.openOperation, open.maintenance == nil, !view.isOperationRunning, remedy?.isOnHost != true,
                     remedy != open.remedies.first, impossible.isEmpty
                 {
                     return world.violation("the first remedy ignores the open operation: \(printed)")
                 }
-                first = (isCreated ? nil : repeated) ?? remedy.map(Command.remedy)
+                first = view.isOperationRunning ? nil : (isCreated ? nil : repeated) ?? remedy.map(Command.remedy)
             }
             guard let command = first else {
                 waited += 1
