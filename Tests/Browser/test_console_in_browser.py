@@ -130,7 +130,13 @@ def test_the_console_follows_a_failure_and_a_replacement(cluster):
         page.shows(".sentence", report["summary"])
         page.shows("#timeline", report["leader"] + " is the leader")
         page.shows("#timeline .bad", dead)
+        page.shows(".problems", report["findings"][0]["code"])
         page.check("degraded")
+        page.value("document.querySelector('.member.bad a').click()")
+        page.shows("#member-view .problems", report["findings"][0]["code"])
+        page.shows("#member-view .events", dead + " is serving")
+        page.check("member")
+        page.click("Overview")
 
         paused, proceed = operator.directory / "paused", operator.directory / "proceed"
         operator.before_step(

@@ -83,6 +83,7 @@ def test_monitoring_reveals_no_data_and_works_without_a_quorum(env, directory):
     bundle = json.loads(text)
     assert bundle["hosts"]["n1"]["error"] and bundle["hosts"]["n3"]["steps"][0]["step"]
     assert any(line.startswith("etcd_server_has_leader") for line in bundle["hosts"]["n3"]["metrics"])
+    assert any("ready to serve client requests" in entry["text"] for entry in bundle["hosts"]["n3"]["log"])
     assert {"n1", "n2"} <= {check["host"] for check in bundle["checks"] if check["name"] == "network.agent"}
     assert receiver.wait_for(level="NO-QUORUM")["host"] == "n3"
 
@@ -115,7 +116,7 @@ def test_no_traffic_without_a_certificate_locks_the_operator_out(env, directory)
                     # The agent may close it at any time.
                     with contextlib.suppress(OSError):
                         connection.sendall(data)
-            assert cluster.operator.status()["level"] == "HEALTHY"
+            assert cluster.operator.status()["reasons"] == []
     peak = re.search(r"VmHWM:\s*(\d+) kB", pathlib.Path("/proc/%d/status" % pid).read_text())[1]
     assert int(peak) < 128 << 10, "half of the unit's MemoryMax"
 
@@ -170,12 +171,12 @@ def fill_quota(cluster):
 # Each step is a failure and the alert that names it.
 DRILLS = {
     "agent": [(lambda cluster: cluster.n1.agent.send(signal.SIGSTOP), "CoveyAgentDown")],
-    "hung_member": [(lambda cluster: os.kill(cluster.n1.server_pid(), signal.SIGSTOP), "CoveyToleranceZero")],
-    "data": [(lambda cluster: cluster.n1.lose_data(), "CoveyMemberAtRisk")],
+    "hung_member": [(lambda cluster: os.kill(cluster.n1.server_pid(), signal.SIGSTOP), "CoveyAtRisk")],
+    "data": [(lambda cluster: cluster.n1.lose_data(), "CoveyAtRisk")],
     "quota": [(fill_quota, "CoveyAlarm")],
     "all_hosts": [(lambda cluster: [host.kill() for host in cluster.voters], "CoveyClusterUnreachable")],
     "host_by_host": [
-        (lambda cluster: cluster.n1.kill(), "CoveyToleranceZero"), (lambda cluster: cluster.n2.kill(), "CoveyNoQuorum"),
+        (lambda cluster: cluster.n1.kill(), "CoveyAtRisk"), (lambda cluster: cluster.n2.kill(), "CoveyNoQuorum"),
         (lambda cluster: cluster.n3.kill(), "CoveyNoQuorum")],
 }
 

@@ -217,7 +217,8 @@ def test_one_recovered_voter_is_not_healthy_until_the_others_have_rejoined(env, 
 
     for host in lost:
         host.start()
-    operator.follow(report["remedies"][0])
+    until(lambda: operator.status()["remedies"][0] == "covey apply", "the remedy is not to add the hosts again")
+    operator.follow("covey apply")
     operator.wait_until_healthy()
     for host in lost:
         assert len(host.quarantine()) == 1
@@ -276,7 +277,7 @@ def test_full_store_is_recovered_and_gets_a_larger_quota(env, directory):
     operator = cluster.operator
     script = "head -c 1000000 /dev/zero | tr '\\0' x > value; while covey ctl put full < value; do :; done"
     operator.run("sh", "-c", script, variables=operator.client_variables())
-    until(lambda: "covey ctl alarm disarm" in operator.covey("status", code=(0, 11, 12)), "the alarm is not reported")
+    until(lambda: "[alarm.nospace]" in operator.covey("status", code=(0, 11, 12)), "the alarm is not reported")
     cluster.n2.lose_data()
     cluster.n3.lose_data()
     recover(operator, operator.wait_for_status("NO-QUORUM"))

@@ -15,7 +15,6 @@ from systemdlab.processes import until
 pytestmark = runs_on(TRANSCRIPTS)
 
 HOST_DRIFT = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18"
-CERTIFICATES = "b1f4d6a07c3e4f52a9c81e0d35f7a201"
 NO_LEADER = "5adc568ed7704cb590d33c6ba1222620"
 UNREACHABLE = "6df7ee08f2604423a6f4dda942bbee5e"
 
@@ -48,7 +47,7 @@ def expired_certificates(testbed, host):
     """The certificates of {host} expired yesterday, because automatic renewal is off, and its server was restarted."""
     with testbed.cluster.applied(MANUAL_RENEWAL):
         expire(testbed.cluster, host)
-        yield host, AGENT, CERTIFICATES, f"covey certs repair {host.name}"
+        yield host, AGENT, FINDING_BEGAN, f"covey certs repair {host.name}"
         testbed.cluster.operate("certs", "repair", host.name)
 
 
@@ -135,7 +134,7 @@ def test_twelve_mistakes(testbed, options):
         until(
             lambda: observer.run([*journal, f"--since=@{since:.3f}"], check=False).returncode == 0, 60,
             f"{observer.name} does not log the expected entry: {mistake.__name__}")
-        # The health unit's timer does this every minute.
+        # The health unit's timer does this twice a minute.
         observer.run(["systemctl", "start", HEALTH], check=False)
         page.on_host(observer, "systemctl", "--failed", "--no-pager", "--no-legend")
         page.on_host(observer, "systemctl", "status", "--no-pager", "-n", "2", unit)

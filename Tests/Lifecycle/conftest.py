@@ -54,7 +54,7 @@ def directory(tmp_path):
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item, call):
     report = yield
-    life = item.funcargs.get("life") if call.when == "call" else None
-    if report.failed and life and life.site and life.unfinished == item.funcargs["name"]:
+    life = (item.funcargs.get("life") or item.funcargs.get("faulty_life")) if call.when == "call" else None
+    if report.failed and life and life.site and life.unfinished == item.funcargs.get("name"):
         report.sections += life.site.journal_tails()
     return report

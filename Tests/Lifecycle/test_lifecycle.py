@@ -1,30 +1,13 @@
 """Takes the reference deployment through its life, and asks its applications after each step."""
 
 import contextlib
-import dataclasses
 import random
 
 import pytest
 
-from reference.deployment import Deployment
+from reference.life import Life
 from reference.oracle import Oracle
 from reference.steps import STEPS
-
-
-@dataclasses.dataclass(repr=False)
-class Life:
-    name: str
-    marks: tuple = ()
-    # By default all steps, in an order that depends on the seed and the name.
-    steps: tuple = ()
-    has_kubernetes: bool = True
-    megabytes: int = 0
-
-    site: Deployment | None = None
-    oracle: Oracle | None = None
-    # The step that is running, or that has failed and left the deployment in an unknown state.
-    unfinished: str | None = None
-
 
 LIVES = [
     # Neither Debian nor PyPI has kube-apiserver.

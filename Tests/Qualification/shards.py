@@ -48,6 +48,8 @@ SHARDS = {
     "lifecycle-3": Shard(DRILLS, conda=KUBERNETES),
     # One cluster must go through all steps, so this shard cannot be split.
     "lifecycle-large": Shard(DRILLS, conda=KUBERNETES, minutes=60),
+    "health-faults": Shard(DRILLS, conda=KUBERNETES, minutes=60),
+    "health-quiet": Shard(DRILLS, conda=KUBERNETES, minutes=75),
     "clients": Shard(PYTEST, debian="default-jdk-headless", is_in_memory=True),
     "backups": Shard(INTEGRATION, is_in_memory=True),
     "operations": Shard(INTEGRATION, is_in_memory=True),
@@ -58,7 +60,6 @@ SHARDS = {
     "sick-members": Shard(PYTEST + " -s", is_in_memory=True),
     "services": Shard(PYTEST + " -n 2", debian="chromium", conda=SERVICES, is_in_memory=True),
     "drills-membership": Shard(DRILLS),
-    "drills-health": Shard(DRILLS),
     "drills-hosts": Shard(DRILLS),
     "drills-recovery": Shard(DRILLS, debian="openssh-server", conda={"SEAWEEDFS": Conda("seaweedfs=4.18", "bin/weed")}),
     "drills-remedies": Shard(DRILLS),

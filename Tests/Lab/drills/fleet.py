@@ -131,12 +131,16 @@ class Fleet(Cluster):
         return self.lab.remote_shell(self.directory, hosts)
 
     def wait_status_healthy(self, seconds=60):
-        """Waits until `covey status` reports HEALTHY. A busy agent may be reported as unreachable for a moment."""
+        """Waits until `covey status` reports HEALTHY, and no operation runs. A busy agent may seem unreachable for a moment."""
         def status():
             return self.operate("status", status=(0, 11, 12))
 
+        def is_settled():
+            output = status()
+            return " HEALTHY " in output.splitlines()[0] and not re.search(r"(?m)^  - .*\boperation \S+-[0-9a-f]{6}\b", output)
+
         try:
-            until(lambda: " HEALTHY " in status().splitlines()[0], seconds, "status does not report HEALTHY")
+            until(is_settled, seconds, "status does not report HEALTHY")
         except LabError as error:
             raise LabError(f"{error}\n{status()}") from None
 

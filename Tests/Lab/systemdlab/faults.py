@@ -66,6 +66,12 @@ class Faults:
             "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
             f"add rule inet lab in iifname != lo tcp dport {port} drop")
 
+    def drop_port(self, port, others):
+        """Drops the connections to a TCP port between this host and `others`, in both directions."""
+        addresses = ", ".join(other.address for other in others if other is not self)
+        self._nft("add table inet lab; add chain inet lab in { type filter hook input priority -300; }; " + "; ".join(
+            f"add rule inet lab in ip saddr {{ {addresses} }} tcp {end} {port} drop" for end in ("dport", "sport")))
+
     def partition(self, others):
         """Drops packets to and from `others`. All other hosts can still reach this one."""
         for other in others:
@@ -85,7 +91,7 @@ class Faults:
     def fill_disk(self):
         """Fills the data disk to the last block."""
         script = f"""
-        free=$(stat -f -c '%a %S' {DATA} | awk '{{print $1 * $2}}')
+        free=$(($(stat -f -c '%f * %S' {DATA})))
         fallocate -l "$free" {DATA}/.fill 2>/dev/null
         cat /dev/zero 2>/dev/null >> {DATA}/.fill2
         true

@@ -126,9 +126,13 @@ class Deployment:
     def spares(self):
         return sorted(set(self.hosts) - set(self.voters()))
 
-    def wait_until_healthy(self):
+    def wait_until_healthy(self, seconds=30):
+        def is_settled():
+            status = self.status()
+            return status["level"] == "HEALTHY" and not status["runningOperation"]
+
         try:
-            until(lambda: self.status()["level"] == "HEALTHY", 30, "the cluster is not HEALTHY", pause=2)
+            until(is_settled, seconds, "the cluster is not HEALTHY", pause=2)
         except LabError as error:
             raise Failure(f"{error}\n{self.operator.attempt('covey status').stdout}") from None
 
