@@ -114,7 +114,7 @@ def test_files_that_a_hardening_script_has_closed_are_opened(testbed, script):
     host = fleet.followers()[0]
     # The release may be a hard link to the package's binary, which is closed with it.
     host.run(["sh", "-c", f"systemctl stop {UNIT}; {script}"])
-    expect("cannot read /etc/covey\n" in expect_first_remedy(fleet, "apply"), "status does not name the directory")
+    expect("cannot read /etc/covey: covey apply" in expect_first_remedy(fleet, "apply"), "status does not name the directory")
     fleet.operate("apply")
     report = f"/var/lib/covey-backup/{NAME}/report.json"
     host.run(["sh", "-c", f"systemctl stop {worker}; rm -f {report}"])

@@ -31,8 +31,8 @@ final class StatusLine: Sendable {
         if !host.reconcileStatus.message.isEmpty, !host.reconcileStatus.isSettled {
             parts.append("inventory file: \(host.reconcileStatus.message.split(separator: "\n").joined(separator: " ").prefix(300))")
         }
-        // What self-healing waits for is no finding.
-        parts += host.maintenanceFindings.filter { $0.verdict == .pass }.map { String($0.evidence.prefix(300)) }
+        // Whoever waits for this host's reboot must see the reason, even if another finding is more serious.
+        parts += host.maintenanceFindings.map { String($0.evidence.prefix(200)) }.filter { !parts[0].contains($0) }
         return parts.joined(separator: " · ")
     }
 

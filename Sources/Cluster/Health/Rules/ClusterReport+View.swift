@@ -339,7 +339,8 @@ extension ClusterReport {
         guard view.record?.openOperation == nil else { return }
         for (name, agent) in view.agents.sorted(by: { $0.key < $1.key }) where view.record?.evicted.contains(name) != true {
             // Other rules report a server that is merely stopped, and the faults that `covey apply` does not repair.
-            let isOnlyStopped = !agent.isRunning && agent.unit?.isMasked == false && view.members[name]?.isReachable != true
+            let couldStart = agent.unit?.isMasked == false && (agent.activeRelease.isEmpty || agent.canStartActiveRelease)
+            let isOnlyStopped = !agent.isRunning && couldStart && view.members[name]?.isReachable != true
             let hasFault = agent.isProvenEmpty || symptoms.contains { $0.host == name && $0.code.role == .hostFault }
             for difference in agent.differences where difference.lines.isEmpty && !(isOnlyStopped && difference.kind == .unit) {
                 let text = "\(name): \(difference.sentence)" + (difference.remedy.isEmpty ? "" : "; \(difference.remedy)")
