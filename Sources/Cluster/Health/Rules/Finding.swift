@@ -114,6 +114,11 @@ extension ClusterReport {
                 found.append(Finding(cause: symptom))
             }
         }
+        // A recovery would discard the work of an open operation, so it is advised only after that operation's own remedies.
+        if let operation = found.firstIndex(where: { $0.cause.code == .operation && !$0.cause.remedies.isEmpty }) {
+            found[operation].consequences += availability.filter { !$0.remedies.isEmpty }
+            availability.removeAll { !$0.remedies.isEmpty }
+        }
         let voters = ailing.indices.filter { index in rows.contains { $0.isVoter && $0.host.name == ailing[index] } }
         for index in voters { found[index].consequences += availability }
         if voters.isEmpty, let first = availability.first {
