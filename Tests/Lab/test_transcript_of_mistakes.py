@@ -7,7 +7,7 @@ from drills.damage import (
     DATA_LOST, FOREIGN_DATA, FINDING_BEGAN, crash_repeatedly, restart_on_old_data, restore_own_data, start_on_foreign_data)
 from drills.expiry import MANUAL_RENEWAL, expire
 from drills.fleet import AGENT
-from drills.invariants import HEALTH
+from drills.invariants import HEALTH, wait_for_status_text
 from drills.suites import TRANSCRIPTS, runs_on, under_load
 from drills.transcripts import Page
 from systemdlab.processes import until
@@ -143,4 +143,7 @@ def test_twelve_mistakes(testbed, options):
         next(steps, None)
         fleet.wait_healthy()
         until(lambda: "Nothing to do" in fleet.operate("apply", status=(0, 3, 4, 10)), 60, f"apply is not a no-op after {mistake.__name__}")
+        # The next mistake may have the same finding, which is logged again only after it has ended.
+        for one in fleet.hosts:
+            wait_for_status_text(one, AGENT, "cluster HEALTHY ")
     page.write("mistakes")
