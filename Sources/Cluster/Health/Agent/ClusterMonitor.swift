@@ -86,7 +86,8 @@ struct ClusterMonitor: Controller {
     /// `own` is nil if this agent has not reached its own port.
     private func publish(isNewVerdict: Bool, own: AgentPB.ObserveResponse?) async {
         await agent.run { [metrics, statusLine, report = observer.tracker.report] host in
-            let (machine, before) = (host.machine, metrics.observation?.text)
+            let machine = host.machine
+            let before = metrics.observation?.text
             if let seen = own ?? machine.fileErrors.reporting(else: nil, { try host.observe() }) {
                 host.health.logDrift(seen)
                 metrics.record(ClusterObservation(machine, seen, report))

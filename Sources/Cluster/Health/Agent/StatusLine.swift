@@ -31,7 +31,7 @@ final class StatusLine: Sendable {
         if !host.reconcileStatus.message.isEmpty, !host.reconcileStatus.isSettled {
             parts.append("inventory file: \(host.reconcileStatus.message.split(separator: "\n").joined(separator: " ").prefix(300))")
         }
-        // Whoever waits for this host's reboot must see the reason, even if another finding is more serious.
+        // The reason for a delayed reboot is shown even if another finding is more serious.
         parts += host.maintenanceFindings.map { String($0.evidence.prefix(200)) }.filter { !parts[0].contains($0) }
         return parts.joined(separator: " · ")
     }

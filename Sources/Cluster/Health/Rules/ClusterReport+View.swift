@@ -351,7 +351,8 @@ extension ClusterReport {
 
     private mutating func describeRepairs(_ view: ClusterView) {
         guard let record = view.record else { return }
-        let (settings, open) = (record.inventory.inventory.maintenance, record.openOperation)
+        let settings = record.inventory.inventory.maintenance
+        let open = record.openOperation
         func isReported(_ problem: HealthProblem) -> Bool { view.agents.values.contains { $0.has(problem) } }
         let isActive = record.pauseReason.isEmpty && (open == nil || open?.maintenance != nil || runningOperation != nil)
         let mayReplace = settings.replacesMembers && isActive && votersHealthy >= quorum && !isReported(.healingBlocked)

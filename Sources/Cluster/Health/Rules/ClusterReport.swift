@@ -496,7 +496,8 @@ package struct ClusterReport: Sendable, Equatable {
                 }
             }
             if facts.storeBytes > inventory.quotaBytes / 5 * 4 {
-                let (used, quota) = (SizeLiteral.format(facts.storeBytes), SizeLiteral.format(inventory.quotaBytes))
+                let used = SizeLiteral.format(facts.storeBytes)
+                let quota = SizeLiteral.format(inventory.quotaBytes)
                 worsen(.quota, .atRisk, "\(host): the database uses \(used) of its \(quota) quota")
             }
         }

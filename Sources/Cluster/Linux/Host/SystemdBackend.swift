@@ -161,7 +161,8 @@ package final class SystemdBackend: ServiceBackend {
 
     package func lastErrorMessage(_ cluster: String) -> String {
         do throws(SupervisorError) {
-            let (unit, state) = (try unit(cluster), try state(cluster))
+            let unit = try unit(cluster)
+            let state = try state(cluster)
             let hasCrashed = state.exitSignal != 0 && state.mainProcess == 0
             return hasCrashed ? Self.cause(ofCrashIn: unit) : JournalReader.lastMessage(of: unit)
         } catch { return error.description }
@@ -199,7 +200,8 @@ package final class SystemdBackend: ServiceBackend {
             try JournalReader.newestEntries(match, fields: RedactedLogEntry.journalFields, count: RedactedLogEntry.countMax)
                 .map { RedactedLogEntry(source, time: $0.time, journalFields: $0.fields) }
         }
-        let (server, worker) = (try unit(cluster), "covey-backup@\(cluster).service")
+        let server = try unit(cluster)
+        let worker = "covey-backup@\(cluster).service"
         let own = try entries("_SYSTEMD_UNIT=\(server)", .server) + entries("_SYSTEMD_UNIT=\(agent)", .agent)
         let ofSystemd = try [server, agent, worker].flatMap { try entries("UNIT=\($0)", .systemd) }
         return (try own + entries("_SYSTEMD_UNIT=\(worker)", .backupWorker) + ofSystemd).sorted { $0.time < $1.time }
