@@ -174,7 +174,8 @@ final class SingleFaults: @unchecked Sendable {
     /// A coordinator is suspended just before a step, and sends it after its operation was aborted.
     private func takeOverFromSuspendedLaptop() async {
         let (process, host) = (user.newProcess(), voters[0].name)
-        (process.faultsAt, process.pauseLength) = (RPC.Agent.control.path, .seconds(25))
+        process.faultsAt = RPC.Agent.control.path
+        process.pauseLength = .seconds(25)
         isLaptopBusy = true
         world.scheduler.spawn {
             await self.user.run(.remedy(.restart(host: host)), in: process)
