@@ -20,8 +20,7 @@ package enum SandboxedProcess {
         guard nothing >= 0 else { throw SystemError("open", "/dev/null") }
         defer { close(nothing) }
         var pipeEnds: [Int32] = [-1, -1]
-        guard unsafe pipe(&pipeEnds) == 0 else { throw SystemError("pipe") }
-        for end in pipeEnds { _ = fcntl(end, F_SETFD, FD_CLOEXEC) }
+        guard unsafe covey_pipe(&pipeEnds) == 0 else { throw SystemError("pipe") }
         defer { close(pipeEnds[0]) }
         var arguments = unsafe ([path] + words).map { unsafe strdup($0) } + [nil]
         defer { for i in unsafe arguments.indices { unsafe free(arguments[i]) } }

@@ -7,6 +7,7 @@
 #include <fcntl.h>
 #include <grp.h>
 #include <netdb.h>
+#include <poll.h>
 #include <pthread.h>
 #include <sched.h>
 #include <signal.h>
@@ -112,7 +113,9 @@ int covey_spawn_confined(int program, char *const *words, int input, int output,
     }
     if (prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0) _exit(126);
     char *nothing_known[] = {NULL};
-    fexecve(program, words, nothing_known);
+    // A child that another thread forked while the binary was being written keeps it open for writing until its own exec. The caller's
+    // timeout bounds the wait.
+    while (fexecve(program, words, nothing_known) != 0 && errno == ETXTBSY) poll(NULL, 0, 5);
     _exit(127);
 }
 

@@ -80,4 +80,13 @@ import Testing
         let result = try SandboxedProcess.run(slow, ["--version"], user: nil, seconds: 1)
         #expect(result.outcome == .killed(signal: SIGKILL) && result.output.isEmpty)
     }
+
+    @Test func `a version probe waits for a binary that is still open for writing`() throws {
+        let busy = try binary("busy", "echo ready")
+        let writer = open(busy, O_WRONLY | O_CLOEXEC)
+        try #require(writer >= 0)
+        #expect(try SandboxedProcess.run(busy, [], user: nil, seconds: 1).outcome == .killed(signal: SIGKILL))
+        close(writer)
+        #expect(BinarySandbox.child.firstLine(busy) == "ready")
+    }
 }

@@ -99,6 +99,11 @@ private func imports(_ line: Substring) -> String? {
         #expect(found == [])
     }
 
+    /// A child that another thread starts before `fcntl` has run would hold the pipe open.
+    @Test func `pipes are created with close-on-exec`() {
+        #expect(offenders("Sources", having: [" pipe(&"]).filter { $0.hasPrefix("Sources/") } == [])
+    }
+
     @Test func `a pure wrapper imports only Primitives and its C library`() {
         for (module, library) in pureWrappers {
             let found = offenders("Sources/Base/" + module) { line in imports(line).map { $0 != "Primitives" && $0 != library } ?? false }

@@ -66,8 +66,9 @@ final class SFTPSession {
         var down: [Int32] = [-1, -1]
         var up: [Int32] = [-1, -1]
         var aside: [Int32] = [-1, -1]
-        guard unsafe pipe(&down) == 0, unsafe pipe(&up) == 0, unsafe pipe(&aside) == 0 else { throw .notStarted(SystemError("pipe")) }
-        for end in down + up + aside { _ = fcntl(end, F_SETFD, FD_CLOEXEC) }
+        guard unsafe covey_pipe(&down) == 0, unsafe covey_pipe(&up) == 0, unsafe covey_pipe(&aside) == 0 else {
+            throw .notStarted(SystemError("pipe"))
+        }
         var actions = unsafe posix_spawn_file_actions_t()
         unsafe posix_spawn_file_actions_init(&actions)
         defer { unsafe posix_spawn_file_actions_destroy(&actions) }
