@@ -237,6 +237,17 @@ def test_a_stalled_leader_says_why_and_recovers(scenario, disk, seconds):
 
 
 @in_qualification
+def test_a_follower_stays_stalled_between_two_slow_syncs(scenario):
+    c = scenario.cluster(3)
+    sick = c.followers()[0]
+    delay_syncs(sick, "wal", 10)
+    Client([c.leader()], lambda node: node.put("key", "1"))
+    for count in (1, 2):
+        until("a slow sync has ended", lambda: sick.log().count("slow fdatasync") >= count)
+    expect(sick.log().count("the member is stalled") == 1 and "keep up again" not in sick.log(), "the stall is reported once")
+
+
+@in_qualification
 @pytest.mark.network_namespace
 @pytest.mark.parametrize("earlier", ["disk", "link"])
 def test_an_earlier_stall_does_not_keep_a_leader_on_a_slow_link(scenario, earlier):

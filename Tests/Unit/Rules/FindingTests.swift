@@ -31,6 +31,21 @@ import Testing
         #expect(Set(findings[0].consequences.map(\.code)).isSuperset(of: [.init(.restarts), .memberDown, .votersMissing]))
     }
 
+    @Test func `a slow disk is the cause of the reads that time out, and a stall is that of both`() throws {
+        @Sendable func slowDown(_ view: inout ClusterView) {
+            view.members["kv2"]?.health = .unhealthy("a linearizable read timed out")
+            view.agents["kv2"]?.syncTime = 4_000_000_000
+        }
+        let slow = try Self.report(slowDown).findings
+        #expect(Self.names(slow) == ["disk.slow kv2"] && slow.first?.remedies.first == .checkDisk(host: "kv2"))
+
+        let stalled = try Self.report { view in
+            slowDown(&view)
+            view.members["kv2"]?.facts?.errors = ["covey: the member is stalled"]
+        }
+        #expect(Self.names(stalled.findings) == ["member.stalled kv2"])
+    }
+
     @Test func `a fault that does not stop the member is a finding of its own, after the more serious one`() throws {
         let findings = try Self.report { Self.fail("kv2", [.backup, .data], in: &$0) }.findings
         #expect(Self.names(findings) == ["data.gone kv2", "backup.missed kv2"])

@@ -479,8 +479,7 @@ package struct ClusterReport: Sendable, Equatable {
                 worsen(
                     .slowDisk, on: host, .atRisk,
                     "\(host): its disk is slow: p99 WAL fsync latency is \(time / 1_000_000) ms, the limit is "
-                        + "\(inventory.syncTimeRefused / 1_000_000) ms (2.5 x storage.maxFsyncP99)"
-                )
+                        + "\(inventory.syncTimeRefused / 1_000_000) ms (2.5 x storage.maxFsyncP99)", .checkDisk(host: host))
             }
             for error in facts.errors {
                 if error.contains("alarm:NOSPACE") {

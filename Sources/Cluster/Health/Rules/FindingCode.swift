@@ -48,6 +48,8 @@ package struct FindingCode: Sendable, Hashable {
         case .quota: [.init(.growth)]
         case .operation: [.closed, .bootstrap]
         case .memberRemoved: [.unrecordedMembers]
+        case .slowDisk: [.memberNotServing, .memberLags, .init(.backupTarget)]
+        case .memberStalled: [.slowDisk, .memberLags, .differs, .init(.backupTarget)]
         case .agentRevoked: [.agentUnreachable]
         case .clock: [.init(.renewal), .certificateExpiry, .differs] + Self.ofBackups
         case .init(.renewal): [.certificateExpiry]

@@ -45,8 +45,8 @@ package final class StallMonitor: ReplicaPart {
     /// Why this member is unhealthy: one of its disks hangs, or has cost it the leadership and is still slow.
     package var problem: StallCause? {
         guard let stall, stall.cause != .network else { return nil }
-        let waitingTicks = stall.cause == .wal ? walDetector.waitingTicks : storeDetector.waitingTicks
-        return isSlowest || UInt64(waitingTicks) * settings.heartbeat >= settings.requestTimeoutBase ? stall.cause : nil
+        // The last operation counts too. Otherwise a disk would seem to recover whenever it completes one.
+        return isSlowest || UInt64(stall.delayTicks) * settings.heartbeat >= settings.requestTimeoutBase ? stall.cause : nil
     }
 
     func tick() {
