@@ -66,6 +66,8 @@ package final class InhibitorLock {
     }
 
     private static let timeout: UInt64 = 25_000_000
+    private static let unitInterface = "org.freedesktop.systemd1.Unit"
+    private static let unknownUnitErrors = ["org.freedesktop.systemd1.NoSuchUnit", "org.freedesktop.DBus.Error.FileNotFound"]
 
     private let bus: OpaquePointer
 
@@ -128,20 +130,17 @@ package final class InhibitorLock {
     // MARK: State
 
     package func status(_ unit: String) throws(DBusError) -> UnitStatus {
-        // Without a reference, systemd loads an inactive unit and its dependencies anew for each property. A masked one cannot be held.
-        let isHeld = unsafe (try? call("RefUnit") { unsafe Self.append($0, unit) }) != nil
-        // The reference also ends with the connection.
-        defer { if isHeld { unsafe try? call("UnrefUnit") { unsafe Self.append($0, unit) } } }
-        let path = try path(of: unit)
-        let unitInterface = "org.freedesktop.systemd1.Unit"
+        guard let path = try loadedPath(of: unit) else {
+            let fileState = try unitFileState(unit)
+            let loadState = fileState.hasPrefix("masked") ? "masked" : "unloaded"
+            return UnitStatus(loadState: loadState, activeState: "inactive", subState: "dead", unitFileState: fileState)
+        }
         let service = "org.freedesktop.systemd1.Service"
         var status = UnitStatus()
-        status.loadState = try text(path, unitInterface, "LoadState")
-        // A unit keeps serving while it reloads, so no caller may take that for an outage.
-        let activeState = try text(path, unitInterface, "ActiveState")
-        status.activeState = activeState == "reloading" ? "active" : activeState
-        status.subState = try text(path, unitInterface, "SubState")
-        status.unitFileState = try text(path, unitInterface, "UnitFileState")
+        status.loadState = try text(path, Self.unitInterface, "LoadState")
+        status.activeState = try activeState(at: path)
+        status.subState = try text(path, Self.unitInterface, "SubState")
+        status.unitFileState = try text(path, Self.unitInterface, "UnitFileState")
         // A service keeps running when its file is deleted or masked.
         guard unit.hasSuffix(".service"), status.loadState == "loaded" || status.activeState != "inactive" else { return status }
         status.statusText = try text(path, service, "StatusText")
@@ -154,22 +153,51 @@ package final class InhibitorLock {
         return status
     }
 
-    /// Whether the unit's files have changed since systemd read them. Without a reload, the old unit would be started.
-    package func needsReload(_ unit: String) throws(DBusError) -> Bool {
-        try number(try path(of: unit), "org.freedesktop.systemd1.Unit", "NeedDaemonReload", "b") != 0
+    /// Cheaper than `status`, which makes one call for each of its fields.
+    package func activeState(_ unit: String) throws(DBusError) -> String {
+        guard let path = try loadedPath(of: unit) else { return "inactive" }
+        return try activeState(at: path)
     }
 
-    private func path(of unit: String) throws(DBusError) -> String {
+    /// False for a unit that is not in use.
+    package func isDisabled(_ unit: String) throws(DBusError) -> Bool {
+        guard let path = try loadedPath(of: unit) else { return false }
+        return try text(path, Self.unitInterface, "UnitFileState") == "disabled"
+    }
+
+    /// Whether the unit's files have changed since systemd read them. Without a reload, the old unit would be started.
+    package func needsReload(_ unit: String) throws(DBusError) -> Bool {
+        guard let path = try loadedPath(of: unit) else { return false }
+        return try number(path, Self.unitInterface, "NeedDaemonReload", "b") != 0
+    }
+
+    /// A unit keeps serving while it reloads, so no caller may take that for an outage.
+    private func activeState(at path: String) throws(DBusError) -> String {
+        let state = try text(path, Self.unitInterface, "ActiveState")
+        return state == "reloading" ? "active" : state
+    }
+
+    /// Nil for an inactive unit that nothing refers to. Each query of such a unit would make systemd load it with its dependencies,
+    /// announce them on the bus, and unload them again.
+    private func loadedPath(of unit: String) throws(DBusError) -> String? { try query("GetUnit", unit, returning: "o") }
+
+    /// Empty if the unit has no file.
+    private func unitFileState(_ unit: String) throws(DBusError) -> String { try query("GetUnitFileState", unit, returning: "s") ?? "" }
+
+    /// Nil if systemd does not know the unit.
+    private func query(_ method: String, _ unit: String, returning kind: Unicode.Scalar) throws(DBusError) -> String? {
         var error = unsafe sd_bus_error()
         defer { unsafe sd_bus_error_free(&error) }
-        let reply = unsafe try send("LoadUnit", { message in unsafe Self.append(message, unit) }, &error)
-        defer { unsafe sd_bus_message_unref(reply) }
-        var path: UnsafePointer<CChar>?
-        let result = unsafe withUnsafeMutablePointer(to: &path) { pointer in
-            unsafe sd_bus_message_read_basic(reply, CChar(UInt8(ascii: "o")), UnsafeMutableRawPointer(pointer))
+        let reply: OpaquePointer
+        do throws(DBusError) { unsafe reply = try send(method, { unsafe Self.append($0, unit) }, &error) } catch let failure {
+            guard Self.unknownUnitErrors.contains(failure.name) else { throw failure }
+            return nil
         }
-        guard result > 0, let path = unsafe path else { throw unsafe failure(result, error, "LoadUnit") }
-        return unsafe String(cString: path)
+        defer { unsafe sd_bus_message_unref(reply) }
+        var value: UnsafePointer<CChar>?
+        let result = unsafe sd_bus_message_read_basic(reply, CChar(truncatingIfNeeded: kind.value), &value)
+        guard result > 0, let value = unsafe value else { throw unsafe failure(result, error, method) }
+        return unsafe String(cString: value)
     }
 
     private func text(_ path: String, _ interface: String, _ name: String) throws(DBusError) -> String {

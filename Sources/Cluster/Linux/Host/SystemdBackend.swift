@@ -51,6 +51,11 @@ package final class SystemdBackend: ServiceBackend {
             isMasked: status.isMasked || isFenced, exitSignal: status.exitSignal)
     }
 
+    package func activeState(_ cluster: String) throws(SupervisorError) -> String {
+        let unit = try unit(cluster)
+        return try withBus { bus throws(DBusError) in try bus.activeState(unit) }
+    }
+
     package func needsReload(_ cluster: String) throws(SupervisorError) -> Bool {
         // An adopted unit is reloaded by its administrator.
         if try adoptedUnit(cluster) != nil { return false }
@@ -129,7 +134,7 @@ package final class SystemdBackend: ServiceBackend {
     package func runHealthCheck(_ cluster: String) throws(SupervisorError) {
         try withBus { bus throws(DBusError) in
             let service = "covey-health@\(cluster).service"
-            guard try bus.status("covey-health@\(cluster).timer").activeState == "active", try !bus.status(service).isMasked else { return }
+            guard try bus.activeState("covey-health@\(cluster).timer") == "active", try !bus.status(service).isMasked else { return }
             try bus.start(service)
         }
     }
@@ -138,7 +143,7 @@ package final class SystemdBackend: ServiceBackend {
     private func stopAndResetFailed(_ unit: String, _ bus: SystemdDBusClient) throws(DBusError) {
         try bus.stop(unit)
         let end = Clock.monotonic() + Self.stopTimeMax
-        while Clock.monotonic() < end, !["inactive", "failed"].contains(try bus.status(unit).activeState) { usleep(20_000) }
+        while Clock.monotonic() < end, !["inactive", "failed"].contains(try bus.activeState(unit)) { usleep(20_000) }
         try bus.resetFailed(unit)
     }
 
@@ -177,8 +182,8 @@ package final class SystemdBackend: ServiceBackend {
     }
 
     package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool {
-        let status = try withBus { bus throws(DBusError) in try bus.status("covey-backup@\(cluster).service") }
-        return ["active", "activating"].contains(status.activeState)
+        let state = try withBus { bus throws(DBusError) in try bus.activeState("covey-backup@\(cluster).service") }
+        return ["active", "activating"].contains(state)
     }
 
     package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {
