@@ -57,10 +57,19 @@ package final class ClusterProbe: Sendable {
         if !isRoutine, reports.contains(where: { MemberView($0).isReachable || isRejected($0) }) {
             view = await reader.observe(.full, policy: .probe)
         }
-        for (host, report) in zip(unseen, reports) where view.agents[host.name] == nil && (report.state != .unknown || isRejected(report)) {
+        for (host, report) in zip(unseen, reports) where view.agents[host.name] == nil && Self.isConclusive(report) {
             view.add(report, of: host.name)
         }
         return view
+    }
+
+    /// Silence on an open connection shows a hung server only to its own host. From here, the path may be dropping large packets.
+    private static func isConclusive(_ report: AgentPB.MemberReport) -> Bool {
+        switch report.state {
+        case .unknown: report.rejection == .handshake
+        case .unhealthy: report.memberId != 0 || report.rejection != .notRejected
+        default: true
+        }
     }
 
     private func probe(_ host: Inventory.Host, _ credentials: TLSCredentials) async -> AgentPB.MemberReport {
