@@ -1668,6 +1668,7 @@ package enum AgentPB {
         package var hearsCoordinator: Bool = false
         package var unreachableAgents: [String] = []
         package var hasJustStarted: Bool = false
+        package var unreachableClientPorts: [String] = []
         package var auditCount: UInt64 = 0
         package var auditHead: String = ""
         package var auditDamage: String = ""
@@ -1685,7 +1686,7 @@ package enum AgentPB {
             isRenewalFailing: Bool = false, clientTrustDigests: [String] = [], peerTrustDigests: [String] = [],
             releases: [AgentPB.ReleaseState] = [], activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false,
             isRecordDamaged: Bool = false, hearsCoordinator: Bool = false, unreachableAgents: [String] = [], hasJustStarted: Bool = false,
-            auditCount: UInt64 = 0, auditHead: String = "", auditDamage: String = ""
+            unreachableClientPorts: [String] = [], auditCount: UInt64 = 0, auditHead: String = "", auditDamage: String = ""
         ) {
             self.host = host
             self.address = address
@@ -1727,6 +1728,7 @@ package enum AgentPB {
             self.hearsCoordinator = hearsCoordinator
             self.unreachableAgents = unreachableAgents
             self.hasJustStarted = hasJustStarted
+            self.unreachableClientPorts = unreachableClientPorts
             self.auditCount = auditCount
             self.auditHead = auditHead
             self.auditDamage = auditDamage
@@ -1775,6 +1777,7 @@ package enum AgentPB {
                 case 45: try reader.read(&hearsCoordinator)
                 case 46: try reader.read(&unreachableAgents)
                 case 47: try reader.read(&hasJustStarted)
+                case 48: try reader.read(&unreachableClientPorts)
                 case 50: try reader.read(&auditCount)
                 case 51: try reader.read(&auditHead)
                 case 52: try reader.read(&auditDamage)
@@ -1787,6 +1790,7 @@ package enum AgentPB {
             writer.field(52, auditDamage)
             writer.field(51, auditHead)
             writer.field(50, auditCount)
+            writer.field(48, unreachableClientPorts)
             writer.field(47, hasJustStarted)
             writer.field(46, unreachableAgents)
             writer.field(45, hearsCoordinator)
@@ -1872,6 +1876,7 @@ package enum AgentPB {
                 FieldDescriptor(45, "hears_coordinator", .bool),
                 FieldDescriptor(46, "unreachable_agents", .string, .repeated),
                 FieldDescriptor(47, "has_just_started", .bool),
+                FieldDescriptor(48, "unreachable_client_ports", .string, .repeated),
                 FieldDescriptor(50, "audit_count", .uint64),
                 FieldDescriptor(51, "audit_head", .string),
                 FieldDescriptor(52, "audit_damage", .string),

@@ -22,6 +22,7 @@ struct ClusterMonitor: Controller {
     private let plain: MemberHTTPClient
     private var observer: HealthObserver
     private var slowLeader = SlowLeaderDetector()
+    private var clientPorts = ClientPortMonitor()
     private var nextDiskSample: UInt64 = 0
     let initialDelay = Duration.seconds(2)
 
@@ -54,16 +55,20 @@ struct ClusterMonitor: Controller {
         let before = observer.tracker.report?.level
         let began = ContinuousClock.now
         do throws(OperationError) {
-            guard let round = try await observer.observe(isUrgent: isWatched) else {
+            guard let round = try await observer.observe(isUrgent: isWatched || clientPorts.isConfirming) else {
                 await clear()
                 return Self.shortPause
             }
             await publish(isNewVerdict: observer.tracker.report?.level != before, own: round.view.agents[round.host])
-            await updatePage(round)
+            let http = round.credentials.isPlaintext ? plain : secure
+            await probeClientPorts(round, http)
+            await updatePage(round, http)
+            // The next round must make new connections, with certificates that may have been renewed.
+            await http.resetConnections()
             await record(round.report, round.host, round.inventory)
         } catch { agent.environment.events.warn("the cluster cannot be observed: \(error)") }
         // A round that has waited for a silent host has already taken that long.
-        if observer.tracker.isConfirming { return max(.zero, Self.shortPause - began.duration(to: .now)) }
+        if observer.tracker.isConfirming || clientPorts.isConfirming { return max(.zero, Self.shortPause - began.duration(to: .now)) }
         return isWatched ? Self.shortPause : Self.pause
     }
 
@@ -98,13 +103,20 @@ struct ClusterMonitor: Controller {
         }
     }
 
-    private func updatePage(_ round: HealthObserver.Round) async {
+    /// A whole request is made, because servers log a connection that ends before its handshake.
+    private mutating func probeClientPorts(_ round: HealthObserver.Round, _ http: MemberHTTPClient) async {
+        guard clientPorts.isDue(at: Clock.monotonic()) else { return }
+        let failed = await ClientPortMonitor.targets(of: round.host, in: round.report).concurrentMap { host -> String? in
+            if case .failure = await http.send(host.address, host.clientPort, "/version") { host.name } else { nil }
+        }
+        clientPorts.record(failed: failed.compactMap(\.self), at: Clock.monotonic())
+        await agent.run { [hosts = clientPorts.unreachable] in $0.measurements.unreachableClientPorts = hosts }
+    }
+
+    private func updatePage(_ round: HealthObserver.Round, _ http: MemberHTTPClient) async {
         guard let observation = metrics.observation, let isDue = await withPage({ $0.needsMetrics(at: Clock.monotonic()) }) else { return }
-        let http = round.credentials.isPlaintext ? plain : secure
         let hosts = isDue && round.view.record?.activeMembership != nil ? round.report.rows.filter(\.isMember).map(\.host) : []
         let counters = await MetricsSampler.scrape(hosts, http)
-        // The certificates may be renewed before the next round.
-        await http.resetConnections()
         let audit = await agent.run { $0.log.recentRecords() }
         _ = await withPage { $0.update(observation, counters, audit: audit, at: Clock.monotonic()) }
     }

@@ -16,6 +16,7 @@ extension ClusterReport {
         case _ where service == .readOnly: "Applications can read, but cannot write: the store is full."
         case _ where service == .unavailable && (level != .noQuorum || symptoms.contains { $0.code == .corruption }):
             "Applications cannot read or write."
+        case .atRisk where service == .unknown: "Applications may be unable to connect, although \(serving)."
         case .healthy: "The cluster is healthy: \(serving), and \(margin)."
         case .degraded: "The cluster is available but needs attention: \(serving), and \(margin)."
         case .atRisk where votersHealthy == voters: "The cluster is available but at risk, although \(serving)."

@@ -38,7 +38,7 @@ package struct FindingCode: Sendable, Hashable {
 
     static let ofBackups = [HealthProblem.backups, .backup, .backupTarget, .backupWorker].map(FindingCode.init)
     /// Applications cannot write.
-    static let outages: [FindingCode] = [.noSpace, .corruption, .closed]
+    static let outages: [FindingCode] = [.noSpace, .corruption, .closed, .allPortsBlocked]
 
     /// The findings that follow from one with this code, and are reported under it.
     var consequences: [FindingCode] {
@@ -70,6 +70,7 @@ package struct FindingCode: Sendable, Hashable {
     static let corruption = FindingCode("alarm.corrupt")
     static let quota = FindingCode("space.quota")
     static let closed = FindingCode("cluster.closed")
+    static let allPortsBlocked = FindingCode("cluster.unreachable")
     static let login = FindingCode("auth.login")
     static let authenticationOff = FindingCode("auth.off")
 
@@ -87,6 +88,8 @@ package struct FindingCode: Sendable, Hashable {
     static let memberError = FindingCode("member.error", .detail)
     static let memberLags = FindingCode("member.lag")
     static let memberCutOff = FindingCode("member.links")
+    static let portBlocked = FindingCode("port.blocked")
+    static let lowDisk = FindingCode("disk.low")
     static let slowDisk = FindingCode("disk.slow")
 
     // One host.

@@ -63,6 +63,7 @@ extension AgentPB.ObserveResponse {
                 remedy: $0.remedy.isEmpty ? "" : Self.remedy($0.kind))
         }
         copy.unreachableAgents = unreachableAgents.map(\.reported)
+        copy.unreachableClientPorts = unreachableClientPorts.map(\.reported)
         copy.localSettings = localSettings.map(\.reported)
         copy.certificates = certificates.map(\.sanitized)
         copy.intermediates = intermediates.map(\.sanitized)
