@@ -31,6 +31,8 @@ package protocol ServiceBackend: AnyObject {
     func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// Enables the periodic health check on this host. `setEnabled` includes it.
     func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError)
+    /// What keeps the host from being monitored, now or after a reboot. `setEnabled` repairs it.
+    func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String]
     /// Runs that check now, if it is enabled.
     func runHealthCheck(_ cluster: String) throws(SupervisorError)
     /// A masked unit cannot be started.
@@ -56,6 +58,7 @@ extension ServiceBackend {
     package func missingParts() throws(SystemError) -> [String] { [] }
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
+    package func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String] { [] }
     package func runHealthCheck(_ cluster: String) throws(SupervisorError) {}
     package func lastErrorMessage(_ cluster: String) -> String { "" }
     package func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String? { nil }

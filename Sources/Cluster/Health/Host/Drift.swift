@@ -51,6 +51,9 @@ package struct Drift {
         (seen.needsRestart, seen.needsMove) = (server.needsRestart(unit, wanted), server.needsMove(unit, wanted))
         guard ledger.state == .active, ledger.members.contains(where: { $0.name == machine.name && $0.wasStarted }) else { return }
         seen.differences += wanted.compactMap(difference)
+        if !seen.differences.isEmpty, inventory.digest == machine.renderedInventory?.digest {
+            seen.differences += wanted.filter { $0.path.hasSuffix("/server.yaml") }.compactMap { fatalEdit(of: $0, inventory) }
+        }
         let overriding = machine.fileErrors.reporting(else: []) { try overridingUnits() }
         seen.differences += overriding.map { .init(kind: .file, what: "\($0) overrides the packaged unit") }
         let masks = machine.fileErrors.reporting(else: []) { try masksOfHelperUnits() }
@@ -89,6 +92,21 @@ package struct Drift {
         guard let bytes else { return .init(kind: .file, what: "\(path) is missing") }
         let lines = SettingsDifference.lines(there: String(decoding: bytes, as: UTF8.self), wanted: file.text)
         return lines.isEmpty ? nil : .init(kind: .file, what: path, lines: lines)
+    }
+
+    /// With other values of these, a server may start, but not as this member.
+    private static let vitalSettings =
+        ["name", "data-dir", "wal-dir", "listen-client-urls", "listen-peer-urls"]
+        + ["cert-file", "key-file", "trusted-ca-file"].flatMap { ["client-transport-security.\($0)", "peer-transport-security.\($0)"] }
+
+    /// Most edits are only drift. This is one after which the member would not come back from a restart.
+    private func fatalEdit(of file: RenderedFile, _ inventory: Inventory) -> AgentPB.HostDifference? {
+        guard let edit = difference(file), !edit.lines.isEmpty else { return nil }
+        var reason = edit.settingNames.first(where: Self.vitalSettings.contains).map { "the setting \($0) was changed or removed" }
+        if reason == nil, inventory.engine.binary == nil {
+            reason = machine.fileErrors.reporting(else: nil) { machine.validateConfiguration(try machine.disk.read(file.path)) }
+        }
+        return reason.map { .init(kind: .file, what: "the member cannot start with \(edit.what): \($0)") }
     }
 
     /// `systemctl edit --full` creates such files. The package's unit, with its protection of the host, is then ignored.
@@ -158,6 +176,8 @@ package struct Drift {
         if machine.backend.name == "systemd", found.isEmpty, !machine.disk.isAccessible(timer) {
             found.append("the health check timer is disabled")
         }
-        return found
+        // The same repair covers all of these.
+        guard found.isEmpty else { return found }
+        return machine.fileErrors.reporting(else: []) { try machine.backend.monitoringProblems(machine.cluster) }
     }
 }

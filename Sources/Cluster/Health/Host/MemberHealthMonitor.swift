@@ -45,7 +45,7 @@ package final class MemberHealthMonitor {
         withBackupsSince = unit.active == "active" && inventory?.backup != nil ? withBackupsSince ?? now : nil
         guard let ledger = machine.knownRecord?.membership, ledger.state == .active,
             ledger.members.contains(where: { $0.name == machine.name && $0.wasStarted })
-        else { return installationFindings() }
+        else { return installationFindings() + [AgentIdentityCheck.evaluate(machine)?.check].compactMap(\.self) }
         let data = machine.paths.data(inventory)
         let log = inventory?.walDirectory.map { machine.paths.root + $0 } ?? data + "/member/wal"
         let member = HealthCheckContext(

@@ -474,6 +474,10 @@ package struct ClusterReport: Sendable, Equatable {
     private mutating func assess(_ row: Row, _ inventory: Inventory) {
         let host = row.host.name
         if let facts = row.view?.facts, row.age == nil {
+            if let disk = row.disk, disk.isLow(storeBytes: facts.storeBytes) {
+                let text = "\(host): its data disk is nearly full: \(disk.freeBytes >> 20) of \(disk.sizeBytes >> 20) MiB are free"
+                worsen(.lowDisk, on: host, .degraded, text, .checkDisk(host: host))
+            }
             if let lag = row.lag, lag > MemberView.lagMax { worsen(.memberLags, on: host, .degraded, "\(host) is \(lag) entries behind") }
             if let time = row.syncTime, time > inventory.syncTimeRefused {
                 worsen(

@@ -32,7 +32,7 @@ package struct FindingCode: Sendable, Hashable {
         case .restarts: self.init(problem.rawValue, .serverState)
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .renewal, .caExpiry, .waiting:
             self.init(problem.rawValue)
-        case .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted: self.init(problem.rawValue)
+        case .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: self.init(problem.rawValue)
         }
     }
 
@@ -50,7 +50,9 @@ package struct FindingCode: Sendable, Hashable {
         case .memberRemoved: [.unrecordedMembers]
         case .slowDisk: [.memberNotServing, .memberLags, .init(.backupTarget)]
         case .memberStalled: [.slowDisk, .memberLags, .differs, .init(.backupTarget)]
-        case .agentRevoked: [.agentUnreachable]
+        case .allPortsBlocked, .memberCutOff: [.portBlocked]
+        case .init(.disk): [.lowDisk, .differs, .init(.backupTarget)]
+        case .agentRevoked, .init(.agentIdentity): [.agentUnreachable]
         case .clock: [.init(.renewal), .certificateExpiry, .differs] + Self.ofBackups
         case .init(.renewal): [.certificateExpiry]
         case .init(.backupCredentials): [.differs] + Self.ofBackups

@@ -16,6 +16,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case unitOverride = "unit.override"
     case portInUse = "port.in-use"
     case installation = "installation.incomplete"
+    case agentIdentity = "agent.identity"
     case backups = "backup.none"
     case backup = "backup.missed"
     case backupTarget = "backup.target"
@@ -48,7 +49,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
             .fail
         case .unitOverride, .portInUse: .fail
         case .backup, .backupTarget, .backupDamage, .growth, .healingBlocked, .caExpiry, .renewal: .warn
-        case .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted: .warn
+        case .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: .warn
         case .backupsAreGood, .waiting: .pass
         }
     }
@@ -59,7 +60,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .installation, .unitOverride, .portInUse: true
         case .restarts: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
-        case .renewal, .expiredCertificate, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted: false
+        case .renewal, .expiredCertificate, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: false
         }
     }
 
@@ -79,7 +80,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .backupCredentials: .apply
         case .unitOverride, .backupOverride: .reloadUnits(host: host)
         case .portInUse: .findListeners(host: host)
-        case .installation: .enroll(host: host)
+        case .installation, .agentIdentity: .enroll(host: host)
         case .renewal: .renewCertificates(host: host)
         case .expiredCertificate: .repairCertificates(host: host)
         }
@@ -98,6 +99,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .unitOverride: "its server does not start with local overrides of its unit"
         case .portInUse: "another process listens on a port of its server"
         case .installation: "Covey's installation is incomplete"
+        case .agentIdentity: "the agent cannot load its key or its certificates"
         case .backups: "there is no verified backup"
         case .backup: "a backup was missed"
         case .backupTarget: "backups cannot be uploaded to their target"

@@ -104,6 +104,24 @@ package final class SystemdBackend: ServiceBackend {
     package func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
         try setStartsAtBoot(cluster, on)
         try setHealthTimerEnabled(cluster, on)
+        try withBus { bus throws(DBusError) in
+            guard on, try bus.isDisabled(agentUnit) else { return }
+            try bus.enable(agentUnit)
+            try bus.reload()
+        }
+    }
+
+    private var agentUnit: String { foreign.directories.instance.unit + ".service" }
+
+    package func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String] {
+        // No plan repairs the units of an adopted member's host.
+        guard try adoptedUnit(cluster) == nil else { return [] }
+        return try withBus { bus throws(DBusError) in
+            var found: [String] = []
+            if try bus.isDisabled(agentUnit) { found.append("the agent's unit is not enabled, so it will not start at boot") }
+            if try bus.activeState("covey-health@\(cluster).timer") != "active" { found.append("the health check timer is stopped") }
+            return found
+        }
     }
 
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {

@@ -107,7 +107,7 @@ package struct PreflightChecks {
         }
         let text = "\(ByteSizeFormatter.format(free)) free in \(path)"
         return check(
-            "disk.space", free < 256 << 20 ? .fail : free < 4 << 30 ? .warn : .pass, text,
+            "disk.space", free < 256 << 20 ? .fail : free < DiskCapacity.freeBytesWarning ? .warn : .pass, text,
             "free some space or use another disk")
     }
 

@@ -134,7 +134,10 @@ package final class GRPCChannel: Sendable {
                 let new = Connection(client: try Client(configuration), created: Clock.monotonic(), stamp: stamp)
                 connection = new
                 return .success(new)
-            } catch { return .failure(.notConnected(error.message)) }
+            } catch {
+                // Like a server, it goes on with what it has loaded. The host's checks report the files, and need this connection.
+                return connection.map { .success($0) } ?? .failure(.notConnected(error.message))
+            }
         }
         return try result.get()
     }

@@ -95,6 +95,7 @@ struct Doctor {
             found = checks(ClusterReport(inventory, view, file: file.path, now: session.runtime.wall))
             // The findings and the network checks cover these.
             probes.removeAll { ["agent", HealthProblem.foreignData.rawValue].contains($0.check.name) }
+            probes.removeAll { $0.check.name == "disk.space" && view.ledger?.member(named: $0.host) != nil }
         }
         found += probes
         if let reason = view.record?.pauseReason, !reason.isEmpty {
