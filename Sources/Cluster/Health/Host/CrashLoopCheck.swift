@@ -6,10 +6,11 @@ enum CrashLoopCheck: HostHealthCheck {
     static func evaluate(_ member: HealthCheckContext, _ machine: Machine) -> HealthFinding? {
         let watch = member.crashLoopDetector
         guard watch.isCrashLooping else { return nil }
+        let reason = member.exitMessage.isEmpty ? "" : "; last log message: \(member.exitMessage)"
         return HealthFinding(
             problem: .restarts,
             evidence:
-                "the server was restarted \(watch.count) times in \(CrashLoopDetector.window / 60) minutes\(member.unit.lastLogSuffix)"
+                "the server was restarted \(watch.count) times in \(CrashLoopDetector.window / 60) minutes\(reason)"
                 + "; see journalctl -u covey-server@\(machine.cluster)")
     }
 }

@@ -47,6 +47,8 @@ struct HealthCheckContext {
     var data: String
     var log: String
     var crashLoopDetector = CrashLoopDetector()
+    /// The last log message of the server's previous process; empty if unknown.
+    var exitMessage = ""
     /// For how long this agent has seen the member run with backups configured.
     var secondsWithBackups: Int64 = 0
 }

@@ -10,6 +10,8 @@ import Rules
 
 package final class MemberHealthMonitor {
     private var crashLoopDetector = CrashLoopDetector()
+    /// What the server last said before it ended. The process that runs now knows nothing about that.
+    private var exitMessage = ""
     private var memberID: UInt64?
     private var loggedDrift: Set<String> = []
     /// These times are monotonic.
@@ -41,6 +43,7 @@ package final class MemberHealthMonitor {
             (memberID, crashLoopDetector) = (id, CrashLoopDetector())
         }
         crashLoopDetector.record(unit.restarts, at: machine.now)
+        if unit.mainProcess == 0 { exitMessage = unit.lastError }
         let now = machine.runtime.monotonic
         withBackupsSince = unit.active == "active" && inventory?.backup != nil ? withBackupsSince ?? now : nil
         guard let ledger = machine.knownRecord?.membership, ledger.state == .active,
@@ -49,7 +52,7 @@ package final class MemberHealthMonitor {
         let data = machine.paths.data(inventory)
         let log = inventory?.walDirectory.map { machine.paths.root + $0 } ?? data + "/member/wal"
         let member = HealthCheckContext(
-            inventory: inventory, unit: unit, data: data, log: log, crashLoopDetector: crashLoopDetector,
+            inventory: inventory, unit: unit, data: data, log: log, crashLoopDetector: crashLoopDetector, exitMessage: exitMessage,
             secondsWithBackups: Int64((now - min(now, withBackupsSince ?? now)) / 1_000_000_000))
         return HostHealthCheckRegistry.all.compactMap { check in
             machine.fileErrors.reporting(else: nil) { try check.evaluate(member, machine)?.check }

@@ -46,7 +46,8 @@ extension ClusterReport {
             if agent.isProvenEmpty { evidence.emptyHosts.append(host) }
             if let unit = agent.unit, unit.active != "active" {
                 let isExplained = agent.problems.contains { $0.verdict == .fail }
-                let error = unit.lastError.isEmpty || isExplained ? "" : ", last error: \(unit.lastError)"
+                // What a server logs while it starts is no error.
+                let error = unit.lastError.isEmpty || isExplained || unit.mainProcess > 0 ? "" : ", last error: \(unit.lastError)"
                 evidence.units[host] = "\(unit.isMasked ? "masked" : unit.active) (\(unit.ending))\(error)"
             }
         }
