@@ -28,7 +28,7 @@ enum BackupHealthCheck: HostHealthCheck {
         if let target = report.targets.first(where: { $0.damage != nil }), let damage = target.damage {
             return HealthFinding(
                 problem: .backupDamage,
-                evidence: "\(target.name): \(damage). See \(Remedy.show(.backupIntegrity)), and then run")
+                evidence: "\(target.name): \(damage). See \(Remedy.show(.backupIntegrity)), and then take a new backup")
         }
         if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
             return HealthFinding(problem: .backupTarget, evidence: late)

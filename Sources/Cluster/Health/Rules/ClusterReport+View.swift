@@ -144,7 +144,9 @@ extension ClusterReport {
             )
         }
         let healthy = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }
-        if record.inventory.inventory.enablesAuthentication, healthy.count(where: \.isAuthenticationEnabled) * 2 < healthy.count {
+        let isOff = healthy.count(where: \.isAuthenticationEnabled) * 2 < healthy.count
+        // An operation enables it as one of its last steps.
+        if isOff, record.inventory.inventory.enablesAuthentication, runningOperation == nil {
             worsen(.authenticationOff, .degraded, "authentication is off, but the inventory enables it", .apply)
         }
         let unrecorded = view.raftVoters.count { id in view.ledger?.members.contains { $0.memberID == id } != true }
@@ -220,8 +222,13 @@ extension ClusterReport {
             } else if !isBusy, votersHealthy >= quorum, agent.has(.restarts) {
                 let replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? []
                 advise(on: name, "if the cause of the crashes on \(name) cannot be repaired", [.rebuild(host: name)] + replacement)
+            } else if symptoms.contains(where: { $0.host == name && [.memberStalled, .slowDisk].contains($0.code) }) {
+                // A rebuild would use the same disk.
+                guard !isBusy, votersHealthy >= quorum, let spare else { continue }
+                advise(on: name, "if the disk of \(name) cannot be repaired", [.replace(host: name, with: spare)])
             } else if !agent.isRunning, !isBusy, view.dataOwner(on: name) == .currentMember {
-                advise(.serverStopped, on: name, "the server on \(name) is stopped", [.apply])
+                let reason = view.record?.drained.contains(name) == true ? ", because the host is drained. After its maintenance" : ""
+                advise(.serverStopped, on: name, "the server on \(name) is stopped\(reason)", [.apply])
                 // A recovery is not needed if starting servers restores the quorum.
                 let intact = voters.count { view.dataOwner(on: $0.name) == .currentMember }
                 if level == .noQuorum, intact >= quorum, let stopped = symptoms.last { prioritize(stopped) }
@@ -229,6 +236,9 @@ extension ClusterReport {
                 agent.certificates.allSatisfy(\.problem.isEmpty)
             {
                 assessRunningServer(of: member, agent, inventory, view)
+            } else if !isBusy, agent.engine == "covey", agent.unit?.active == "active", health?.isSilent == true {
+                // Unlike etcd, this server reports its status without a quorum.
+                reportHungServer(on: name, .restartServer(host: name, unit: "covey-server@\(inventory.name)"))
             }
         }
         for (name, agent) in view.agents.sorted(by: { $0.key < $1.key }) {
@@ -315,14 +325,18 @@ extension ClusterReport {
         // A server that is ready, but does not answer its own agent, hangs.
         if agent.unit?.active == "active", health?.facts == nil, !agent.needsMove {
             if inventory.adoptedUnit(of: name) == nil { first = .restartServer(host: name, unit: "covey-server@\(inventory.name)") }
-            let text = "the server on \(name) runs, but does not respond; it hangs, or waits for its disk"
-            if health?.isRejected != true { advise(.memberHung, on: name, text, [first]) }
+            // A probe that has not reached the server shows nothing about it.
+            if health?.isRejected == false, health?.isUnknown == false { reportHungServer(on: name, first) }
         } else if agent.isRunning, view.members.values.contains(where: { $0.peers != nil }),
             view.hosts(connectedTo: member.memberID).isEmpty
         {
             advise(.memberIsolated, on: name, "the server on \(name) runs, but has no connection to the other members", [first])
         }
         advise(on: name, "if \(name) does not recover", [first, .apply, .rebuild(host: name)])
+    }
+
+    private mutating func reportHungServer(on name: String, _ remedy: Remedy) {
+        advise(.memberHung, on: name, "the server on \(name) runs, but does not respond; it hangs, or waits for its disk", [remedy])
     }
 
     /// An agent that this machine reaches may be unreachable for the others.

@@ -448,12 +448,22 @@ package struct ClusterReport: Sendable, Equatable {
                 .quorumUnknown, .unknown,
                 "no reachable voter serves, but \(unknown.map(\.host.name).joined(separator: ", ")) may have quorum among themselves")
         } else {
+            assessFailedElections(voting)
             worsen(.quorumLost, .noQuorum, "\(votersHealthy) of \(voters) voters are healthy, \(quorum) are needed")
         }
         #if PLANTED_DEFECTS
             if PlantedDefect.noRecoveryAdvice.isPlanted { return }
         #endif
         advise(.quorumLost, advice, remedies)
+    }
+
+    /// A majority that runs elects a leader within seconds, if its members can exchange messages.
+    private mutating func assessFailedElections(_ voting: [Row]) {
+        let leaderless = voting.filter { $0.view?.facts?.leaderID == 0 }.map(\.host)
+        guard leaderless.count >= max(2, quorum) else { return }
+        let names = leaderless.map(\.name).joined(separator: ", ")
+        let text = "the servers on \(names) run, but elect no leader. Check their connections on the peer port \(leaderless[0].peerPort)"
+        advise(.leaderless, text, [.show(.connections)])
     }
 
     /// If a member's agent is unreachable, its disk, files and certificates are unchecked, so the cluster is not reported healthy.
@@ -493,13 +503,13 @@ package struct ClusterReport: Sendable, Equatable {
                     let text = "requests are refused (\(error)). Rebuild the corrupt member, if there is one. Then"
                     if !symptoms.contains(where: { $0.text == text }) { worsen(.corruption, .atRisk, text, .client(.disarmAlarms)) }
                 } else if error.contains(StatusMarker.stalled) {
-                    worsen(.memberStalled, on: host, .atRisk, "\(host): \(error)", .checkDisk(host: host))
+                    worsen(.memberStalled, on: host, .atRisk, "\(host): \(error); see journalctl -k there", .checkDisk(host: host))
                 } else {
                     worsen(.memberError, on: host, .atRisk, "\(host): \(error)")
                 }
             }
             if facts.storeBytes > inventory.quotaBytes / 5 * 4 {
-                let used = SizeLiteral.format(facts.storeBytes)
+                let used = SizeLiteral.format(facts.storeBytes / (1 << 20) * (1 << 20))
                 let quota = SizeLiteral.format(inventory.quotaBytes)
                 worsen(.quota, .atRisk, "\(host): the database uses \(used) of its \(quota) quota")
             }

@@ -66,6 +66,7 @@ package struct FindingCode: Sendable, Hashable {
     // Whether applications can read and write.
     static let quorumLost = FindingCode("quorum.lost", .availability)
     static let quorumUnknown = FindingCode("quorum.unknown", .availability)
+    static let leaderless = FindingCode("quorum.leaderless", .availability)
     static let votersMissing = FindingCode("quorum.margin", .availability)
     static let election = FindingCode("quorum.election", .availability)
     static let noSpace = FindingCode("alarm.nospace")

@@ -46,6 +46,8 @@ package struct MemberView: Sendable, Equatable {
 
     /// The member runs, but has refused the probe's certificate or login.
     var isRejected: Bool { rejection != .notRejected }
+    /// It accepts connections, but does not even report its status.
+    var isSilent: Bool { isReachable && facts == nil && !isRejected }
     package var isLoginRefused: Bool { isUnknown && rejection == .login }
     /// A learner accepts no login, so without client certificates it may not even report its status.
     package var isLearnerWithoutLogin: Bool { facts == nil && rejection == .learner }
