@@ -81,11 +81,14 @@ package enum HostEvent: Sendable {
                 "\(host) is no longer a member of \(cluster): its server was stopped and masked. To rejoin: \(Remedy.apply)")
         case .maintenance(let text, let isFailure): return here(JournalMessageID.maintenance, isFailure ? .warning : .notice, text)
         case .finding(.began(let finding)):
-            let text = "\(finding.level.name): \(finding.cause.line(file: Remedy.defaultFile))\(finding.repair.map { "; \($0)" } ?? "")"
+            let text = "\(finding.level.name): \(finding.headline(file: Remedy.defaultFile))"
             return Message(
                 JournalMessageID.findingBegan, Level(finding.level), "\(cluster) is \(text)", line: line(text), Self.fields(finding))
         case .finding(.ended(let finding)):
             let text = "resolved: \(finding.cause.text)"
+            return Message(JournalMessageID.findingEnded, .notice, "\(cluster): \(text)", line: line(text), Self.fields(finding))
+        case .finding(.superseded(let finding)):
+            let text = "superseded by another finding: \(finding.cause.text)"
             return Message(JournalMessageID.findingEnded, .notice, "\(cluster): \(text)", line: line(text), Self.fields(finding))
         case .driftFound(let text): return here(JournalMessageID.hostDiffers, .warning, text)
         case .driftResolved(let text): return here(JournalMessageID.hostDiffers, .notice, "resolved: " + text)

@@ -88,10 +88,12 @@ struct WebhookNotifier: Controller {
             .init("reasons", .array(report.reasons.map { .string($0) })), .init("service", .string(report.service.rawValue)),
             .init("findings", .array(findings.map { $0.json(file: report.file) })),
         ]
-        let lines = findings.prefix(5).flatMap { [$0.cause.line(file: report.file), $0.repair].compactMap(\.self) }
+        let lines = findings.prefix(5).map { $0.headline(file: report.file) }
         let text = ([state] + lines).joined(separator: "; ")
         let message = body(.health, cluster: report.name, text: text, details)
-        queue.observeHealth(key: ([state] + problems).joined(separator: " "), body: message, at: monotonicSeconds)
+        // Whoever was told that the agents are repairing it must hear when they give up.
+        let key = [state] + problems + (findings.contains(where: \.isLeftToRepair) ? ["repairing"] : [])
+        queue.observeHealth(key: key.joined(separator: " "), body: message, at: monotonicSeconds)
     }
 
     private mutating func observeOperation(_ operation: AgentPB.Operation, cluster: String) {

@@ -51,7 +51,16 @@ package struct Finding: Sendable, Equatable {
         symptoms.flatMap(\.remedies).reduce(into: []) { if !$0.contains($1) { $0.append($1) } }
     }
 
-    fileprivate func explains(_ other: Finding) -> Bool {
+    /// Whether nothing is asked of an operator, because it is being repaired.
+    package var isLeftToRepair: Bool { repair != nil && remedies.isEmpty }
+
+    /// One line with the cause, what to do, and what is already being done.
+    package func headline(file: String) -> String {
+        let advice = cause.remedies.isEmpty ? consequences.first { !$0.remedies.isEmpty } : nil
+        return [cause.line(file: file), advice?.line(file: file), repair].compactMap(\.self).joined(separator: "; ")
+    }
+
+    func explains(_ other: Finding) -> Bool {
         id != other.id && cause.code.consequences.contains(other.cause.code)
             && (id.host == nil || other.id.host == nil || id.host == other.id.host)
     }

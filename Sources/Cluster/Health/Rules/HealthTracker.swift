@@ -2,9 +2,11 @@
 
 package struct HealthTracker: Sendable {
     package enum Change: Sendable, Equatable {
-        /// Also for a finding that has become more serious.
+        /// Also for a finding that has become more serious, or that needs an operator after all.
         case began(Finding)
         case ended(Finding)
+        /// The problem goes on, but is now reported with another cause.
+        case superseded(Finding)
     }
 
     private typealias Levels = [Finding.ID: ClusterReport.HealthLevel]
@@ -17,6 +19,8 @@ package struct HealthTracker: Sendable {
     private var previous: Levels = [:]
     private var unconfirmed = 0
     private var startTimes: [Finding.ID: Int64] = [:]
+    /// The findings that were last announced without a remedy, because they were being repaired.
+    private var leftToRepair: Set<Finding.ID> = []
 
     package init() {}
 
@@ -40,8 +44,24 @@ package struct HealthTracker: Sendable {
         accepted.startTimes = startTimes
         report = accepted
 
-        let began = accepted.findings.filter { finding in confirmed[finding.id].map { $0 < finding.level } ?? true }
-        return known.filter { current[$0.id] == nil }.map(Change.ended) + began.map(Change.began)
+        return changes(from: known, to: accepted.findings)
+    }
+
+    private mutating func changes(from old: [Finding], to new: [Finding]) -> [Change] {
+        let before = Self.levels(old)
+        let began = new.filter { finding in
+            let isWorse = before[finding.id].map { $0 < finding.level } ?? true
+            return isWorse || leftToRepair.contains(finding.id) && !finding.remedies.isEmpty
+        }
+        let gone = old.filter { finding in !new.contains { $0.id == finding.id } }
+        leftToRepair.subtract((gone + began).map(\.id))
+        leftToRepair.formUnion(began.filter(\.isLeftToRepair).map(\.id))
+
+        let ended = gone.map { finding in
+            let goesOn = began.contains { $0.explains(finding) || $0.id.host == finding.id.host && $0.level >= finding.level }
+            return goesOn ? Change.superseded(finding) : .ended(finding)
+        }
+        return ended + began.map(Change.began)
     }
 
     private static func levels(_ findings: [Finding]) -> Levels { Levels(findings.map { ($0.id, $0.level) }, uniquingKeysWith: max) }
