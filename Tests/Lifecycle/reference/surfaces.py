@@ -126,6 +126,8 @@ def expect_without_agent(host, verdict):
     expect(host.run([*NOBODY, "covey", "status"], check=False).returncode == 14, "a local user sees the report of a stopped agent")
     expect_health_unit(host, verdict.level, seconds=20)
     expect(host.property(HEALTH, "ExecMainStatus") == "11", f"{HEALTH} does not report {verdict.level}")
+    wait_for(HEALTH, lambda: host.run(["systemctl", "status", "--full", HEALTH], check=False).stdout, verdict.is_named_in)
+    expect("HEALTHY" not in host.property(AGENT, "StatusText"), "a stopped agent still gives a verdict")
 
 
 def expect_end_logged(host, code, since):

@@ -131,7 +131,7 @@ final class AgentDaemon {
         try notifier.ready(status: "\(host.name) ready")
         loop.run()
         // The agent exits whether or not systemd receives this.
-        try? notifier.stopping()
+        try? notifier.stopping(status: "\(host.name) stopped: this host is not monitored, and renews no certificates")
         listener?.stop()
         metricsListener?.stop()
         page?.stop()

@@ -12,6 +12,8 @@ package struct PublishedHealth: Sendable {
 
     /// The output of `covey status`.
     package let text: String
+    /// The output with `--quiet`.
+    package let brief: String
     package let json: JSONValue
     package let exitCode: Int32
     package let detailedExitCode: Int32
@@ -37,6 +39,8 @@ package struct PublishedHealth: Sendable {
         let isRunning = process > 0 && (kill(process, 0) == 0 || errno == EPERM)
         guard isRunning, (Self.monotonicSeconds - Self.ageMax...Self.monotonicSeconds).contains(written) else { return nil }
         self.text = text
+        // An agent that has not been restarted since an upgrade may not write it.
+        brief = file["brief"]?.string ?? text
         self.json = json
         self.exitCode = exitCode
         self.detailedExitCode = detailedExitCode
@@ -46,6 +50,7 @@ package struct PublishedHealth: Sendable {
         let file = JSONValue.object([
             .init("process", .number(getpid())), .init("written", .number(monotonicSeconds)), .init("exitCode", .number(report.exitCode)),
             .init("detailedExitCode", .number(report.detailedExitCode)), .init("text", .string(report.text)), .init("status", report.json),
+            .init("brief", .string(report.brief)),
         ])
         try FileSystem.makeDirectories(directory(root), mode: 0o755)
         try FileSystem.writeUnsynced(Array(file.text().utf8), to: path(report.name, root), mode: 0o644)

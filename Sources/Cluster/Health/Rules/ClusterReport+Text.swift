@@ -26,6 +26,14 @@ extension ClusterReport {
         return out
     }
 
+    /// Short enough for the ten lines of log that `systemctl status` shows, three of which are systemd's.
+    package var brief: String {
+        let all = findings
+        var lines = ["\(name) is \(level.name). \(summary)"] + all.prefix(5).map { "[\($0.id.code.name)] \($0.headline(file: file))" }
+        if all.count > 5 { lines.append("\(all.count - 5) more: \(Remedy.show(.status))") }
+        return lines.map { $0 + "\n" }.joined()
+    }
+
     package var text: String {
         // Ages are shown only when some of the information is not current.
         let showsAges = rows.contains { $0.age != nil }

@@ -23,7 +23,7 @@ extension Subcommand {
                 Option(
                     "watch", .bool, shorthand: "w",
                     "Repeat until Ctrl-C: redraw the screen, or print a line for each change when piped."),
-                Option("quiet", .bool, shorthand: "q", "Print nothing if the cluster is healthy."),
+                Option("quiet", .bool, shorthand: "q", "Print nothing if the cluster is healthy, and otherwise only the findings."),
                 Option("cacert", .text, "Client CA bundle, if it is not in the default location."),
                 Option("cert", .text, "The operator's certificate."), Option("key", .text, "The operator's key."),
             ]), printsWarnings: false, alone: StatusOfLocalUser.run
@@ -60,7 +60,7 @@ struct StatusOptions {
     fileprivate func show(_ published: PublishedHealth) -> Int32 {
         let code = isDetailed ? published.detailedExitCode : published.exitCode
         guard code != 0 || !isQuiet else { return code }
-        if asJSON { TerminalOutput.document(published.json) } else { TerminalOutput.data(published.text) }
+        if asJSON { TerminalOutput.document(published.json) } else { TerminalOutput.data(isQuiet ? published.brief : published.text) }
         return code
     }
 }

@@ -49,7 +49,10 @@ final class StatusScreen: @unchecked Sendable {
 
     /// False when the output is closed.
     private func write(_ report: ClusterReport) -> Bool {
-        guard options.isWatching else { return options.asJSON ? TerminalOutput.document(PrettyJSON.text(report.json)) : put(report.text) }
+        guard options.isWatching else {
+            if options.asJSON { return TerminalOutput.document(PrettyJSON.text(report.json)) }
+            return put(options.isQuiet ? report.brief : report.text)
+        }
         if isTerminal && !options.asJSON { return put(report.text, over: "\u{1b}[H\u{1b}[2J") }
         let lines = report.changes(since: last)
         if lines.isEmpty { return true }
