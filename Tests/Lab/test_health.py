@@ -1,6 +1,7 @@
 """The health unit and the agent's report on a host. Tests/Lifecycle/test_findings.py has the table of faults."""
 
 import json
+import os
 import time
 
 import pytest
@@ -49,6 +50,45 @@ def test_the_other_hosts_report_a_stopped_agent(testbed):
     for host in fleet.others(faulty):
         for message in (FINDING_BEGAN, FINDING_ENDED):
             expect(entries(host, since, f"MESSAGE_ID={message}", "COVEY_CODE=agent.unreachable"), f"{host.name} does not log {message}")
+
+
+@QUALIFY
+def test_members_that_no_client_can_reach_are_not_healthy(testbed):
+    fleet = testbed.cluster
+    for host in fleet.hosts:
+        host.close_port(2379)
+    for host in fleet.hosts:
+        wait_for_status_text(host, AGENT, "cluster AT-RISK ", "the client port of every member")
+    expect("[cluster.unreachable]" in fleet.operate("status", status=12), "the operator does not see the finding")
+    for host in fleet.hosts:
+        host.heal()
+    wait_until_quiet(fleet)
+
+
+@QUALIFY
+def test_a_server_that_refuses_new_connections_is_not_healthy(testbed):
+    fleet = testbed.cluster
+    faulty = fleet.followers()[0]
+    faulty.run(["setpriv", "--reuid=covey", "--regid=covey", "--clear-groups",
+                "prlimit", "--pid", faulty.property(UNIT, "MainPID"), "--nofile=20:"])
+    wait_for_status_text(fleet.others(faulty)[0], AGENT, f"{faulty.name} serves, but new connections")
+    faulty.run(["systemctl", "restart", UNIT])
+    wait_until_quiet(fleet)
+
+
+@QUALIFY
+def test_a_host_that_loses_large_packets_does_not_deny_the_quorum(testbed):
+    fleet = testbed.cluster
+    wait_until_quiet(fleet)
+    faulty, leader, since = fleet.followers()[0], fleet.leader(), time.time()
+    faulty.drop_large_packets()
+    put = fleet.ctl_args("put", "large", os.urandom(4096).hex())
+    put[2] = f"--endpoints=https://{leader.address}:2379"
+    fleet.lab.operator(put)
+    wait_for_status_text(faulty, AGENT, "cluster UNKNOWN 0/3")
+    expect(not entries(faulty, since, "COVEY_LEVEL=NO-QUORUM"), "it has reported NO-QUORUM")
+    faulty.heal()
+    wait_until_quiet(fleet)
 
 
 @QUALIFY

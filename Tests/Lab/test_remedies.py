@@ -74,6 +74,29 @@ def test_an_agent_that_cannot_start_is_enrolled_again(testbed, fault):
     expect_settled(fleet)
 
 
+def test_a_deleted_key_of_the_agent_is_named(testbed):
+    fleet = testbed.cluster
+    host = fleet.followers()[0]
+    host.run(["rm", "/etc/covey/agent/agent.key"])
+    expect("agent.key" in expect_first_remedy(fleet, "host", "enroll", host.name), "the file is not named")
+    fleet.enroll(host)
+    fleet.wait_status_healthy()
+    expect_settled(fleet)
+
+
+@pytest.mark.parametrize("script, cause", [
+    (f"rm {CONFIG}/client/client.key", "client is incomplete"),
+    (f": > {CONFIG}/server.yaml", "the member cannot start"),
+    (f"systemctl stop covey-health@{NAME}.timer", "timer is stopped"),
+], ids=["client-key", "empty-configuration", "timer"])
+def test_damage_beside_a_running_server_is_repaired(testbed, script, cause):
+    fleet = testbed.cluster
+    fleet.followers()[0].run(["sh", "-c", script])
+    expect(cause in expect_first_remedy(fleet, "apply", status=11), "the cause is not named")
+    fleet.operate("apply")
+    expect_settled(fleet)
+
+
 def test_a_deleted_user_is_created_again(testbed):
     fleet = testbed.cluster
     host = fleet.followers()[0]

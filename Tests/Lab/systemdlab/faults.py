@@ -66,6 +66,12 @@ class Faults:
             "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
             f"add rule inet lab in iifname != lo tcp dport {port} drop")
 
+    def drop_large_packets(self):
+        """As on a path whose MTU is too small: connections open, but carry only short messages."""
+        self._nft(
+            "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
+            "add rule inet lab in iifname != lo meta length > 900 drop")
+
     def drop_port(self, port, others):
         """Drops the connections to a TCP port between this host and `others`, in both directions."""
         addresses = ", ".join(other.address for other in others if other is not self)

@@ -192,6 +192,20 @@ def blocked_agent_port(site, host):
     host.heal()
 
 
+@fault("DEGRADED", "host.differs", "the agent's unit is not enabled")
+def disabled_agent(site, host):
+    """An agent's unit is disabled"""
+    host.run(["systemctl", "disable", AGENT])
+
+
+@fault("DEGRADED", "port.blocked", "{name} serves, but new connections to its client port 2379 fail", by_hand="opens the port")
+def blocked_client_port(site, host):
+    """A firewall blocks a member's client port"""
+    host.close_port(2379)
+    yield
+    host.heal()
+
+
 @fault("DEGRADED", "clock.skew", "the clock of {name} is")
 def wrong_clock(site, host):
     """A clock is ten minutes ahead"""
@@ -279,6 +293,12 @@ def deleted_unit_file(site, host):
 def deleted_configuration(site, host):
     """The server's configuration is deleted"""
     host.run(["rm", f"{CONFIG}/server.yaml"])
+
+
+@fault("DEGRADED", "host.differs", "the member cannot start with")
+def broken_configuration(site, host):
+    """The server's configuration gets a syntax error"""
+    script(host, f"echo 'garbage: [' >> {CONFIG}/server.yaml")
 
 
 @fault("DEGRADED", "host.differs", "is missing or damaged")

@@ -1,4 +1,5 @@
 import AgentProtocol
+import Crypto
 import Glibc
 import Linux
 import Rules
@@ -23,6 +24,9 @@ import Testing
     init() throws {
         backend.name = "systemd"
         host = ManagedHost.make(directory, backend)
+        let certificate = try CertificateAuthority.create(name: "agent", now: host.machine.now, validitySeconds: 3_650 * 86_400).certificate
+        for path in [host.paths.certificate, host.paths.ca] { try write(String(decoding: certificate.pem, as: UTF8.self), to: path) }
+        try FileSystem.write(try PrivateKey.generate(.ed25519).pem, to: host.paths.key, mode: 0o600)
         try host.begin(Self.text, membership: .active())
         try FileSystem.makeDirectories(directory + "/var/lib/covey/main/member/wal")
         try render()
@@ -171,6 +175,29 @@ import Testing
         try write("7\n", to: directory + "/var/lib/covey/main/member/fenced")
         let seen = try host.observe().problems
         #expect(seen.map(\.name) == ["data.old"] && seen[0].evidence.contains("catches up automatically"), "\(seen)")
+    }
+
+    @Test func `a missing key of the agent is reported`() throws {
+        unlink(host.paths.key)
+        #expect(try host.observe().problems.map(\.name) == ["agent.identity"])
+    }
+
+    @Test func `an edit that the member would not survive is more than drift, but a planned change is not`() throws {
+        #expect(try files(against: Self.text + "  network: {client: 12379}\n").allSatisfy { !$0.lines.isEmpty })
+        try write("", to: configuration)
+        #expect(try files().contains { $0.lines.isEmpty && $0.what.hasPrefix("the member cannot start") })
+    }
+
+    @Test func `crashes are explained by the process that ended, and not by its successor`() throws {
+        _ = try host.observe()
+        backend.process = 0
+        backend.restarts = 9
+        backend.lastMessage = "invalid configuration"
+        _ = try host.observe()
+        backend.process = 4712
+        backend.lastMessage = "elected leader"
+        let crashes = try #require(try host.observe().problems.first { $0.name == "unit.restarts" })
+        #expect(crashes.evidence.contains("invalid configuration"))
     }
 
     @Test func `a plan shows its changes in advance`() throws {

@@ -21,10 +21,13 @@ final class RecordingBackend: ServiceBackend {
     var active = "inactive"
     /// The process ID of the running server, or 0.
     var process: Int32 = 0
+    var restarts: UInt32 = 0
+    var lastMessage = ""
     var calls: [String] = []
 
+    func lastErrorMessage(_ cluster: String) -> String { lastMessage }
     func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState {
-        AgentPB.UnitState(active: process > 0 ? "active" : active, mainProcess: process)
+        AgentPB.UnitState(active: process > 0 ? "active" : active, mainProcess: process, restarts: restarts)
     }
     func needsReload(_ cluster: String) throws(SupervisorError) -> Bool { isStale }
     func reload() throws(SupervisorError) {

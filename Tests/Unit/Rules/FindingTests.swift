@@ -46,6 +46,85 @@ import Testing
         #expect(Self.names(stalled.findings) == ["member.stalled kv2"])
     }
 
+    @Test func `members that serve only their own hosts are not healthy`() throws {
+        let one = try Self.report { $0.agents["kv1"]?.unreachableClientPorts = ["kv1", "kv2"] }
+        #expect(Self.names(one.findings) == ["port.blocked kv2"] && one.level == .degraded && one.service == .readWrite)
+
+        let all = try Self.report { view in
+            for host in view.members.keys { view.agents[host]?.unreachableClientPorts = ["kv1", "kv2", "kv3"] }
+        }
+        #expect(Self.names(all.findings) == ["cluster.unreachable *"] && all.level == .atRisk && all.service == .unknown)
+    }
+
+    @Test func `a client port is unreachable after two failures in a row`() {
+        var monitor = ClientPortMonitor()
+        monitor.record(failed: ["kv2", "kv3"], at: 1)
+        #expect(monitor.unreachable == [] && monitor.isConfirming && monitor.isDue(at: 2))
+        monitor.record(failed: ["kv2"], at: 2)
+        #expect(monitor.unreachable == ["kv2"] && !monitor.isConfirming)
+        monitor.record(failed: [], at: 3)
+        #expect(monitor.unreachable == [] && !monitor.isDue(at: 4))
+    }
+
+    @Test func `a disk is reported before it is full`() throws {
+        func findings(freeMiB: UInt64, _ problems: [HealthProblem] = []) throws -> [String] {
+            let report = try Self.report { view in
+                view.agents["kv2"]?.diskSize = 32 << 30
+                view.agents["kv2"]?.diskFree = freeMiB << 20
+                view.agents["kv2"]?.problems = problems.map { .init(name: $0.rawValue, verdict: $0.verdict, evidence: $0.text) }
+            }
+            return Self.names(report.findings)
+        }
+        #expect(try findings(freeMiB: 5_000) == [])
+        #expect(try findings(freeMiB: 3_000) == ["disk.low kv2"])
+        #expect(try findings(freeMiB: 1, [.disk]) == ["disk.full kv2"])
+    }
+
+    @Test func `servers that run without a leader point to their peer port`() throws {
+        let findings = try Self.report { view in
+            for host in view.members.keys {
+                view.members[host]?.health = .unhealthy("RAFT NO LEADER")
+                view.members[host]?.facts?.leaderID = 0
+            }
+        }.findings
+        try #require(Self.names(findings) == ["quorum.leaderless *"])
+        #expect(findings[0].level == .noQuorum && findings[0].cause.text.contains("2380"))
+    }
+
+    @Test func `a server that the agent cannot probe is not said to hang`() throws {
+        let findings = try Self.report { view in
+            view.members["kv2"] = MemberView(health: .unknown("client.key: no such file"))
+            view.agents["kv2"]?.differences = [.init(kind: .file, what: "client is incomplete")]
+        }.findings
+        #expect(Self.names(findings) == ["member.unreachable kv2"] && findings.first?.remedies.first == .apply)
+    }
+
+    @Test func `a finding that gets another cause has not ended`() throws {
+        let before = try Self.report { Self.fail("kv2", [.restarts], in: &$0) }
+        let after = try Self.report { Self.fail("kv2", [.restarts, .disk], in: &$0) }
+        var tracker = HealthTracker()
+        for report in [before, before, after] { _ = tracker.record(report, now: 1) }
+        let first = try #require(tracker.report?.findings.first)
+        #expect(tracker.record(after, now: 2).first == .superseded(first))
+    }
+
+    @Test func `hung servers are named without a quorum too`() throws {
+        let findings = try Self.report { view in
+            view.members["kv1"]?.health = .unhealthy("RAFT NO LEADER")
+            for host in ["kv2", "kv3"] {
+                view.members[host] = MemberView(health: .unhealthy("it accepts connections, but does not respond"))
+                view.agents[host]?.engine = "covey"
+            }
+        }.findings
+        #expect(Self.names(findings) == ["member.hung kv2", "member.hung kv3"])
+    }
+
+    @Test func `a host with a fault of its own is no witness of client ports`() throws {
+        let report = try Self.report { $0.agents["kv2"]?.differences = [.init(kind: .file, what: "client is incomplete")] }
+        #expect(ClientPortMonitor.targets(of: "kv1", in: report).map(\.name) == ["kv3"])
+        #expect(ClientPortMonitor.targets(of: "kv2", in: report).isEmpty)
+    }
+
     @Test func `a fault that does not stop the member is a finding of its own, after the more serious one`() throws {
         let findings = try Self.report { Self.fail("kv2", [.backup, .data], in: &$0) }.findings
         #expect(Self.names(findings) == ["data.gone kv2", "backup.missed kv2"])
@@ -91,6 +170,18 @@ import Testing
             view.agents["kv1"]?.problems = [.init(name: HealthProblem.spaceExhausted.rawValue, verdict: .warn, evidence: "")]
         }
         #expect(exhausted.findings.map(\.remedies) == [[.apply]] && exhausted.findings[0].repair == nil)
+    }
+
+    @Test func `a finding is announced once more when the agents give up`() throws {
+        let repairing = try Self.report(Self.fill)
+        let exhausted = try Self.report { view in
+            Self.fill(&view)
+            view.agents["kv1"]?.problems = [.init(name: HealthProblem.spaceExhausted.rawValue, verdict: .warn, evidence: "")]
+        }
+        var tracker = HealthTracker()
+        let counts = [repairing, repairing, exhausted, repairing, exhausted].map { tracker.record($0, now: 1).count }
+        #expect(counts == [0, 1, 1, 0, 0])
+        #expect(exhausted.brief.split(separator: "\n").count == 2 && exhausted.brief.hasSuffix("covey apply\n"))
     }
 
     @Test func `a corruption alarm is the cause of the lost quorum`() throws {
