@@ -17,6 +17,7 @@ package final class MemberHealthMonitor {
     /// These times are monotonic.
     private var withBackupsSince: UInt64?
     private var unreachableAgents: (hosts: [String], at: UInt64) = ([], 0)
+    private var occupiedPort: (check: AgentPB.Check, at: UInt64)?
     private let startedAt: UInt64
     private let machine: Machine
 
@@ -54,9 +55,20 @@ package final class MemberHealthMonitor {
         let member = HealthCheckContext(
             inventory: inventory, unit: unit, data: data, log: log, crashLoopDetector: crashLoopDetector, exitMessage: exitMessage,
             secondsWithBackups: Int64((now - min(now, withBackupsSince ?? now)) / 1_000_000_000))
-        return HostHealthCheckRegistry.all.compactMap { check in
+        let found = HostHealthCheckRegistry.all.compactMap { check in
             machine.fileErrors.reporting(else: nil) { try check.evaluate(member, machine)?.check }
         }
+        return keepingOccupiedPort(found, unit, at: now)
+    }
+
+    /// The ports can be checked only between two attempts to start the server, and the finding must not vanish during each of them.
+    private func keepingOccupiedPort(_ found: [AgentPB.Check], _ unit: AgentPB.UnitState, at now: UInt64) -> [AgentPB.Check] {
+        guard unit.mainProcess > 0, unit.active != "active" else {
+            occupiedPort = found.first { $0.name == HealthProblem.portInUse.rawValue }.map { ($0, now) }
+            return found
+        }
+        guard let occupiedPort, now < occupiedPort.at + Self.roundMax.nanoseconds else { return found }
+        return [occupiedPort.check] + found
     }
 
     /// A host without a member endangers nothing, but it cannot get one.
