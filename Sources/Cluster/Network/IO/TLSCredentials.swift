@@ -1,7 +1,6 @@
 // The paths of a caller's certificate, its key, and the CAs that it trusts.
 
 import CoveyClient
-import Glibc
 import Inventory
 import Linux
 
@@ -31,12 +30,7 @@ package struct TLSCredentials: Sendable, Equatable {
 
     /// Changes whenever one of the files does. A file that cannot be inspected has an empty stamp, and loading it reports why.
     package var stamp: [[Int64]] {
-        guard !isPlaintext else { return [] }
-        return [trustedCA, certificate, key].map { path in
-            // Every call checks the stamp. It decides only when to load the files, so it needs no costly protection against links.
-            var status = stat()
-            return unsafe stat(path, &status) == 0 ? FileStatus(status).stamp : []
-        }
+        isPlaintext ? [] : [trustedCA, certificate, key].map { path in bestEffort { try FileSystem.status(path).stamp } ?? [] }
     }
 
     /// For a client of the members; nil without TLS.
