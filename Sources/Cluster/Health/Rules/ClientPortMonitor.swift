@@ -1,6 +1,8 @@
 // Tracks whether new connections from this host reach the client ports of the other members. A member's own agent cannot tell, because
 // its connection is an old one, and passes no firewall.
 
+import Advice
+import AgentProtocol
 import Inventory
 
 package struct ClientPortMonitor: Sendable {
@@ -34,5 +36,26 @@ package struct ClientPortMonitor: Sendable {
     package mutating func record(failed: [String], at now: UInt64) {
         failures = Dictionary(failed.map { ($0, failures[$0, default: 0] + 1) }, uniquingKeysWith: max)
         nextAttempt = now + Self.interval
+    }
+
+    /// Judges what all hosts have found. They stand in for the applications.
+    static func symptoms(_ rows: [ClusterReport.Row], _ view: ClusterView) -> [Symptom] {
+        let serving = rows.filter { $0.isVoter && $0.view?.isHealthy == true }.map(\.host)
+        func witnesses(_ host: Inventory.Host) -> [String] {
+            serving.map(\.name).filter { $0 != host.name && view.agents[$0]?.unreachableClientPorts.contains(host.name) == true }
+        }
+        let blocked = serving.filter { !witnesses($0).isEmpty && view.agents[$0.name]?.needsMove != true }
+        let reachable = serving.count - blocked.count
+
+        let found = blocked.map { host in
+            let others = witnesses(host).joined(separator: ", ")
+            let text =
+                "\(host.name) serves, but new connections to its client port \(host.clientPort) fail from \(others). "
+                + "Check its firewall and its server's log"
+            return Symptom(.portBlocked, on: host.name, reachable > 1 ? .degraded : .atRisk, text, [.show(.connections)])
+        }
+        guard reachable == 0, !found.isEmpty else { return found }
+        let text = "new connections from other hosts to the client port of every member fail, so applications may be unable to connect"
+        return [Symptom(.allPortsBlocked, .atRisk, text, [.show(.connections)])] + found
     }
 }

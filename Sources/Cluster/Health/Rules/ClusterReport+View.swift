@@ -61,7 +61,7 @@ extension ClusterReport {
         assessHosts(inventory, view, time: time)
         assessClocks(view, time: time, own: isOnHost ? time : own)
         assessAgentLinks(view)
-        assessClientPorts(view)
+        for symptom in ClientPortMonitor.symptoms(rows, view) { add(symptom) }
         describeRepairs(view)
         // A restore loses data, so it comes after everything that may bring a host back.
         if rows.filter(\.isVoter).allSatisfy(\.isUnknown) {
@@ -347,27 +347,6 @@ extension ClusterReport {
             guard !others.isEmpty else { continue }
             let text = "the agent on \(name) runs, but \(others.joined(separator: ", ")) cannot reach its port \(view.instance.agentPort)"
             worsen(.agentUnreachable, on: name, .degraded, text, .show(.connections))
-        }
-    }
-
-    /// The other members' hosts stand in for the applications.
-    private mutating func assessClientPorts(_ view: ClusterView) {
-        let serving = rows.filter { $0.isVoter && $0.view?.isHealthy == true }.map(\.host)
-        func witnesses(_ host: Inventory.Host) -> [String] {
-            serving.map(\.name).filter { $0 != host.name && view.agents[$0]?.unreachableClientPorts.contains(host.name) == true }
-        }
-        let blocked = serving.filter { !witnesses($0).isEmpty && view.agents[$0.name]?.needsMove != true }
-        guard !blocked.isEmpty else { return }
-        if blocked.count == serving.count {
-            let text = "new connections from other hosts to the client port of every member fail, so applications may be unable to connect"
-            worsen(.allPortsBlocked, .atRisk, text, .show(.connections))
-        }
-        for host in blocked {
-            let others = witnesses(host).joined(separator: ", ")
-            let text =
-                "\(host.name) serves, but new connections to its client port \(host.clientPort) fail from \(others). "
-                + "Check its firewall and its server's log"
-            worsen(.portBlocked, on: host.name, serving.count - blocked.count > 1 ? .degraded : .atRisk, text, .show(.connections))
         }
     }
 
