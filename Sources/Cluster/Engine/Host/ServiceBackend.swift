@@ -14,8 +14,6 @@ package protocol ServiceBackend: AnyObject {
     /// `systemd` or `processes`.
     var name: String { get }
     func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState
-    /// The field `active` of the state, which may be cheaper to read.
-    func activeState(_ cluster: String) throws(SupervisorError) -> String
     /// Whether the unit's files are newer than what the supervisor has loaded.
     func needsReload(_ cluster: String) throws(SupervisorError) -> Bool
     /// What Covey has installed for the supervisor and is gone: unit files, or the server's user.
@@ -53,14 +51,12 @@ package protocol ServiceBackend: AnyObject {
 }
 
 extension ServiceBackend {
-    package func activeState(_ cluster: String) throws(SupervisorError) -> String { try state(cluster).active }
     package func reboot() throws(SupervisorError) { throw SupervisorError(description: "only systemd can reboot the host") }
     package func missingParts() throws(SystemError) -> [String] { [] }
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String] { [] }
     package func runHealthCheck(_ cluster: String) throws(SupervisorError) {}
-    package func lastErrorMessage(_ cluster: String) -> String { "" }
     package func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String? { nil }
     package func recentLog(_ cluster: String, agent: String) throws -> [RedactedLogEntry] { [] }
     package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool { false }

@@ -92,14 +92,13 @@ struct ClusterMonitor: Controller {
     private func publish(isNewVerdict: Bool, own: AgentPB.ObserveResponse?) async {
         await agent.run { [metrics, statusLine, report = observer.tracker.report] host in
             let machine = host.machine
-            let before = metrics.observation?.text
             if let seen = own ?? machine.fileErrors.reporting(else: nil, { try host.observe() }) {
                 host.health.logDrift(seen)
                 metrics.record(ClusterObservation(machine, seen, report))
             }
             if let report { machine.fileErrors.reporting { try PublishedHealth.write(report, root: machine.paths.root) } }
             if isNewVerdict { machine.fileErrors.reporting { try machine.backend.runHealthCheck(machine.cluster) } }
-            if metrics.observation?.text != before { statusLine.update(host) }
+            statusLine.update(host)
         }
     }
 

@@ -39,7 +39,7 @@ final class StatusLine: Sendable {
     private func memberStatus(_ host: ManagedHost) -> String {
         let machine = host.machine
         let observation = metrics.observation
-        let state = machine.fileErrors.reporting(else: "unknown") { try machine.backend.activeState(machine.cluster) }
+        let state = observation?.unit.active ?? machine.fileErrors.reporting(else: "unknown") { try machine.unit().active }
         var parts = ["\(machine.cluster) \(state)"]
         if state == "active" { parts.append(host.measurements.health ?? "health not known yet") }
         parts.append(observation?.text ?? "")

@@ -21,7 +21,7 @@ struct StatusReporter: Controller {
     private func probeMember() async {
         let port: Int? = await agent.run { host in
             let machine = host.machine
-            if machine.fileErrors.reporting(else: false, { try machine.backend.activeState(machine.cluster) == "active" }) {
+            if machine.fileErrors.reporting(else: false, { try machine.unit().active == "active" }) {
                 return machine.renderedInventory?.hosts.first { $0.name == machine.name }?.metricsPort
             }
             (host.measurements.health, host.measurements.syncs, host.measurements.replacedLibraries) = (nil, FsyncLatencyMonitor(), nil)

@@ -51,11 +51,6 @@ package final class SystemdBackend: ServiceBackend {
             isMasked: status.isMasked || isFenced, exitSignal: status.exitSignal)
     }
 
-    package func activeState(_ cluster: String) throws(SupervisorError) -> String {
-        let unit = try unit(cluster)
-        return try withBus { bus throws(DBusError) in try bus.activeState(unit) }
-    }
-
     package func needsReload(_ cluster: String) throws(SupervisorError) -> Bool {
         // An adopted unit is reloaded by its administrator.
         if try adoptedUnit(cluster) != nil { return false }
