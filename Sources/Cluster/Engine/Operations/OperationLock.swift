@@ -112,7 +112,11 @@ actor OperationLock {
         } catch {
             throw isContended ? OperationError(.locked, text: error.text) : error
         }
-        try await commit(record, after: request.startsEra ? nil : head?.content)
+        do throws(OperationError) { try await commit(record, after: request.startsEra ? nil : head?.content) } catch {
+            // A higher ballot can still win between the promises and the first record.
+            guard error.cause == .fenced else { throw error }
+            throw OperationError(.locked, text: "another operation has just taken the lock; run the command again when it has ended")
+        }
     }
 
     private func checkQuorum(
