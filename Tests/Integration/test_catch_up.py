@@ -10,6 +10,7 @@ from harness.cluster import Writer, until
 pytestmark = pytest.mark.thorough
 
 FROM_WAL = "sending entries from the WAL"
+SNAPSHOT = "sending database snapshot"
 
 
 def test_catch_up_from_the_wal(scenario):
@@ -25,9 +26,15 @@ def test_catch_up_from_the_wal(scenario):
     def segments():
         return sorted(glob.glob(leader.data + "/member/wal/*.wal"))
 
-    # A restarted follower needs no snapshot, although it has missed more than a segment.
+    def leader_log():
+        return leader.log()[earlier:]
+
+    # While the store is small, a follower that lags on a busy machine gets a snapshot. Those are not counted.
     write(80, 1 << 20)
     c.same()
+    earlier = len(leader.log())
+
+    # A restarted follower needs no snapshot, although it has missed more than a segment.
     follower.stop()
     write(70, 1 << 20)
     writer = Writer(lambda: [leader])
@@ -35,7 +42,7 @@ def test_catch_up_from_the_wal(scenario):
     expect(len(segments()) > 1, "the leader keeps the segment that the follower needs")
     follower.start("existing")
     until("the segment is released", lambda: len(segments()) == 1, 60)
-    expect(FROM_WAL in leader.log() and "sending database snapshot" not in leader.log(), "the follower is served from the WAL")
+    expect(FROM_WAL in leader.log() and SNAPSHOT not in leader_log(), "the follower is served from the WAL", leader.log())
 
     # A new member needs one snapshot, although the log in memory moves on during the transfer.
     learner = c.add(4, learner=True, via=leader)
@@ -47,6 +54,6 @@ def test_catch_up_from_the_wal(scenario):
     c.promote(learner)
     writer.stop()
     c.same()
-    expect(leader.log().count("sending database snapshot") == 1, "one snapshot is enough")
+    expect(leader_log().count(SNAPSHOT) == 1, "one snapshot is enough", leader_log())
     expect("cannot read entries" not in leader.log(), "the WAL is readable while it is written")
     expect(learner.metric("covey_snapshot_receive_expected_bytes") == 0, "no snapshot is under way")
