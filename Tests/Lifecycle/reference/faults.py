@@ -269,7 +269,7 @@ def full_disk(site, host):
     host.empty_disk()
 
 
-@fault("AT-RISK", "member.stalled", "{name}: covey: the member is stalled: syncs of the WAL", by_hand="repairs the disk")
+@fault("AT-RISK", "member.stalled", "{name}: the member is stalled: syncs of the WAL", by_hand="repairs the disk")
 def hung_disk(site, host):
     """A data disk takes half a minute for each sync"""
     host.slow_sync(UNIT, 30_000)

@@ -37,7 +37,7 @@ import Testing
             view.agents["kv2"]?.syncTime = 4_000_000_000
         }
         let slow = try Self.report(slowDown).findings
-        #expect(Self.names(slow) == ["disk.slow kv2"] && slow.first?.remedies.first == .checkDisk(host: "kv2"))
+        #expect(Self.names(slow) == ["disk.slow kv2"] && slow.first?.remedies.first == .readKernelLog(host: "kv2"))
 
         let stalled = try Self.report { view in
             slowDown(&view)

@@ -493,7 +493,7 @@ package struct ClusterReport: Sendable, Equatable {
                 worsen(
                     .slowDisk, on: host, .atRisk,
                     "\(host): its disk is slow: p99 WAL fsync latency is \(time / 1_000_000) ms, the limit is "
-                        + "\(inventory.syncTimeRefused / 1_000_000) ms (2.5 x storage.maxFsyncP99)", .checkDisk(host: host))
+                        + "\(inventory.syncTimeRefused / 1_000_000) ms (2.5 x storage.maxFsyncP99)", .readKernelLog(host: host))
             }
             for error in facts.errors {
                 if error.contains("alarm:NOSPACE") {
@@ -503,7 +503,7 @@ package struct ClusterReport: Sendable, Equatable {
                     let text = "requests are refused (\(error)). Rebuild the corrupt member, if there is one. Then"
                     if !symptoms.contains(where: { $0.text == text }) { worsen(.corruption, .atRisk, text, .client(.disarmAlarms)) }
                 } else if error.contains(StatusMarker.stalled) {
-                    worsen(.memberStalled, on: host, .atRisk, "\(host): \(error); see journalctl -k there", .checkDisk(host: host))
+                    worsen(.memberStalled, on: host, .atRisk, "\(host): \(error.trimmingPrefix("covey: "))", .readKernelLog(host: host))
                 } else {
                     worsen(.memberError, on: host, .atRisk, "\(host): \(error)")
                 }
