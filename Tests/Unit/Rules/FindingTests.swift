@@ -146,6 +146,13 @@ import Testing
         #expect(Self.names(findings) == ["alarm.nospace *"])
     }
 
+    @Test func `a store that is near its quota is one finding with a remedy`() throws {
+        let findings = try Self.report { view in
+            for host in view.members.keys { view.members[host]?.facts?.storeBytes = 1 << 40 }
+        }.findings
+        #expect(Self.names(findings) == ["space.quota *"] && findings.first?.remedies == [.apply])
+    }
+
     @Sendable private static func fill(_ view: inout ClusterView) {
         for host in view.members.keys {
             view.members[host]?.facts?.errors = ["memberID:1 alarm:NOSPACE"]

@@ -388,8 +388,11 @@ extension ClusterReport {
             advise(.init(.healingBlocked), "the agent on the spare \(spare.name) is unreachable", [start])
         }
 
-        guard symptoms.contains(where: { $0.code == .noSpace }) else { return }
         let manually = "delete keys (\(Remedy.show(.diskUsage))), or raise spec.storage.quota and run"
+        guard symptoms.contains(where: { $0.code == .noSpace }) else {
+            if symptoms.contains(where: { $0.code == .quota }) { advise(.quota, "if it does not shrink, \(manually)", [.apply]) }
+            return
+        }
         if !settings.reclaimsSpace {
             advise(.noSpace, "compact and defragment, or raise spec.storage.quota and apply it. Then", [.client(.disarmAlarms)])
         } else if !record.pauseReason.isEmpty {
