@@ -91,6 +91,6 @@ package final class WorkScheduler: ReplicaPart {
             ("took", RequestLogFormat.duration(took)), ("expected-duration", RequestLogFormat.duration(SlowIterationLogLimiter.threshold)),
             ("what", what.isEmpty ? "many small tasks, or waiting for the CPU" : what), ("suppressed", "\(suppressed)"),
         ]
-        emit(.log(took > SlowIterationLogLimiter.warningThreshold ? .warn : .info, "event loop was blocked", fields))
+        emit(.log(took > SlowIterationLogLimiter.warningThreshold ? .warn : .debug, "event loop was blocked", fields))
     }
 }
