@@ -66,8 +66,8 @@ def test_a_short_partition_changes_nothing(testbed):
     witness = fleet.others(isolated)[0]
     before = fleet.membership(witness)
     isolated.partition(fleet.others(isolated))
-    invariants.wait_for_status_text(witness, AGENT, f"{isolated.name} is replaced unless")
+    invariants.wait_for_status_text(witness, AGENT, f"will replace {isolated.name} unless")
     isolated.heal()
-    until(lambda: "is replaced unless" not in witness.property(AGENT, "StatusText"), 30, "the member is still suspected")
+    until(lambda: "unless it returns" not in witness.property(AGENT, "StatusText"), 30, "the member is still suspected")
     expect(fleet.membership(witness) == before, "a short partition has changed the membership")
     set_policy(fleet)

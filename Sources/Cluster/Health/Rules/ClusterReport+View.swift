@@ -378,7 +378,7 @@ extension ClusterReport {
             } else if let agent = view.agents[name], agent.unit?.sub == "auto-restart", !agent.has(.restarts) {
                 repairs.members[name] = "systemd is about to start the server on \(name) again"
             } else if mayReplace, view.agents[name] == nil || view.hasLostData(name), !record.drained.contains(name) {
-                repairs.members[name] = "the agents will replace \(name) unless it returns within spec.policy.replaceAfter"
+                repairs.members[name] = HealthProblem.pendingReplacement(of: name)
             }
         }
         if isReported(.healingBlocked), let spare = rows.first(where: { !$0.isMember && view.unreachable[$0.host.name] != nil })?.host,

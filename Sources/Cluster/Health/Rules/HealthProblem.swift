@@ -39,6 +39,11 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     package static let startObstacles: [HealthProblem] = [.portInUse, .unitOverride]
     package static let backupObstacles: [HealthProblem] = [.backupOverride, .backupWorker]
 
+    /// A finding and a note both say this, and the status line shows it once.
+    static func pendingReplacement(of host: String) -> String {
+        "the agents will replace \(host) unless it returns within spec.policy.replaceAfter"
+    }
+
     /// Whether it is the same problem, whichever hosts report it.
     var concernsCluster: Bool { [.growth, .spaceExhausted, .healingBlocked, .caExpiry].contains(self) }
 

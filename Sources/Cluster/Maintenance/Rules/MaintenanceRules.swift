@@ -45,7 +45,7 @@ package struct MaintenanceRules: Sendable {
         var found = detector.suspects.map { name -> Decision in
             // No member can be added while another one is missing, so a removal would only take away a voter that may return.
             guard detector.suspects.allSatisfy({ detector.graceLeft(of: $0, record, at: now) == .zero }) else {
-                return .waiting("\(name) is replaced unless it returns within spec.policy.replaceAfter")
+                return .waiting(HealthProblem.pendingReplacement(of: name))
             }
             let candidates = candidates(for: name)
             let reason =
