@@ -92,6 +92,18 @@ def test_a_host_that_loses_large_packets_does_not_deny_the_quorum(testbed):
 
 
 @QUALIFY
+def test_a_host_whose_connections_are_rejected_does_not_deny_the_quorum(testbed):
+    fleet = testbed.cluster
+    wait_until_quiet(fleet)
+    faulty, since = fleet.followers()[0], time.time()
+    faulty.reject(fleet.others(faulty))
+    wait_for_status_text(faulty, AGENT, "cluster UNKNOWN 0/3")
+    expect(not entries(faulty, since, "COVEY_LEVEL=NO-QUORUM"), "it has reported NO-QUORUM")
+    faulty.heal()
+    wait_until_quiet(fleet)
+
+
+@QUALIFY
 def test_a_health_check_that_passes_logs_nothing(testbed):
     fleet = testbed.cluster
     wait_until_quiet(fleet)

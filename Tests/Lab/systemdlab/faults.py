@@ -66,6 +66,14 @@ class Faults:
             "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
             f"add rule inet lab in iifname != lo tcp dport {port} drop")
 
+    def reject(self, others):
+        """Resets all connections between this host and `others`, so that their ports seem closed."""
+        addresses = ", ".join(other.address for other in others)
+        self._nft("add table inet lab; " + "; ".join(
+            f"add chain inet lab {chain} {{ type filter hook {chain}put priority -300; }}; "
+            f"add rule inet lab {chain} ip {end} {{ {addresses} }} tcp flags & rst == 0 reject with tcp reset"
+            for chain, end in (("in", "saddr"), ("out", "daddr"))))
+
     def drop_large_packets(self):
         """As on a path whose MTU is too small: connections open, but carry only short messages."""
         self._nft(

@@ -139,6 +139,18 @@ import Testing
         #expect(Self.names(findings) == ["disk.full kv2", "data.gone kv3"] && findings.allSatisfy { $0.level == .noQuorum })
     }
 
+    @Test func `hosts that refuse all connections may have a quorum behind a firewall`() throws {
+        let report = try Self.report { view in
+            view.members["kv1"]?.health = .unhealthy("RAFT NO LEADER")
+            for host in ["kv2", "kv3"] {
+                view.members[host] = MemberView(health: .down("connection refused"))
+                view.agents[host] = nil
+                view.unreachable[host] = "connection refused"
+            }
+        }
+        #expect(report.level == .unknown && report.remedies.contains(.recover))
+    }
+
     @Test func `an alarm that all members report is one finding`() throws {
         let findings = try Self.report { view in
             for host in view.members.keys { view.members[host]?.facts?.errors = ["memberID:1 alarm:NOSPACE"] }

@@ -60,9 +60,14 @@ package struct ClusterReport: Sendable, Equatable {
         package var age: Int64?
         /// The file system with its data; nil when unknown.
         package var disk: DiskCapacity?
+        var isAgentUnreachable = false
 
         /// Neither the member nor its agent says whether it runs.
-        var isUnknown: Bool { view?.isUnknown ?? true && unit == nil }
+        var isUnknown: Bool {
+            // If another machine refuses connections to both, a firewall may be rejecting them.
+            if case .down? = view?.health { return isAgentUnreachable && !AddressText.isLoopback(host.address) }
+            return view?.isUnknown ?? true && unit == nil
+        }
 
         package var role: String {
             if !isMember { return "spare" }
@@ -223,7 +228,7 @@ package struct ClusterReport: Sendable, Equatable {
                 identitySecondsLeft: evidence.identities[host.name],
                 lag: views.lag(of: host.name), unit: evidence.units[host.name],
                 release: evidence.releases[host.name]?.runs, syncTime: evidence.syncTimes[host.name],
-                disk: evidence.disks[host.name])
+                disk: evidence.disks[host.name], isAgentUnreachable: evidence.unreachableAgents.contains(host.name))
         }
         for index in rows.indices {
             let recorded = ledger?.state == .active ? ledger?.member(named: rows[index].host.name)?.wasStarted : nil
