@@ -284,6 +284,21 @@ import Testing
         #expect(tracker.record(healthy, now: 7) == [.ended(finding)])
     }
 
+    @Test func `a restarted agent ends the findings of its predecessor, and keeps their start times`() throws {
+        let healthy = try Self.report()
+        let ill = try Self.report { Self.fail("kv2", [.disk], in: &$0) }
+        var first = HealthTracker()
+        for time: Int64 in [1, 2] { _ = first.record(ill, now: time) }
+        let published = try #require(first.report?.findings.first).json(file: Remedy.defaultFile)
+        let finding = try #require(Finding(published: published))
+
+        var continued = HealthTracker(inheriting: [finding])
+        #expect(continued.record(ill, now: 8) == [] && continued.report?.findings.map(\.since) == [1])
+        var ended = HealthTracker(inheriting: [finding])
+        #expect(ended.record(healthy, now: 8) == [])
+        #expect(ended.record(healthy, now: 9) == [.ended(finding)])
+    }
+
     @Test func `findings that keep changing are not hidden`() throws {
         var tracker = HealthTracker()
         _ = tracker.record(try Self.report(), now: 0)

@@ -156,12 +156,20 @@ final class AgentDaemon {
         }
     }
 
+    private func lastFindings() -> [Finding] {
+        do { return try PublishedHealth.lastFindings(cluster: host.cluster, root: paths.root) } catch {
+            agent.actor.environment.events.warn("the last health report cannot be read, so its findings get no end in the log: \(error)")
+            return []
+        }
+    }
+
     /// The controllers run until the process exits.
     private func startControllers() {
         let (actor, notifier) = (agent.actor, notifier)
         let statusLine = StatusLine(metrics, notifier)
+        let observer = agent.healthObserver(ClusterProbe(isRoutine: true), inheriting: lastFindings())
         var controllers: [any Controller] = [
-            ClusterMonitor(loop, actor, agent.healthObserver(ClusterProbe(isRoutine: true)), paths, metrics, statusLine, page),
+            ClusterMonitor(loop, actor, observer, paths, metrics, statusLine, page),
             StatusReporter(agent: actor, statusLine: statusLine, http: MemberHTTPClient(lazilyOn: loop, .none)),
             WebhookNotifier(loop, actor, metrics, webhookReceipts, host: host.name, root: paths.root),
         ]

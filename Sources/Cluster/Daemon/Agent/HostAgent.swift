@@ -74,7 +74,9 @@ package struct HostAgent: Sendable {
 
     // MARK: Controllers
 
-    package func healthObserver(_ probe: ClusterProbe) -> HealthObserver { HealthObserver(actor, cluster, probe) }
+    package func healthObserver(_ probe: ClusterProbe, inheriting findings: [Finding] = []) -> HealthObserver {
+        HealthObserver(actor, cluster, probe, HealthTracker(inheriting: findings))
+    }
 
     /// Runs until the runtime is interrupted. `inhibitor` is nil if the host's shutdown cannot be delayed.
     package func runControllers(inhibitor: (any ShutdownInhibitor)?, and others: [any Controller] = []) async {

@@ -23,14 +23,15 @@ package struct HealthObserver: Sendable {
     private let agent: HostActor
     private let cluster: ClusterAccess
     private let probe: ClusterProbe
-    package private(set) var tracker = HealthTracker()
+    package private(set) var tracker: HealthTracker
     /// A host that can no longer read its record goes on with this one, and then reports that problem like any other.
     private var lastRecord: VerifiedRecord?
 
-    init(_ agent: HostActor, _ cluster: ClusterAccess, _ probe: ClusterProbe) {
+    init(_ agent: HostActor, _ cluster: ClusterAccess, _ probe: ClusterProbe, _ tracker: HealthTracker) {
         self.agent = agent
         self.cluster = cluster
         self.probe = probe
+        self.tracker = tracker
     }
 
     /// Nil if this host has no member. Unless `isUrgent`, the other agents may respond with what they have just observed.

@@ -46,6 +46,12 @@ package struct PublishedHealth: Sendable {
         self.detailedExitCode = detailedExitCode
     }
 
+    /// The findings of the last report since the host was started, however old it is.
+    package static func lastFindings(cluster: String, root: String) throws -> [Finding] {
+        guard let bytes = try FileSystem.readIfExists(path(cluster, root)) else { return [] }
+        return try JSONValue(parsing: bytes)["status"]?["findings"]?.array?.compactMap(Finding.init(published:)) ?? []
+    }
+
     package static func write(_ report: ClusterReport, root: String) throws(SystemError) {
         let file = JSONValue.object([
             .init("process", .number(getpid())), .init("written", .number(monotonicSeconds)), .init("exitCode", .number(report.exitCode)),

@@ -9,7 +9,7 @@ import JSON
 import Primitives
 
 package struct ClusterReport: Sendable, Equatable {
-    package enum HealthLevel: Int, Sendable, Comparable {
+    package enum HealthLevel: Int, Sendable, Comparable, CaseIterable {
         case healthy, degraded, atRisk, noQuorum, unknown
 
         package static func < (a: HealthLevel, b: HealthLevel) -> Bool { a.rawValue < b.rawValue }

@@ -76,6 +76,16 @@ package struct Finding: Sendable, Equatable {
     }
 }
 
+extension Finding {
+    /// Reads as much of `json(file:)` as is needed to report the finding's end.
+    package init?(published json: JSONValue) {
+        guard let code = json["code"]?.string, let text = json["cause"]?.string,
+            let level = ClusterReport.HealthLevel.allCases.first(where: { $0.name == json["level"]?.string })
+        else { return nil }
+        self.init(cause: Symptom(FindingCode(published: code), on: json["host"]?.string, level, text), since: json["since"]?.int64)
+    }
+}
+
 extension ClusterReport {
     /// The most serious first.
     package var findings: [Finding] {

@@ -24,6 +24,12 @@ package struct FindingCode: Sendable, Hashable {
         self.role = role
     }
 
+    package static func == (a: FindingCode, b: FindingCode) -> Bool { a.name == b.name }
+    package func hash(into hasher: inout Hasher) { hasher.combine(name) }
+
+    /// It identifies a finding that was published earlier, perhaps by another release, and is not used in rules.
+    init(published name: String) { self.init(name) }
+
     init(_ problem: HealthProblem) {
         switch problem {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .unitOverride, .portInUse, .installation,

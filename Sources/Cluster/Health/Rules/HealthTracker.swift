@@ -16,20 +16,25 @@ package struct HealthTracker: Sendable {
 
     /// The last report whose findings were confirmed.
     package private(set) var report: ClusterReport?
-    private var previous: Levels = [:]
+    private var previous: Levels?
     private var unconfirmed = 0
     private var startTimes: [Finding.ID: Int64] = [:]
     /// The findings that were last announced without a remedy, because they were being repaired.
     private var leftToRepair: Set<Finding.ID> = []
+    private let inherited: [Finding]
 
-    package init() {}
+    /// `inherited`: the findings that the agent had reported when it was last stopped.
+    package init(inheriting inherited: [Finding] = []) {
+        self.inherited = inherited
+        for finding in inherited { startTimes[finding.id] = finding.since }
+    }
 
     /// Whether the last observation differs from `report`, and should be repeated soon.
     package var isConfirming: Bool { unconfirmed > 0 }
 
     /// `now` is in seconds since 1970.
     package mutating func record(_ observed: ClusterReport, now: Int64) -> [Change] {
-        let known = report?.findings ?? []
+        let known = report?.findings ?? inherited
         let confirmed = Self.levels(known)
         let current = Self.levels(observed.findings)
         defer { previous = current }
