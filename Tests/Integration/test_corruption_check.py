@@ -221,6 +221,23 @@ def test_a_slow_initial_check_continues_while_the_member_serves(scenario):
     expect(victim.ended() == 1 and "found data inconsistency with peers" in victim.log(), "the member exits when the check ends")
 
 
+def test_a_member_that_catches_up_during_the_initial_check_passes_it(scenario):
+    """The compaction makes the first attempt inconclusive. The next one is due while the member is behind."""
+    c = scenario.cluster(3)
+    fill(c)
+    c.same()
+    leader, returning = c.leader(), c.followers()[0]
+    revision = returning.call("KV/Range", key=b"k").header.revision
+    returning.stop()
+    leader.call("KV/Compact", revision=revision, physical=True)
+    for number in range(30):
+        leader.put("large %d" % number, scenario.random.randbytes(1 << 20))
+
+    returning.start(flags=["--feature-gates", "InitialCorruptCheck=true"], failpoints="log.synced=delay:200@1+")
+    until("the check ends", lambda: not returning.running or "no corruption" in returning.log(), 60)
+    expect(returning.running and "different hash" not in returning.log(), "intact data passes", returning.log())
+
+
 def test_the_periodic_check_does_not_trust_the_leader(scenario):
     c = cluster_without_checksums(scenario, 3)
     fill(c)

@@ -136,7 +136,8 @@ package final class MaintenanceService {
         }
     }
 
-    private func beginHash(_ revision: Int64, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void) {
+    /// Begins at once, even if this member is behind, and never returns the hash of a compaction.
+    package func beginHash(_ revision: Int64, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void) {
         guard hashCount < Self.hashesMax else { return done(.failure(EtcdError.tooManyRequests)) }
         let (kv, began) = (state.kv, member.loop.now)
         var job: HashKVJob

@@ -251,12 +251,17 @@ package final class CorruptionCheck {
 
     private var others: [MemberRecord] { member.state.membership.members.filter { $0.id != member.identity.member } }
 
-    /// Hashes the current revision everywhere. This member's hash is nil if a compaction or a snapshot has interrupted it.
-    ///
+    /// Hashes the current revision everywhere. This member's hash is nil if it is still catching up, or if a compaction or a snapshot
+    /// has interrupted it.
+    private func hashAllMembers(_ done: @escaping (StoreHash?, [PeerHash]) -> Void) {
+        member.catchUp.whenNotBehind { [self] failure in
+            if failure == nil { hashAllMembers(at: member.state.kv.currentRevision, done) } else { done(nil, []) }
+        }
+    }
+
     /// The peers are asked after this member's hash, so that they have applied the revision, but after a second at the latest. Hashes
     /// are only comparable if they begin between the same two compactions.
-    private func hashAllMembers(_ done: @escaping (StoreHash?, [PeerHash]) -> Void) {
-        let revision = member.state.kv.currentRevision
+    private func hashAllMembers(at revision: Int64, _ done: @escaping (StoreHash?, [PeerHash]) -> Void) {
         var (own, peers, hasAsked) = (StoreHash?.none, [PeerHash](), false)
         var unfinished = 2
         func finishOne() {
@@ -272,7 +277,7 @@ package final class CorruptionCheck {
             }
         }
         member.loop.schedule(after: 1_000_000_000, askPeers)
-        maintenance.hash(0) { [member] result in
+        maintenance.beginHash(revision) { [member] result in
             switch result {
             case .success(let hash): own = hash
             case .failure(let error): member.warn("corruption check failed to hash the local store", [("error", error.message)])
