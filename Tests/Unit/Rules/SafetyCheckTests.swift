@@ -199,6 +199,7 @@ import Testing
             $0.hosts["kv1"]?.freeBytes = 30 << 30
         },
         Case(.disk, "fdatasync on kv3 takes 26 ms") { $0.hosts["kv3"]?.syncTime = 26_000_000 },
+        Case(.disk, "kv3 cannot write to its disk") { $0.hosts["kv3"]?.diskError = "Read-only file system" },
         Case(.certificates, "the peer certificate of kv2 expires in 6 d") { $0.voters["kv2"]?.certificates?["peer"] = 6 * 86_400 },
         Case(.certificates, "the server certificate of kv1 has expired") { $0.voters["kv1"]?.certificates?["server"] = 0 },
         Case(.certificates, "kv3 serves a certificate that differs") { $0.voters["kv3"]?.servesCertificateOnDisk = false },

@@ -140,6 +140,10 @@ package struct SafetyChecker: Sendable {
             let response: AgentPB.DescribeResponse = try await agents.call(name, RPC.Agent.describe, request, seconds: 30)
             let measured = response.sanitized
             (host.freeBytes, host.diskBytes, host.syncTime) = (measured.diskFree, measured.diskSize, known ?? measured.syncTime)
+            // A test that has failed without a result is not a fast disk.
+            if measured.syncTime == 0 {
+                host.diskError = measured.checks.first { $0.name == "disk.fdatasync" && $0.verdict == .fail }?.evidence
+            }
             return host
         } catch {
             coordinator.console.log(name, "cannot be checked: \(error.text)")

@@ -268,6 +268,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
             if host.freeBytes < needed {
                 complaints.append("\(name) has \(size(host.freeBytes)) free, \(size(needed)) are needed")
             }
+            if let error = host.diskError { complaints.append("\(name) cannot write to its disk: \(error)") }
             guard let time = host.syncTime else { continue }
             worst = max(worst, time)
             if time > slowest {

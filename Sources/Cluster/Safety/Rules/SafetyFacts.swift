@@ -62,6 +62,8 @@ package struct SafetyFacts: Sendable, Equatable {
         package var diskBytes: UInt64 = 0
         /// How long a sync of the disk takes, in nanoseconds; nil when it was not measured.
         package var syncTime: UInt64?
+        /// Why the measurement has failed.
+        package var diskError: String?
 
         package init(
             agentVersion: String = "", engineVersion: String = "", clock: HostClockReading = HostClockReading(),
