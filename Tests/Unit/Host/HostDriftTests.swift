@@ -200,6 +200,23 @@ import Testing
         #expect(crashes.evidence.contains("invalid configuration"))
     }
 
+    @Test func `the first failure of a server is reported until its successor is ready`() throws {
+        backend.active = "activating"
+        backend.process = 0
+        backend.exitStatus = 1
+        backend.lastMessage = "cannot write"
+        #expect(try host.observe().unit?.failure == "exit 1: cannot write")
+
+        backend.process = 4712
+        backend.exitStatus = 0
+        backend.isReady = false
+        backend.lastMessage = "starting"
+        #expect(try host.observe().unit?.failure == "exit 1: cannot write")
+
+        backend.isReady = true
+        #expect(try host.observe().unit?.failure == "")
+    }
+
     @Test func `a plan shows its changes in advance`() throws {
         let changed = Self.text + "  storage: {quota: 1GiB}\n"
         #expect(try files(against: changed).first?.lines == ["- quota-backend-bytes: 8589934592", "+ quota-backend-bytes: 1073741824"])

@@ -22,12 +22,15 @@ final class RecordingBackend: ServiceBackend {
     /// The process ID of the running server, or 0.
     var process: Int32 = 0
     var restarts: UInt32 = 0
+    var exitStatus: Int32 = 0
+    var isReady = true
     var lastMessage = ""
     var calls: [String] = []
 
     func lastErrorMessage(_ cluster: String) -> String { lastMessage }
     func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState {
-        AgentPB.UnitState(active: process > 0 ? "active" : active, mainProcess: process, restarts: restarts)
+        let state = process > 0 && isReady ? "active" : active
+        return AgentPB.UnitState(active: state, mainProcess: process, restarts: restarts, exitStatus: exitStatus)
     }
     func needsReload(_ cluster: String) throws(SupervisorError) -> Bool { isStale }
     func reload() throws(SupervisorError) {

@@ -99,6 +99,14 @@ import Testing
         #expect(Self.names(findings) == ["member.unreachable kv2"] && findings.first?.remedies.first == .apply)
     }
 
+    @Test(arguments: [0, 4712]) func `a server that has failed is neither stopped nor isolated`(process: Int32) throws {
+        let findings = try Self.report { view in
+            Self.fail("kv2", [], in: &view)
+            view.agents["kv2"]?.unit = .init(active: "activating", mainProcess: process, failure: "exit 1: no space")
+        }.findings
+        #expect(Self.names(findings) == ["unit.failed kv2"] && findings.first?.cause.text.contains("exit 1: no space") == true)
+    }
+
     @Test func `a finding that gets another cause has not ended`() throws {
         let before = try Self.report { Self.fail("kv2", [.restarts], in: &$0) }
         let after = try Self.report { Self.fail("kv2", [.restarts, .disk], in: &$0) }

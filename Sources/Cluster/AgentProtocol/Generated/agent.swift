@@ -2400,11 +2400,13 @@ package enum AgentPB {
         package var lastError: String = ""
         package var hasDifferentData: Bool = false
         package var exitSignal: Int32 = 0
+        package var failure: String = ""
 
         package init() {}
         package init(
             active: String = "", sub: String = "", status: String = "", mainProcess: Int32 = 0, restarts: UInt32 = 0, exitStatus: Int32 = 0,
-            isEnabled: Bool = false, isMasked: Bool = false, lastError: String = "", hasDifferentData: Bool = false, exitSignal: Int32 = 0
+            isEnabled: Bool = false, isMasked: Bool = false, lastError: String = "", hasDifferentData: Bool = false, exitSignal: Int32 = 0,
+            failure: String = ""
         ) {
             self.active = active
             self.sub = sub
@@ -2417,6 +2419,7 @@ package enum AgentPB {
             self.lastError = lastError
             self.hasDifferentData = hasDifferentData
             self.exitSignal = exitSignal
+            self.failure = failure
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2433,12 +2436,14 @@ package enum AgentPB {
                 case 9: try reader.read(&lastError)
                 case 10: try reader.read(&hasDifferentData)
                 case 11: try reader.read(&exitSignal)
+                case 12: try reader.read(&failure)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(12, failure)
             writer.field(11, exitSignal)
             writer.field(10, hasDifferentData)
             writer.field(9, lastError)
@@ -2466,6 +2471,7 @@ package enum AgentPB {
                 FieldDescriptor(9, "last_error", .string),
                 FieldDescriptor(10, "has_different_data", .bool),
                 FieldDescriptor(11, "exit_signal", .int32),
+                FieldDescriptor(12, "failure", .string),
             ])
     }
 

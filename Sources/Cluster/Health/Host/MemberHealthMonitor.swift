@@ -18,6 +18,7 @@ package final class MemberHealthMonitor {
     private var withBackupsSince: UInt64?
     private var unreachableAgents: (hosts: [String], at: UInt64) = ([], 0)
     private var occupiedPort: (check: AgentPB.Check, at: UInt64)?
+    private var lastFailure: (text: String, at: UInt64)?
     private let startedAt: UInt64
     private let machine: Machine
 
@@ -87,7 +88,21 @@ package final class MemberHealthMonitor {
         if !isWell, !unit.isMasked, !wasKilled { unit.lastError = machine.backend.lastErrorMessage(machine.cluster) }
         // etcd gives no other sign, and Covey's server imitates it.
         unit.hasDifferentData = unit.lastError.contains(StatusMarker.differentData)
+        unit.failure = failure(of: unit)
         return unit
+    }
+
+    /// The supervisor forgets how a process has ended when it starts the next one, which may be about to fail in the same way.
+    private func failure(of unit: AgentPB.UnitState) -> String {
+        let now = machine.runtime.monotonic
+        if unit.active == "activating", unit.mainProcess > 0 || unit.sub == "start-pre" {
+            return lastFailure.flatMap { now < $0.at + Self.roundMax.nanoseconds ? $0.text : nil } ?? ""
+        }
+        let hasBadEnding = unit.exitStatus != 0 || unit.exitSignal != 0
+        let hasFailed = unit.active == "failed" || unit.active == "activating" && (hasBadEnding || unit.sub == "auto-restart")
+        let ending = unit.lastError.isEmpty ? unit.ending : "\(unit.ending): \(unit.lastError)"
+        lastFailure = hasFailed && !unit.isMasked ? (hasBadEnding ? ending : "its unit does not start", now) : nil
+        return lastFailure?.text ?? ""
     }
 
     /// Logs the differences from the inventory that have appeared or were resolved since the last call.

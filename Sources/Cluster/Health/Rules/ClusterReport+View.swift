@@ -226,9 +226,8 @@ extension ClusterReport {
                 // A rebuild would use the same disk.
                 guard !isBusy, votersHealthy >= quorum, let spare else { continue }
                 advise(on: name, "if the disk of \(name) cannot be repaired", [.replace(host: name, with: spare)])
-            } else if !agent.isRunning, !isBusy, view.dataOwner(on: name) == .currentMember {
-                let reason = view.record?.drained.contains(name) == true ? ", because the host is drained. After its maintenance" : ""
-                advise(.serverStopped, on: name, "the server on \(name) is stopped\(reason)", [.apply])
+            } else if !agent.isRunning || agent.unit?.failure.isEmpty == false, !isBusy, view.dataOwner(on: name) == .currentMember {
+                reportEndedServer(on: name, failure: agent.unit?.failure ?? "", isDrained: view.record?.drained.contains(name) == true)
                 // A recovery is not needed if starting servers restores the quorum.
                 let intact = voters.count { view.dataOwner(on: $0.name) == .currentMember }
                 if level == .noQuorum, intact >= quorum, let stopped = symptoms.last { prioritize(stopped) }
@@ -333,6 +332,17 @@ extension ClusterReport {
             advise(.memberIsolated, on: name, "the server on \(name) runs, but has no connection to the other members", [first])
         }
         advise(on: name, "if \(name) does not recover", [first, .apply, .rebuild(host: name)])
+    }
+
+    private mutating func reportEndedServer(on name: String, failure: String, isDrained: Bool) {
+        if isDrained {
+            let text = "the server on \(name) is stopped, because the host is drained. After its maintenance"
+            advise(.serverStopped, on: name, text, [.apply])
+        } else if failure.isEmpty {
+            advise(.serverStopped, on: name, "the server on \(name) is stopped", [.apply])
+        } else {
+            advise(.serverFailed, on: name, "the server on \(name) has failed (\(failure))", [.apply])
+        }
     }
 
     private mutating func reportHungServer(on name: String, _ remedy: Remedy) {

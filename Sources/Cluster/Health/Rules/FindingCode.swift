@@ -86,6 +86,7 @@ package struct FindingCode: Sendable, Hashable {
     // One member.
     static let hostUnreachable = FindingCode("host.unreachable", .serverState)
     static let serverStopped = FindingCode("unit.stopped", .serverState)
+    static let serverFailed = FindingCode("unit.failed", .serverState)
     static let memberHung = FindingCode("member.hung", .serverState)
     static let memberIsolated = FindingCode("member.isolated", .serverState)
     static let memberStalled = FindingCode("member.stalled", .hostFault)

@@ -47,6 +47,7 @@ extension AgentPB.ObserveResponse {
         copy.data?.reason = data?.reason.reported ?? ""
         if let unit {
             (copy.unit!.active, copy.unit!.sub, copy.unit!.lastError) = (unit.active.reported, unit.sub.reported, unit.lastError.reported)
+            copy.unit?.failure = unit.failure.reported
         }
         if let elections {
             copy.elections?.secondsSinceProbe = elections.secondsSinceProbe.bounded
