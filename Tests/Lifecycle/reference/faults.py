@@ -277,6 +277,15 @@ def hung_disk(site, host):
     host.normal_sync()
 
 
+@fault("AT-RISK", "disk.read-only", "{name}: the file system of", by_hand="reboots the host")
+def read_only_disk(site, host):
+    """A data disk becomes read-only after an error"""
+    host.run(["mount", "-o", "remount,abort", "/var/lib/covey"])
+    yield
+    host.power_loss()
+    host.boot()
+
+
 @fault("AT-RISK", "data.gone", "{name}: ")
 def lost_data(site, host):
     """A member's data is deleted"""

@@ -217,6 +217,14 @@ import Testing
         #expect(try host.observe().unit?.failure == "")
     }
 
+    @Test(arguments: [("rw,errors=remount-ro", false), ("ro", true), ("rw,abort,emergency_ro", true)])
+    func `a read-only file system is found, whatever the sandbox has mounted`(options: String, isFound: Bool) throws {
+        let device = ReadOnlyDiskCheck.name(of: try host.machine.disk.status(directory).device)
+        try FileSystem.makeDirectories(directory + "/proc/self")
+        try write("36 35 \(device) / /var ro,noatime shared:1 - ext4 /dev/sdb \(options)\n", to: directory + "/proc/self/mountinfo")
+        #expect(try host.observe().problems.contains { $0.name == "disk.read-only" } == isFound)
+    }
+
     @Test func `a plan shows its changes in advance`() throws {
         let changed = Self.text + "  storage: {quota: 1GiB}\n"
         #expect(try files(against: changed).first?.lines == ["- quota-backend-bytes: 8589934592", "+ quota-backend-bytes: 1073741824"])

@@ -31,6 +31,12 @@ import Testing
         #expect(Set(findings[0].consequences.map(\.code)).isSuperset(of: [.init(.restarts), .memberDown, .votersMissing]))
     }
 
+    @Test func `a member is not rebuilt on a read-only disk`() throws {
+        let findings = try Self.report { Self.fail("kv2", [.readOnlyDisk, .restarts], in: &$0) }.findings
+        try #require(Self.names(findings) == ["disk.read-only kv2"])
+        #expect(findings[0].remedies == [.readKernelLog(host: "kv2"), .replace(host: "kv2", with: "kv4")])
+    }
+
     @Test func `a slow disk is the cause of the reads that time out, and a stall is that of both`() throws {
         @Sendable func slowDown(_ view: inout ClusterView) {
             view.members["kv2"]?.health = .unhealthy("a linearizable read timed out")

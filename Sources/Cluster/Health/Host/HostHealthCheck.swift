@@ -14,9 +14,9 @@ protocol HostHealthCheck: SendableMetatype {
 
 enum HostHealthCheckRegistry {
     static let all: [any HostHealthCheck.Type] = [
-        DiskSpaceCheck.self, MissingDataCheck.self, StoreDamageCheck.self, DataOwnerCheck.self, FencedMemberCheck.self, PortCheck.self,
-        CrashLoopCheck.self, UnitOverrideCheck.self, InstallationCheck.self, BackupWorkerCheck.self, BackupHealthCheck.self,
-        CAExpiryCheck.self, AgentIdentityCheck.self,
+        ReadOnlyDiskCheck.self, DiskSpaceCheck.self, MissingDataCheck.self, StoreDamageCheck.self, DataOwnerCheck.self,
+        FencedMemberCheck.self, PortCheck.self, CrashLoopCheck.self, UnitOverrideCheck.self, InstallationCheck.self,
+        BackupWorkerCheck.self, BackupHealthCheck.self, CAExpiryCheck.self, AgentIdentityCheck.self,
     ]
 }
 

@@ -219,13 +219,13 @@ extension ClusterReport {
                     .show(.connections))
             } else if agent.has(.portInUse) {
                 continue
-            } else if !isBusy, votersHealthy >= quorum, agent.has(.restarts) {
-                let replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? []
-                advise(on: name, "if the cause of the crashes on \(name) cannot be repaired", [.rebuild(host: name)] + replacement)
-            } else if symptoms.contains(where: { $0.host == name && [.memberStalled, .slowDisk].contains($0.code) }) {
+            } else if symptoms.contains(where: { $0.host == name && FindingCode.ofFailingDisks.contains($0.code) }) {
                 // A rebuild would use the same disk.
                 guard !isBusy, votersHealthy >= quorum, let spare else { continue }
                 advise(on: name, "if the disk of \(name) cannot be repaired", [.replace(host: name, with: spare)])
+            } else if !isBusy, votersHealthy >= quorum, agent.has(.restarts) {
+                let replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? []
+                advise(on: name, "if the cause of the crashes on \(name) cannot be repaired", [.rebuild(host: name)] + replacement)
             } else if !agent.isRunning || agent.unit?.failure.isEmpty == false, !isBusy, view.dataOwner(on: name) == .currentMember {
                 reportEndedServer(on: name, failure: agent.unit?.failure ?? "", isDrained: view.record?.drained.contains(name) == true)
                 // A recovery is not needed if starting servers restores the quorum.

@@ -33,7 +33,7 @@ package struct FindingCode: Sendable, Hashable {
     init(_ problem: HealthProblem) {
         switch problem {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .unitOverride, .portInUse, .installation,
-            .expiredCertificate:
+            .readOnlyDisk, .expiredCertificate:
             self.init(problem.rawValue, .hostFault)
         case .restarts: self.init(problem.rawValue, .serverState)
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .renewal, .caExpiry, .waiting:
@@ -43,6 +43,7 @@ package struct FindingCode: Sendable, Hashable {
     }
 
     static let ofBackups = [HealthProblem.backups, .backup, .backupTarget, .backupWorker].map(FindingCode.init)
+    static let ofFailingDisks: [FindingCode] = [.memberStalled, .slowDisk, .init(.readOnlyDisk)]
     /// Applications cannot write.
     static let outages: [FindingCode] = [.noSpace, .corruption, .closed, .allPortsBlocked]
 
@@ -58,6 +59,7 @@ package struct FindingCode: Sendable, Hashable {
         case .memberStalled: [.slowDisk, .memberLags, .differs, .init(.backupTarget)]
         case .allPortsBlocked, .memberCutOff: [.portBlocked]
         case .init(.disk): [.lowDisk, .differs, .init(.backupTarget)]
+        case .init(.readOnlyDisk): [.init(.unreadableFile), .unusableRecord, .differs, .init(.renewal)] + Self.ofBackups
         case .agentRevoked, .init(.agentIdentity): [.agentUnreachable]
         case .clock: [.init(.renewal), .certificateExpiry, .differs] + Self.ofBackups
         case .init(.renewal): [.certificateExpiry]

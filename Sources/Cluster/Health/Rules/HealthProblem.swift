@@ -7,6 +7,7 @@ import Protobuf
 
 package enum HealthProblem: String, Sendable, CaseIterable {
     case disk = "disk.full"
+    case readOnlyDisk = "disk.read-only"
     case data = "data.gone"
     case damagedData = "data.damaged"
     case foreignData = "data.owner"
@@ -52,7 +53,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .installation, .backups, .expiredCertificate:
             .fail
-        case .unitOverride, .portInUse: .fail
+        case .readOnlyDisk, .unitOverride, .portInUse: .fail
         case .backup, .backupTarget, .backupDamage, .growth, .healingBlocked, .caExpiry, .renewal: .warn
         case .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: .warn
         case .backupsAreGood, .waiting: .pass
@@ -63,6 +64,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     package func blocksNothingToDo(isHealthy: Bool) -> Bool {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .installation, .unitOverride, .portInUse: true
+        case .readOnlyDisk: true
         case .restarts: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
         case .renewal, .expiredCertificate, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: false
@@ -78,6 +80,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     package func remedy(on host: String, of cluster: String) -> Remedy? {
         switch self {
         case .disk, .unreadableFile: .checkDisk(host: host)
+        case .readOnlyDisk: .readKernelLog(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
         case .restarts, .backupsAreGood, .growth, .spaceExhausted, .healingBlocked, .caExpiry, .waiting: nil
         case .backups, .backup, .backupTarget, .backupDamage: .backUpNow
@@ -95,6 +98,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     package var text: String {
         switch self {
         case .disk: "one of its disks is full"
+        case .readOnlyDisk: "one of its file systems is read-only"
         case .data: "its data is gone"
         case .damagedData: "parts of its data are damaged"
         case .foreignData: "its data belongs to another member"
