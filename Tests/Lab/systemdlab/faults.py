@@ -60,11 +60,12 @@ class Faults:
             "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
             f"add rule inet lab in ip saddr {other.address} drop")
 
-    def close_port(self, port):
-        """Drops the packets that other hosts send to a TCP port."""
+    def close_port(self, port, keeps_connections=False):
+        """Drops the packets that other hosts send to a TCP port, or like a stateful firewall only those that open a connection."""
+        flags = "tcp flags & (syn | ack) == syn" if keeps_connections else ""
         self._nft(
             "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
-            f"add rule inet lab in iifname != lo tcp dport {port} drop")
+            f"add rule inet lab in iifname != lo tcp dport {port} {flags} drop")
 
     def reject(self, others):
         """Resets all connections between this host and `others`, so that their ports seem closed."""

@@ -206,6 +206,14 @@ def blocked_client_port(site, host):
     host.heal()
 
 
+@fault("DEGRADED", "port.blocked", "{name} serves, but new connections to its peer port 2380 fail", by_hand="opens the port")
+def closed_peer_port(site, host):
+    """A firewall blocks new connections to a member's peer port"""
+    host.close_port(2380, keeps_connections=True)
+    yield
+    host.heal()
+
+
 @fault("DEGRADED", "clock.skew", "the clock of {name} is")
 def wrong_clock(site, host):
     """A clock is ten minutes ahead"""

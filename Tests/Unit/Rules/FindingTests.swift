@@ -62,14 +62,41 @@ import Testing
         #expect(Self.names(all.findings) == ["cluster.unreachable *"] && all.level == .atRisk && all.service == .unknown)
     }
 
+    @Test func `a host that alone reaches nobody is named, and the others check at once`() throws {
+        let report = try Self.report { $0.agents["kv1"]?.unreachableClientPorts = ["kv2", "kv3"] }
+        #expect(Self.names(report.findings) == ["port.blocked kv1"] && report.level == .degraded)
+
+        var view = try Fixture.view()
+        var monitor = PortMonitor(.client)
+        monitor.record(failed: [], at: 1)
+        view.agents["kv1"]?.unreachableClientPorts = ["kv2"]
+        #expect(monitor.isDue(at: 2, view))
+    }
+
+    @Test func `peer ports that keep only their old connections are not healthy`() throws {
+        let one = try Self.report { $0.agents["kv1"]?.unreachablePeerPorts = ["kv2"] }
+        #expect(Self.names(one.findings) == ["port.blocked kv2"] && one.findings.first?.cause.text.contains("peer port 2380") == true)
+
+        let all = try Self.report { view in
+            for host in view.members.keys { view.agents[host]?.unreachablePeerPorts = ["kv1", "kv2", "kv3"] }
+        }
+        #expect(Self.names(all.findings) == ["port.blocked *"] && all.level == .atRisk && all.service == .readWrite)
+
+        let disconnected = try Self.report { view in
+            view.members["kv3"]?.peers = []
+            view.agents["kv3"]?.unreachablePeerPorts = ["kv1"]
+        }
+        #expect(Self.names(disconnected.findings) == ["member.links kv3"])
+    }
+
     @Test func `a client port is unreachable after two failures in a row`() {
-        var monitor = ClientPortMonitor()
+        var monitor = PortMonitor(.client)
         monitor.record(failed: ["kv2", "kv3"], at: 1)
-        #expect(monitor.unreachable == [] && monitor.isConfirming && monitor.isDue(at: 2))
+        #expect(monitor.unreachable == [] && monitor.isConfirming && monitor.isDue(at: 2, ClusterView()))
         monitor.record(failed: ["kv2"], at: 2)
         #expect(monitor.unreachable == ["kv2"] && !monitor.isConfirming)
         monitor.record(failed: [], at: 3)
-        #expect(monitor.unreachable == [] && !monitor.isDue(at: 4))
+        #expect(monitor.unreachable == [] && !monitor.isDue(at: 4, ClusterView()))
     }
 
     @Test func `a disk is reported before it is full`() throws {
@@ -135,8 +162,8 @@ import Testing
 
     @Test func `a host with a fault of its own is no witness of client ports`() throws {
         let report = try Self.report { $0.agents["kv2"]?.differences = [.init(kind: .file, what: "client is incomplete")] }
-        #expect(ClientPortMonitor.targets(of: "kv1", in: report).map(\.name) == ["kv3"])
-        #expect(ClientPortMonitor.targets(of: "kv2", in: report).isEmpty)
+        #expect(PortMonitor(.client).targets(of: "kv1", in: report).map(\.name) == ["kv3"])
+        #expect(PortMonitor(.client).targets(of: "kv2", in: report).isEmpty)
     }
 
     @Test func `a fault that does not stop the member is a finding of its own, after the more serious one`() throws {

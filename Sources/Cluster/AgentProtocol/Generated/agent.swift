@@ -1669,6 +1669,7 @@ package enum AgentPB {
         package var unreachableAgents: [String] = []
         package var hasJustStarted: Bool = false
         package var unreachableClientPorts: [String] = []
+        package var unreachablePeerPorts: [String] = []
         package var auditCount: UInt64 = 0
         package var auditHead: String = ""
         package var auditDamage: String = ""
@@ -1686,7 +1687,8 @@ package enum AgentPB {
             isRenewalFailing: Bool = false, clientTrustDigests: [String] = [], peerTrustDigests: [String] = [],
             releases: [AgentPB.ReleaseState] = [], activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false,
             isRecordDamaged: Bool = false, hearsCoordinator: Bool = false, unreachableAgents: [String] = [], hasJustStarted: Bool = false,
-            unreachableClientPorts: [String] = [], auditCount: UInt64 = 0, auditHead: String = "", auditDamage: String = ""
+            unreachableClientPorts: [String] = [], unreachablePeerPorts: [String] = [], auditCount: UInt64 = 0, auditHead: String = "",
+            auditDamage: String = ""
         ) {
             self.host = host
             self.address = address
@@ -1729,6 +1731,7 @@ package enum AgentPB {
             self.unreachableAgents = unreachableAgents
             self.hasJustStarted = hasJustStarted
             self.unreachableClientPorts = unreachableClientPorts
+            self.unreachablePeerPorts = unreachablePeerPorts
             self.auditCount = auditCount
             self.auditHead = auditHead
             self.auditDamage = auditDamage
@@ -1778,6 +1781,7 @@ package enum AgentPB {
                 case 46: try reader.read(&unreachableAgents)
                 case 47: try reader.read(&hasJustStarted)
                 case 48: try reader.read(&unreachableClientPorts)
+                case 49: try reader.read(&unreachablePeerPorts)
                 case 50: try reader.read(&auditCount)
                 case 51: try reader.read(&auditHead)
                 case 52: try reader.read(&auditDamage)
@@ -1790,6 +1794,7 @@ package enum AgentPB {
             writer.field(52, auditDamage)
             writer.field(51, auditHead)
             writer.field(50, auditCount)
+            writer.field(49, unreachablePeerPorts)
             writer.field(48, unreachableClientPorts)
             writer.field(47, hasJustStarted)
             writer.field(46, unreachableAgents)
@@ -1877,6 +1882,7 @@ package enum AgentPB {
                 FieldDescriptor(46, "unreachable_agents", .string, .repeated),
                 FieldDescriptor(47, "has_just_started", .bool),
                 FieldDescriptor(48, "unreachable_client_ports", .string, .repeated),
+                FieldDescriptor(49, "unreachable_peer_ports", .string, .repeated),
                 FieldDescriptor(50, "audit_count", .uint64),
                 FieldDescriptor(51, "audit_head", .string),
                 FieldDescriptor(52, "audit_damage", .string),

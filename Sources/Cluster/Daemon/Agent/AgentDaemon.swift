@@ -169,7 +169,7 @@ final class AgentDaemon {
         let statusLine = StatusLine(metrics, notifier)
         let observer = agent.healthObserver(ClusterProbe(isRoutine: true), inheriting: lastFindings())
         var controllers: [any Controller] = [
-            ClusterMonitor(loop, actor, observer, paths, metrics, statusLine, page),
+            ClusterMonitor(loop, actor, observer, paths, address: host.address, metrics, statusLine, page),
             StatusReporter(agent: actor, statusLine: statusLine, http: MemberHTTPClient(lazilyOn: loop, .none)),
             WebhookNotifier(loop, actor, metrics, webhookReceipts, host: host.name, root: paths.root),
         ]

@@ -195,13 +195,14 @@ package struct MemberMeasurements {
     package var syncs = FsyncLatencyMonitor()
     package var elections = ElectionMonitor()
     package var lags = LagMonitor()
-    package var unreachableClientPorts: [String] = []
+    package var unreachablePorts: [CARole: [String]] = [:]
     /// How many of the server's shared libraries have been replaced on disk; nil if it does not report that.
     package var replacedLibraries: Int?
 
     fileprivate func describe(_ seen: inout AgentPB.ObserveResponse, at now: UInt64) {
         (seen.health, seen.syncTime) = (health ?? "", syncs.slowest(at: now) ?? 0)
         (seen.elections, seen.laggingVoters) = (elections.report(at: now), lags.report(at: now))
-        seen.unreachableClientPorts = unreachableClientPorts
+        seen.unreachableClientPorts = unreachablePorts[.client] ?? []
+        seen.unreachablePeerPorts = unreachablePorts[.peer] ?? []
     }
 }

@@ -10,6 +10,7 @@ import JSON
 import Linux
 import Operations
 import Rules
+import Transport
 
 struct ClusterMonitor: Controller {
     private let agent: HostActor
@@ -20,9 +21,10 @@ struct ClusterMonitor: Controller {
     /// For the metrics pages of members with and without TLS.
     private let secure: MemberHTTPClient
     private let plain: MemberHTTPClient
+    private let peer: MemberHTTPClient
     private var observer: HealthObserver
     private var slowLeader = SlowLeaderDetector()
-    private var clientPorts = ClientPortMonitor()
+    private var ports = [PortMonitor(.client), PortMonitor(.peer)]
     private var nextDiskSample: UInt64 = 0
     let initialDelay = Duration.seconds(2)
 
@@ -33,9 +35,8 @@ struct ClusterMonitor: Controller {
     private static let diskSampleInterval: UInt64 = 10_000_000_000
 
     init(
-        _ loop: EventLoop, _ agent: HostActor, _ observer: HealthObserver, _ paths: ClusterPaths, _ metrics: AgentMetrics,
-        _ statusLine: StatusLine,
-        _ page: AgentStatusPage?
+        _ loop: EventLoop, _ agent: HostActor, _ observer: HealthObserver, _ paths: ClusterPaths, address: String,
+        _ metrics: AgentMetrics, _ statusLine: StatusLine, _ page: AgentStatusPage?
     ) {
         self.agent = agent
         self.observer = observer
@@ -47,7 +48,13 @@ struct ClusterMonitor: Controller {
             trustedCA: paths.client + "/ca.crt", certificate: paths.client + "/client.crt", key: paths.client + "/client.key")
         secure = MemberHTTPClient(lazilyOn: loop, credentials)
         plain = MemberHTTPClient(lazilyOn: loop, .none)
+        let peerCredentials = TLSCredentials(
+            trustedCA: "\(paths.tls)/\(CertificateFiles.peerCA)", certificate: "\(paths.tls)/\(CertificateFiles.peer)",
+            key: "\(paths.tls)/\(CertificateFiles.peerKey)")
+        peer = MemberHTTPClient(lazilyOn: loop, peerCredentials, from: SocketAddress.literal(host: address, port: "0"))
     }
+
+    private var isConfirmingPorts: Bool { ports.contains(where: \.isConfirming) }
 
     mutating func runRound() async -> Duration {
         let isWatched = await withPage { $0.isWatched } == true
@@ -55,20 +62,20 @@ struct ClusterMonitor: Controller {
         let before = observer.tracker.report?.level
         let began = ContinuousClock.now
         do throws(OperationError) {
-            guard let round = try await observer.observe(isUrgent: isWatched || clientPorts.isConfirming) else {
+            guard let round = try await observer.observe(isUrgent: isWatched || isConfirmingPorts) else {
                 await clear()
                 return Self.shortPause
             }
             await publish(isNewVerdict: observer.tracker.report?.level != before, own: round.view.agents[round.host])
             let http = round.credentials.isPlaintext ? plain : secure
-            await probeClientPorts(round, http)
+            await probePorts(round, http)
             await updatePage(round, http)
             // The next round must make new connections, with certificates that may have been renewed.
-            await http.resetConnections()
+            for client in [secure, plain, peer] { await client.resetConnections() }
             await record(round.report, round.host, round.inventory)
         } catch { agent.environment.events.warn("the cluster cannot be observed: \(error)") }
         // A round that has waited for a silent host has already taken that long.
-        if observer.tracker.isConfirming || clientPorts.isConfirming { return max(.zero, Self.shortPause - began.duration(to: .now)) }
+        if observer.tracker.isConfirming || isConfirmingPorts { return max(.zero, Self.shortPause - began.duration(to: .now)) }
         return isWatched ? Self.shortPause : Self.pause
     }
 
@@ -102,14 +109,25 @@ struct ClusterMonitor: Controller {
         }
     }
 
-    /// A whole request is made, because servers log a connection that ends before its handshake.
-    private mutating func probeClientPorts(_ round: HealthObserver.Round, _ http: MemberHTTPClient) async {
-        guard clientPorts.isDue(at: Clock.monotonic()) else { return }
-        let failed = await ClientPortMonitor.targets(of: round.host, in: round.report).concurrentMap { host -> String? in
-            if case .failure = await http.send(host.address, host.clientPort, "/version") { host.name } else { nil }
+    private mutating func probePorts(_ round: HealthObserver.Round, _ http: MemberHTTPClient) async {
+        for (index, monitor) in ports.enumerated() where monitor.isDue(at: Clock.monotonic(), round.view) {
+            let failed = await monitor.targets(of: round.host, in: round.report).concurrentMap { [plain, peer] host in
+                let client = monitor.role == .client ? http : host.peersUseTLS ? peer : plain
+                return await Self.isOpen(monitor.role, of: host, client) ? nil : host.name
+            }
+            ports[index].record(failed: failed.compactMap(\.self), at: Clock.monotonic())
+            await agent.run { [hosts = ports[index].unreachable] in $0.measurements.unreachablePorts[monitor.role] = hosts }
         }
-        clientPorts.record(failed: failed.compactMap(\.self), at: Clock.monotonic())
-        await agent.run { [hosts = clientPorts.unreachable] in $0.measurements.unreachableClientPorts = hosts }
+    }
+
+    /// A whole request is made, because servers log a connection that ends before its handshake.
+    private static func isOpen(_ role: CARole, of host: Inventory.Host, _ http: MemberHTTPClient) async -> Bool {
+        switch await http.send(host.address, host.port(role), "/version") {
+        case .success: true
+        case .failure(.connect), .failure(.refused), .failure(.timeout): false
+        // An adopted member may use other peer certificates than those that the agent has.
+        case .failure: role == .peer
+        }
     }
 
     private func updatePage(_ round: HealthObserver.Round, _ http: MemberHTTPClient) async {

@@ -61,7 +61,7 @@ extension ClusterReport {
         assessHosts(inventory, view, time: time)
         assessClocks(view, time: time, own: isOnHost ? time : own)
         assessAgentLinks(view)
-        for symptom in ClientPortMonitor.symptoms(rows, view) { add(symptom) }
+        for symptom in [CARole.client, .peer].flatMap({ PortMonitor.symptoms($0, rows, view) }) { add(symptom) }
         describeRepairs(view)
         // A restore loses data, so it comes after everything that may bring a host back.
         if rows.filter(\.isVoter).allSatisfy(\.isUnknown) {

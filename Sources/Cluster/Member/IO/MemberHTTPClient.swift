@@ -22,6 +22,7 @@ package final class MemberHTTPClient: @unchecked Sendable {
     private let loop: EventLoop
     private let mailbox: EventLoopMailbox
     private let credentials: TLSCredentials
+    private let source: SocketAddress?
     private var client: HTTP1Client?
 
     /// Fails when the certificates cannot be read.
@@ -30,8 +31,10 @@ package final class MemberHTTPClient: @unchecked Sendable {
         _ = try openClient()
     }
 
-    /// Loads the certificates at the first request, because they may not exist yet.
-    package init(lazilyOn loop: EventLoop, _ credentials: TLSCredentials) {
+    /// Loads the certificates at the first request, because they may not exist yet. A peer port compares `source`, the local address,
+    /// with the certificate.
+    package init(lazilyOn loop: EventLoop, _ credentials: TLSCredentials, from source: SocketAddress? = nil) {
+        self.source = source
         self.loop = loop
         self.credentials = credentials
         mailbox = loop.mailbox
@@ -46,7 +49,9 @@ package final class MemberHTTPClient: @unchecked Sendable {
             configuration.applicationProtocols = ["http/1.1"]
             context = try TLSContext(configuration)
         }
-        let made = HTTP1Client(loop: loop, tls: context, resolver: DNSResolver(loop))
+        var limits = HTTP1Client.Limits()
+        limits.ownAddress = source
+        let made = HTTP1Client(loop: loop, tls: context, resolver: DNSResolver(loop), limits: limits)
         client = made
         return made
     }
