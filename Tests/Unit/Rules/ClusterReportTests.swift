@@ -287,7 +287,14 @@ import Testing
             "kv2: port 2379", .findListeners(host: "kv2"),
             { $0.agents["kv2"]?.problems = [.init(name: HealthProblem.portInUse.rawValue, verdict: .fail, evidence: "port 2379")] }
         ),
-        ("kv2 may be down", .replace(host: "kv2", with: "kv4"), { $0.disconnect("kv2") }),
+        ("kv1 is still connected to its member", .replace(host: "kv2", with: "kv4"), { $0.disconnect("kv2") }),
+        (
+            "kv2 may be down", .replace(host: "kv2", with: "kv4"),
+            {
+                $0.disconnect("kv2")
+                for host in ["kv1", "kv3"] { $0.members[host]?.peers?.remove(102) }
+            }
+        ),
         ("kv2 cannot renew", .renewCertificates(host: "kv2"), { $0.agents["kv2"]?.intermediates[0].problem = "does not cover 10.0.0.2" }),
         ("kv3 is not connected to all other voters", .show(.connections), { $0.members["kv3"]?.peers = [] }),
         ("kv4 is no longer a member, but its server is running", .apply, { try $0.leaveFormerMember(on: "kv4") }),

@@ -199,10 +199,13 @@ extension ClusterReport {
                 }
                 // A replacement needs a quorum.
                 let remedies = [.startAgent(host: name, unit: inventory.instance.unit)] + (votersHealthy < quorum ? [] : replacement)
-                advise(.hostUnreachable, on: name, "\(name) may be down, or cut off from this machine", remedies)
+                var text = "\(name) may be down, or cut off from this machine"
                 if health?.isUnknown != false, let peer = view.hosts(connectedTo: member.memberID).first {
-                    advise(on: name, "\(peer) is still connected to the member on \(name)")
+                    text =
+                        "\(name) does not respond to this machine, but \(peer) is still connected to its member. "
+                        + "Check the firewalls and the MTU, and whether its agent runs"
                 }
+                advise(.hostUnreachable, on: name, text, remedies)
                 continue
             }
             if agent.isProvenEmpty, !isBusy {
@@ -387,7 +390,7 @@ extension ClusterReport {
                 repairs.members[name] = view.operationSummary
             } else if let agent = view.agents[name], agent.unit?.sub == "auto-restart", !agent.has(.restarts) {
                 repairs.members[name] = "systemd is about to start the server on \(name) again"
-            } else if mayReplace, view.agents[name] == nil || view.hasLostData(name), !record.drained.contains(name) {
+            } else if mayReplace, view.seemsDead(name) || view.hasLostData(name), !record.drained.contains(name) {
                 repairs.members[name] = HealthProblem.pendingReplacement(of: name)
             }
         }
@@ -435,6 +438,11 @@ extension ClusterView {
     /// The hosts whose members serve, and have a connection to this member.
     fileprivate func hosts(connectedTo id: UInt64) -> [String] {
         members.filter { $0.value.isHealthy && $0.value.peers?.contains(id) == true }.keys.sorted()
+    }
+
+    /// The agents do not replace a member that is still connected.
+    fileprivate func seemsDead(_ name: String) -> Bool {
+        agents[name] == nil && ledger?.member(named: name).map { hosts(connectedTo: $0.memberID).isEmpty } != false
     }
 
     /// For an open operation that is at work.
