@@ -43,8 +43,21 @@ import Testing
         #expect(send(&restarted, ["a": [receipt("bad", at: 0), receipt("ok", at: 100)]], at: 2_000) == ["bad"])
     }
 
-    @Test func `a late message is followed by the current state`() {
-        var isolated = queue("ok", "ok", "unknown", "unknown", "ok", "ok")
-        #expect(send(&isolated, ["a": [receipt("ok", at: 10), receipt("ok", at: 50)]], at: 100) == ["unknown", "ok"])
+    @Test func `a past state is not sent after a later one`() {
+        var late = queue("rebooting", "rebooting", "ok", "ok", "bad", "bad")
+        #expect(send(&late, ["a": [receipt("ok", at: 29), receipt("bad", at: 48)]], at: 100) == [] && late.pending.isEmpty)
+    }
+
+    @Test func `a state that another host has contradicted is sent only if it lasts`() {
+        var lagging = queue("ok", "ok")
+        #expect(send(&lagging, ["a": [receipt("bad", at: 35)]], at: 40) == [])
+        #expect(send(&lagging, ["a": [receipt("bad", at: 35)]], at: 65) == ["ok"])
+    }
+
+    @Test func `a message of an isolated host is followed by the current state`() {
+        var isolated = queue("unknown", "unknown")
+        #expect(send(&isolated, [:], at: 55) == ["unknown"])
+        for time: Int64 in [60, 70] { isolated.observeHealth(key: "ok", body: .null, at: time) }
+        #expect(send(&isolated, ["a": [receipt("ok", at: 50)]], at: 100) == ["ok"])
     }
 }

@@ -55,9 +55,21 @@ struct WebhookQueue: Sendable {
     /// The event that `host` should send now. `peers` has the receipts of the other hosts that respond and have a webhook.
     mutating func next(on host: String, peers: [String: [Receipt]], at now: Int64) -> Event? {
         let known = peers.values.flatMap { $0 }
-        while let event = pending.first, let receipt = receipt(for: event, in: known) { settle(receipt) }
-        let delay = Self.skew * Int64(peers.keys.count { $0 < host })
-        return pending.first.flatMap { now - $0.observed >= delay ? $0 : nil }
+        let newest = known.filter { $0.kind == .health }.map(\.observed).max() ?? .min
+        while let event = pending.first {
+            if let receipt = receipt(for: event, in: known) {
+                settle(receipt)
+            } else if event.kind == .health, event.observed < newest, pending.dropFirst().contains(where: { $0.kind == .health }) {
+                // The receiver already has a later state, and would take this one for the present.
+                pending.removeFirst()
+            } else {
+                // A state that another host has contradicted since is sent only if it lasts.
+                let isContradicted = event.kind == .health && event.observed < newest && now < newest + Self.skew
+                let delay = Self.skew * Int64(peers.keys.count { $0 < host })
+                return now - event.observed >= delay && !isContradicted ? event : nil
+            }
+        }
+        return nil
     }
 
     private func receipt(for event: Event, in known: [Receipt]) -> Receipt? {
