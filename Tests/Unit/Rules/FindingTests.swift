@@ -140,6 +140,15 @@ import Testing
         #expect(Self.names(findings) == ["unit.failed kv2"] && findings.first?.cause.text.contains("exit 1: no space") == true)
     }
 
+    @Test func `a coordinated reboot is one finding, without advice to replace the host`() throws {
+        let findings = try Self.report { view in
+            try view.edit { $0.operation = .init(id: "op", kind: "reboot", arguments: ["kv2"], owner: "agent:kv2", state: "open") }
+            view.disconnect("kv2")
+        }.findings
+        try #require(Self.names(findings) == ["host.rebooting kv2"])
+        #expect(!findings[0].remedies.contains(.replace(host: "kv2", with: "kv4")))
+    }
+
     @Test func `a finding that gets another cause has not ended`() throws {
         let before = try Self.report { Self.fail("kv2", [.restarts], in: &$0) }
         let after = try Self.report { Self.fail("kv2", [.restarts, .disk], in: &$0) }

@@ -191,6 +191,13 @@ extension ClusterReport {
                     replacement = stays && !open.outcome.isEmpty ? [.abort(operation: open.id)] : []
                 }
                 guard health?.isHealthy != true else { continue }
+                let start = Remedy.startAgent(host: name, unit: inventory.instance.unit)
+                // The other agents end this operation if the host stays away.
+                if view.record?.openOperation?.maintenance == .reboot(host: name) {
+                    advise(.hostRebooting, on: name, "\(name) has shut down for a coordinated reboot")
+                    advise(on: name, "if it does not come back", [start])
+                    continue
+                }
                 let listed = view.members.values.filter(\.isHealthy).flatMap { $0.members ?? [] }
                 if listed.contains(where: { $0.id == member.memberID && $0.peerUrl != member.peerURL }) {
                     advise(
@@ -198,7 +205,7 @@ extension ClusterReport {
                         [.enroll(host: name)])
                 }
                 // A replacement needs a quorum.
-                let remedies = [.startAgent(host: name, unit: inventory.instance.unit)] + (votersHealthy < quorum ? [] : replacement)
+                let remedies = [start] + (votersHealthy < quorum ? [] : replacement)
                 var text = "\(name) may be down, or cut off from this machine"
                 if health?.isUnknown != false, let peer = view.hosts(connectedTo: member.memberID).first {
                     text =

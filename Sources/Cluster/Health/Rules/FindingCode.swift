@@ -65,6 +65,7 @@ package struct FindingCode: Sendable, Hashable {
         case .init(.renewal): [.certificateExpiry]
         case .init(.backupCredentials): [.differs] + Self.ofBackups
         case .init(.backupOverride), .init(.backupWorker): Self.ofBackups
+        case .hostRebooting: [.maintenance, .init(.backupTarget)]
         // The worker reads the changes from its own host's member.
         case _ where role <= .memberState: [.differs, .init(.backupTarget)]
         default: []
@@ -87,6 +88,7 @@ package struct FindingCode: Sendable, Hashable {
 
     // One member.
     static let hostUnreachable = FindingCode("host.unreachable", .serverState)
+    static let hostRebooting = FindingCode("host.rebooting", .serverState)
     static let serverStopped = FindingCode("unit.stopped", .serverState)
     static let serverFailed = FindingCode("unit.failed", .serverState)
     static let memberHung = FindingCode("member.hung", .serverState)
