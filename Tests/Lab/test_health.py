@@ -58,8 +58,8 @@ def test_members_that_no_client_can_reach_are_not_healthy(testbed):
     for host in fleet.hosts:
         host.close_port(2379)
     for host in fleet.hosts:
-        wait_for_status_text(host, AGENT, "cluster AT-RISK ", "the client port of every member")
-    expect("[cluster.unreachable]" in fleet.operate("status", status=12), "the operator does not see the finding")
+        wait_for_status_text(host, AGENT, "cluster UNKNOWN ", "the client port of every member")
+    expect("[cluster.unreachable]" in fleet.operate("status", status=14), "the operator does not see the finding")
     for host in fleet.hosts:
         host.heal()
     wait_until_quiet(fleet)

@@ -133,7 +133,7 @@ class Fleet(Cluster):
     def wait_status_healthy(self, seconds=60):
         """Waits until `covey status` reports HEALTHY, and no operation runs. A busy agent may seem unreachable for a moment."""
         def status():
-            return self.operate("status", status=(0, 11, 12))
+            return self.operate("status", status=(0, 11, 12, 14))
 
         def is_settled():
             output = status()

@@ -59,7 +59,7 @@ import Testing
         let all = try Self.report { view in
             for host in view.members.keys { view.agents[host]?.unreachableClientPorts = ["kv1", "kv2", "kv3"] }
         }
-        #expect(Self.names(all.findings) == ["cluster.unreachable *"] && all.level == .atRisk && all.service == .unknown)
+        #expect(Self.names(all.findings) == ["cluster.unreachable *"] && all.level == .unknown && all.service == .unknown)
     }
 
     @Test func `a host that alone reaches nobody is named, and the others check at once`() throws {

@@ -16,12 +16,12 @@ extension ClusterReport {
         case _ where service == .readOnly: "Applications can read, but cannot write: the store is full."
         case _ where service == .unavailable && (level != .noQuorum || symptoms.contains { $0.code == .corruption }):
             "Applications cannot read or write."
-        case .atRisk where service == .unknown: "Applications may be unable to connect, although \(serving)."
         case .healthy: "The cluster is healthy: \(serving), and \(margin)."
         case .degraded: "The cluster is available but needs attention: \(serving), and \(margin)."
         case .atRisk where votersHealthy == voters: "The cluster is available but at risk, although \(serving)."
         case .atRisk: "The cluster is available but at risk: \(serving), and \(margin)."
         case .noQuorum: "The cluster has lost quorum: applications cannot write until more members are back."
+        case .unknown where symptoms.contains { $0.code == .allPortsBlocked }: "Applications may be unable to connect, although \(serving)."
         case .unknown: "It is not known whether applications can read and write."
         }
     }

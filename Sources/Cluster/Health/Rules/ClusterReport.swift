@@ -147,7 +147,7 @@ package struct ClusterReport: Sendable, Equatable {
     package var service: Service {
         func has(_ code: FindingCode) -> Bool { symptoms.contains { $0.code == code } }
         if level == .noQuorum || has(.closed) || has(.corruption) { return .unavailable }
-        return level == .unknown || has(.allPortsBlocked) ? .unknown : has(.noSpace) ? .readOnly : .readWrite
+        return level == .unknown ? .unknown : has(.noSpace) ? .readOnly : .readWrite
     }
 
     /// Everything known besides the members' own responses.

@@ -76,7 +76,7 @@ package struct PortMonitor: Sendable {
         }
         guard reachable == 0 else { return found }
         let text = "new connections from other hosts to the client port of every member fail, so applications may be unable to connect"
-        return [Symptom(.allPortsBlocked, .atRisk, text, remedies)] + found
+        return [Symptom(.allPortsBlocked, .unknown, text, remedies)] + found
     }
 }
 
