@@ -117,7 +117,8 @@ def test_all_surfaces_name_the_fault(deploy, faulty_life, table, name):
     next(stages, None)
     run_as_printed(site, remedy)
     wait_until_quiet(site)
-    for voter in voters if fault.victim in (OBSERVES, IS_CUT_OFF) and "rebuild" not in remedy else set(voters) - set(victims):
+    victims_remember = fault.victim in (OBSERVES, IS_CUT_OFF) and "rebuild" not in remedy and not fault.needs_reboot
+    for voter in voters if victims_remember else set(voters) - set(victims):
         surfaces.expect_end_logged(site.hosts[voter], fault.code, since)
     next(stages, None)
     Oracle(site).expect_working()

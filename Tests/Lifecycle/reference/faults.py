@@ -32,6 +32,8 @@ class Fault:
     # How many followers have the fault.
     count: int = 1
     needs_backup_host: bool = False
+    # A host that is rebooted forgets its findings, and does not log their end.
+    needs_reboot: bool = False
 
 
 FAULTS = {}
@@ -285,7 +287,7 @@ def hung_disk(site, host):
     host.normal_sync()
 
 
-@fault("AT-RISK", "disk.read-only", "{name}: the file system of", by_hand="reboots the host")
+@fault("AT-RISK", "disk.read-only", "{name}: the file system of", by_hand="reboots the host", needs_reboot=True)
 def read_only_disk(site, host):
     """A data disk becomes read-only after an error"""
     host.run(["mount", "-o", "remount,abort", "/var/lib/covey"])
