@@ -237,7 +237,7 @@ extension ClusterReport {
                 let replacement = spare.map { [Remedy.replace(host: name, with: $0)] } ?? []
                 advise(on: name, "if the cause of the crashes on \(name) cannot be repaired", [.rebuild(host: name)] + replacement)
             } else if !agent.isRunning || agent.unit?.failure.isEmpty == false, !isBusy, view.dataOwner(on: name) == .currentMember {
-                reportEndedServer(on: name, failure: agent.unit?.failure ?? "", isDrained: view.record?.drained.contains(name) == true)
+                add(view.endedServer(on: name))
                 // A recovery is not needed if starting servers restores the quorum.
                 let intact = voters.count { view.dataOwner(on: $0.name) == .currentMember }
                 if level == .noQuorum, intact >= quorum, let stopped = symptoms.last { prioritize(stopped) }
@@ -344,17 +344,6 @@ extension ClusterReport {
         advise(on: name, "if \(name) does not recover", [first, .apply, .rebuild(host: name)])
     }
 
-    private mutating func reportEndedServer(on name: String, failure: String, isDrained: Bool) {
-        if isDrained {
-            let text = "the server on \(name) is stopped, because the host is drained. After its maintenance"
-            advise(.serverStopped, on: name, text, [.apply])
-        } else if failure.isEmpty {
-            advise(.serverStopped, on: name, "the server on \(name) is stopped", [.apply])
-        } else {
-            advise(.serverFailed, on: name, "the server on \(name) has failed (\(failure))", [.apply])
-        }
-    }
-
     private mutating func reportHungServer(on name: String, _ remedy: Remedy) {
         advise(.memberHung, on: name, "the server on \(name) runs, but does not respond; it hangs, or waits for its disk", [remedy])
     }
@@ -445,6 +434,18 @@ extension ClusterView {
     /// The hosts whose members serve, and have a connection to this member.
     fileprivate func hosts(connectedTo id: UInt64) -> [String] {
         members.filter { $0.value.isHealthy && $0.value.peers?.contains(id) == true }.keys.sorted()
+    }
+
+    /// Says why the server of a member with intact data does not run.
+    fileprivate func endedServer(on name: String) -> Symptom {
+        func symptom(_ code: FindingCode, _ state: String) -> Symptom {
+            Symptom(code, on: name, .healthy, "the server on \(name) \(state)", [.apply])
+        }
+        if record?.drained.contains(name) == true {
+            return symptom(.serverStopped, "is stopped, because the host is drained. After its maintenance")
+        }
+        let failure = agents[name]?.unit?.failure ?? ""
+        return failure.isEmpty ? symptom(.serverStopped, "is stopped") : symptom(.serverFailed, "has failed (\(failure))")
     }
 
     /// The agents do not replace a member that is still connected.
