@@ -118,7 +118,9 @@ def test_two_operators_at_once(testbed):
     for old, command in commands:
         expect(old in winners or "Nothing to do" not in output[old.name], f"the refused operator got no explanation:\n{output[old.name]}")
     if not winners:
-        # Each got part of the lock, and both have released it.
+        # Each got part of the lock. If one host has accepted a first record meanwhile, that operation is open, without any step.
+        if "operation apply-" in fleet.operate("status", status=(0, 11)):
+            fleet.operate("op", "abort", "--yes")
         fleet.operate("member", "replace", first.name, spare.name, "--yes")
         winners = [first]
     changes = fleet.member_changes(fleet.others(first, second)[0], since)
