@@ -64,6 +64,9 @@ package struct ClusterReport: Sendable, Equatable {
 
         /// Neither the member nor its agent says whether it runs.
         var isUnknown: Bool {
+            #if PLANTED_DEFECTS
+                if PlantedDefect.unreachableIsDown.isPlanted, isAgentUnreachable { return false }
+            #endif
             // If another machine refuses connections to both, a firewall may be rejecting them.
             if case .down? = view?.health { return isAgentUnreachable && !AddressText.isLoopback(host.address) }
             return view?.isUnknown ?? true && unit == nil
