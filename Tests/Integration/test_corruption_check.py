@@ -173,15 +173,20 @@ def test_two_corrupt_members_raise_a_cluster_wide_alarm(scenario):
 def test_old_etcd_members_are_not_compared(scenario):
     """etcd 3.5.1 predates the check. It responds that the revision is compacted, so it has no vote."""
     c = cluster_without_checksums(scenario, kind=["covey", "covey", "etcd351"], flags=FLAGS)
+
+    def compact_before_the_check():
+        # etcd does respond with a hash until it has applied the compaction. It runs no check while it leads.
+        c.lead(c[3])
+        compact(c)
+        c.lead(c[1])
+
     fill(c)
-    c.lead(c[1])
-    compact(c)
+    compact_before_the_check()
     until("what can be compared is alike", lambda: SOME_MATCH in c[1].log())
     expect(alarms(c[3]) == [], "no alarm")
     restart_with_damage(c, [c[2]])
-    c.lead(c[1])
     c[3].put("more", "1")
-    compact(c)
+    compact_before_the_check()
     # The two comparable members disagree, so there is no majority.
     until("the cluster is suspected", lambda: alarms(c[3]) == [(0, CORRUPT)])
     expect_corrupt_alarm(c)
