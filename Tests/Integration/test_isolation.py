@@ -5,6 +5,7 @@ import glob
 import http.client
 import json
 import os
+import resource
 import socket
 import struct
 import subprocess
@@ -246,3 +247,29 @@ def test_nothing_escapes_a_namespace(scenario):
                 connection.request("GET", path)
                 expect(connection.getresponse().status == status, "%s does not respond with %d" % (path, status))
     print("%d methods are refused" % len(others))
+
+
+def test_the_watchdog_is_served_without_a_free_descriptor(scenario):
+    """Otherwise clients that hold enough connections make systemd kill the server."""
+    cluster = scenario.unstarted(1)
+    path = os.path.join(cluster.directory, "notify")
+    cluster.network.command_prefix = lambda _: ["env", "NOTIFY_SOCKET=" + path, "WATCHDOG_USEC=400000"]
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(path)
+        systemd.settimeout(30)
+        node = cluster[1].start("new", [cluster[1]])
+
+        def await_ping():
+            while systemd.recv(4096) != b"WATCHDOG=1":
+                pass
+
+        await_ping()
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (0, 0))
+        with contextlib.suppress(BlockingIOError):
+            systemd.setblocking(False)
+            while True:
+                await_ping()
+        systemd.settimeout(30)
+        # The first one may have been on its way.
+        for _ in range(3):
+            await_ping()

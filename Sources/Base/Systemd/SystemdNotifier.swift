@@ -55,11 +55,15 @@ package struct SystemdNotifier: Sendable {
     /// Removes line breaks, because each would begin another assignment.
     private func oneLine(_ text: String) -> String { String(text.map { $0.isNewline ? " " : $0 }) }
 
+    /// Stays open after the first message. A process whose clients hold all of its descriptors must still ping the watchdog.
+    private static let descriptor: Result<Int32, SystemError> = {
+        let descriptor = Glibc.socket(AF_UNIX, Int32(SOCK_DGRAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
+        return descriptor >= 0 ? .success(descriptor) : .failure(SystemError("socket", "NOTIFY_SOCKET"))
+    }()
+
     private func send(_ message: String) throws(SystemError) {
         guard let address else { return }
-        let descriptor = Glibc.socket(AF_UNIX, Int32(SOCK_DGRAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
-        guard descriptor >= 0 else { throw SystemError("socket", address.description) }
-        defer { close(descriptor) }
+        let descriptor = try Self.descriptor.get()
         let bytes = Array(message.utf8)
         let sent = unsafe address.withSockaddr { pointer, length in
             unsafe bytes.withUnsafeBytes { buffer in
