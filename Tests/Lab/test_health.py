@@ -69,9 +69,13 @@ def test_members_that_no_client_can_reach_are_not_healthy(testbed):
 def test_a_server_that_refuses_new_connections_is_not_healthy(testbed):
     fleet = testbed.cluster
     faulty = fleet.followers()[0]
-    faulty.run(["setpriv", "--reuid=covey", "--regid=covey", "--clear-groups",
-                "prlimit", "--pid", faulty.property(UNIT, "MainPID"), "--nofile=20:"])
-    wait_for_status_text(fleet.others(faulty)[0], AGENT, f"{faulty.name} serves, but new connections")
+    pid = faulty.property(UNIT, "MainPID")
+    faulty.run(["setpriv", "--reuid=covey", "--regid=covey", "--clear-groups", "prlimit", "--pid", pid, "--nofile=20:"])
+    # The server closes idle connections in search of a descriptor, and that of its own agent may be among them.
+    causes = (f"{faulty.name} serves, but new connections", f"the server on {faulty.name} runs, but does not respond")
+    other = fleet.others(faulty)[0]
+    until(lambda: any(cause in other.property(AGENT, "StatusText") for cause in causes), 40, f"{other.name} names none of {causes}")
+    expect(faulty.property(UNIT, "MainPID") == pid, "the server has been restarted")
     faulty.run(["systemctl", "restart", UNIT])
     wait_until_quiet(fleet)
 
