@@ -321,6 +321,8 @@ def lose_everything(site, oracle, random):
     if oracle.observed_defect:
         site.operator.edit_inventory("spec:\n", "spec:\n  ssh: {user: admin}\n")
         restore(site, oracle, options, revision)
+    # The new cluster record does not know who has set the generation, so `covey apply` no longer raises it.
+    site.operator.raises_generation = True
     site.install_secrets(site.hosts)
     site.operator.run("covey certs distribute-cas")
     site.save_cas()
