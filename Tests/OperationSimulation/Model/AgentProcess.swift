@@ -244,7 +244,9 @@ private final class SimulatedSupervisor: ServiceBackend {
 
     func reload() throws(SupervisorError) { try withUnit { host, _, _ in host.loadedDropIn = host.dropIn } }
     func reboot() throws(SupervisorError) { try withUnit { host, _, _ in host.reboot() } }
-    func lastErrorMessage(_ cluster: String) -> String { (try? withUnit(isChange: false) { _, unit, _ in unit.lastError }) ?? "" }
+    func lastErrorMessage(_ cluster: String, hasCrashed: Bool) -> String {
+        (try? withUnit(isChange: false) { _, unit, _ in unit.lastError }) ?? ""
+    }
     func isBackupWorkerRunning(_ cluster: String) -> Bool { agent.host.runsBackupWorker }
     func tick() {}
 

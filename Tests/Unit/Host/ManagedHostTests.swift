@@ -27,7 +27,7 @@ final class RecordingBackend: ServiceBackend {
     var lastMessage = ""
     var calls: [String] = []
 
-    func lastErrorMessage(_ cluster: String) -> String { lastMessage }
+    func lastErrorMessage(_ cluster: String, hasCrashed: Bool) -> String { lastMessage }
     func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState {
         let state = process > 0 && isReady ? "active" : active
         return AgentPB.UnitState(active: state, mainProcess: process, restarts: restarts, exitStatus: exitStatus)

@@ -35,8 +35,8 @@ package protocol ServiceBackend: AnyObject {
     func runHealthCheck(_ cluster: String) throws(SupervisorError)
     /// A masked unit cannot be started.
     func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError)
-    /// The server's last error message; empty when unknown.
-    func lastErrorMessage(_ cluster: String) -> String
+    /// The server's last error message; empty when unknown. `hasCrashed` comes from the state that the message is to explain.
+    func lastErrorMessage(_ cluster: String, hasCrashed: Bool) -> String
     /// Whether the backup worker runs.
     func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool
     func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError)

@@ -85,7 +85,10 @@ package final class MemberHealthMonitor {
         let isWell = unit.active == "active" && !crashLoopDetector.isCrashLooping
         // A server that another process has killed had no chance to say why.
         let wasKilled = [SIGKILL, SIGTERM, SIGHUP, SIGINT].contains(unit.exitSignal)
-        if !isWell, !unit.isMasked, !wasKilled { unit.lastError = machine.backend.lastErrorMessage(machine.cluster) }
+        let hasCrashed = unit.exitSignal != 0 && unit.mainProcess == 0
+        if !isWell, !unit.isMasked, !wasKilled {
+            unit.lastError = machine.backend.lastErrorMessage(machine.cluster, hasCrashed: hasCrashed)
+        }
         // etcd gives no other sign, and Covey's server imitates it.
         unit.hasDifferentData = unit.lastError.contains(StatusMarker.differentData)
         unit.failure = failure(of: unit)

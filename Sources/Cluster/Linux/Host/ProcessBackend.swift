@@ -125,7 +125,7 @@ package final class ProcessBackend: ServiceBackend {
 
     private func log(_ cluster: String) -> String { directories[cluster].records + "/server.log" }
 
-    package func lastErrorMessage(_ cluster: String) -> String {
+    package func lastErrorMessage(_ cluster: String, hasCrashed: Bool) -> String {
         LogTail.lastError(log(cluster), from: services[cluster]?.logStart ?? 0) ?? ""
     }
 

@@ -177,11 +177,9 @@ package final class SystemdBackend: ServiceBackend {
         }
     }
 
-    package func lastErrorMessage(_ cluster: String) -> String {
+    package func lastErrorMessage(_ cluster: String, hasCrashed: Bool) -> String {
         do throws(SupervisorError) {
             let unit = try unit(cluster)
-            let state = try state(cluster)
-            let hasCrashed = state.exitSignal != 0 && state.mainProcess == 0
             return hasCrashed ? Self.cause(ofCrashIn: unit) : JournalReader.lastMessage(of: unit)
         } catch { return error.description }
     }
