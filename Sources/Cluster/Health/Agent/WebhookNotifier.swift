@@ -91,8 +91,9 @@ struct WebhookNotifier: Controller {
         let lines = findings.prefix(5).map { $0.headline(file: report.file) }
         let text = ([state] + lines).joined(separator: "; ")
         let message = body(.health, cluster: report.name, text: text, details)
+        let subjects = findings.map { "\($0.id.code.name)@\($0.id.host ?? "*")" }.sorted()
         // A message that announces a repair must be followed by another if the agents give up.
-        let key = [state] + problems + (findings.contains(where: \.isLeftToRepair) ? ["repairing"] : [])
+        let key = [state] + subjects + (findings.contains(where: \.isLeftToRepair) ? ["repairing"] : [])
         queue.observeHealth(key: key.joined(separator: " "), body: message, at: monotonicSeconds)
     }
 
