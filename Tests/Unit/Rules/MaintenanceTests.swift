@@ -106,6 +106,14 @@ import Testing
         #expect(decisions == [.start(.replace(Replacement(old: "kv3", new: "kv5")))])
     }
 
+    @Test(arguments: [(["kv4"], true), (["kv3", "kv4"], true), (["kv2", "kv3", "kv4"], false)])
+    func `only a leader that reaches most voters judges the spares`(unreachable: [String], isReported: Bool) throws {
+        var view = try Fixture.view(of: record)
+        for host in unreachable { view.disconnect(host) }
+        let rules = try #require(MaintenanceRules(host: "kv1", view))
+        #expect(rules.decisions(.init(host: "kv1"), attempts: 0, at: .zero, wall: Fixture.now).count == (isReported ? 1 : 0))
+    }
+
     /// The fixture's time is a Friday, 08:00.
     @Test(arguments: [
         ("Fri 08:00-09:00 UTC", true), ("07:00-08:00", false), ("Thu 22:00-08:01", true), ("Fri 22:00-09:00", false),

@@ -57,7 +57,9 @@ package struct MaintenanceRules: Sendable {
         let hasLeaving = record.membership?.members.contains(where: \.isLeaving) == true
         let isReady = detector.suspects.allSatisfy { record.joining.contains($0) && view.canJoin($0) }
         if !record.joining.isEmpty, hasLeaving || isReady { found.append(.start(.replace(nil))) }
-        if found.isEmpty, view.leader == host, !view.agents.isEmpty, !spares.contains(where: { view.canJoin($0.name) }) {
+        // A host that reaches few of the voters' agents learns nothing from not reaching the spares.
+        let isConnected = inventory.voters.isMajority { view.agents[$0.name] != nil }
+        if found.isEmpty, view.leader == host, isConnected, !spares.contains(where: { view.canJoin($0.name) }) {
             found.append(.needsOperator("the next dead member cannot be replaced: \(whyNoSpare)"))
         }
         return found
