@@ -89,6 +89,14 @@ import Testing
         #expect(Self.names(disconnected.findings) == ["member.links kv3"])
     }
 
+    @Test func `a member that accepts no new connections on either port is no margin`() throws {
+        let report = try Self.report { view in
+            view.agents["kv1"]?.unreachableClientPorts = ["kv2"]
+            view.agents["kv1"]?.unreachablePeerPorts = ["kv2"]
+        }
+        #expect(Self.names(report.findings) == ["port.blocked kv2"] && report.level == .atRisk)
+    }
+
     @Test func `a client port is unreachable after two failures in a row`() {
         var monitor = PortMonitor(.client)
         monitor.record(failed: ["kv2", "kv3"], at: 1)
@@ -122,6 +130,14 @@ import Testing
         }.findings
         try #require(Self.names(findings) == ["quorum.leaderless *"])
         #expect(findings[0].level == .noQuorum && findings[0].cause.text.contains("2380"))
+    }
+
+    @Test func `a connected server that alone has no leader points to its network`() throws {
+        let findings = try Self.report { view in
+            view.members["kv2"]?.health = .unhealthy("RAFT NO LEADER")
+            view.members["kv2"]?.facts?.leaderID = 0
+        }.findings
+        #expect(Self.names(findings) == ["member.isolated kv2"] && findings.first?.cause.text.contains("MTU") == true)
     }
 
     @Test func `a server that the agent cannot probe is not said to hang`() throws {

@@ -45,16 +45,16 @@ package struct PortMonitor: Sendable {
     /// Judges what all hosts have found. They stand in for the applications, and for members that restart.
     static func symptoms(_ role: CARole, _ rows: [ClusterReport.Row], _ view: ClusterView) -> [Symptom] {
         let serving = rows.filter(\.isServingVoter)
-        func witnesses(_ row: ClusterReport.Row) -> [String] {
+        func witnesses(_ row: ClusterReport.Row, _ role: CARole) -> [String] {
             serving.filter { $0.isWitness(of: row, role) }.map(\.host.name)
                 .filter { view.agents[$0]?.unreachablePorts(role).contains(row.host.name) == true }
         }
-        let blocked = serving.filter { !witnesses($0).isEmpty && view.agents[$0.host.name]?.needsMove != true }
+        let blocked = serving.filter { !witnesses($0, role).isEmpty && view.agents[$0.host.name]?.needsMove != true }
         let reachable = serving.count - blocked.count
         let remedies = [Remedy.show(.connections)]
         guard !blocked.isEmpty else { return [] }
 
-        let sources = Set(blocked.flatMap(witnesses))
+        let sources = Set(blocked.flatMap { witnesses($0, role) })
         if let source = sources.first, sources.count == 1, blocked.count > 1, reachable == 1 {
             let text =
                 "new connections from \(source) to the \(role.rawValue) ports of all other members fail. No other host reports that, "
@@ -68,11 +68,14 @@ package struct PortMonitor: Sendable {
 
         let found = blocked.map { row in
             let host = row.host
-            let others = witnesses(row).joined(separator: ", ")
+            let others = witnesses(row, role).joined(separator: ", ")
+            // Such a member lasts only as long as its old connections, and an operator's machine already counts it as lost.
+            let isCutOff = [CARole.client, .peer].allSatisfy { !witnesses(row, $0).isEmpty }
+            let hasMargin = reachable > (isCutOff ? rows.count(where: \.isVoter) / 2 + 1 : 1)
             let text =
                 "\(host.name) serves, but new connections to its \(role.rawValue) port \(host.port(role)) fail from \(others). "
-                + "Check its firewall and its server's log"
-            return Symptom(.portBlocked, on: host.name, reachable > 1 ? .degraded : .atRisk, text, remedies)
+                + "Check its firewall, its MTU and its server's log"
+            return Symptom(.portBlocked, on: host.name, hasMargin ? .degraded : .atRisk, text, remedies)
         }
         guard reachable == 0 else { return found }
         let text = "new connections from other hosts to the client port of every member fail, so applications may be unable to connect"
