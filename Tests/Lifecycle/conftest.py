@@ -55,6 +55,6 @@ def directory(tmp_path):
 def pytest_runtest_makereport(item, call):
     report = yield
     life = (item.funcargs.get("life") or item.funcargs.get("faulty_life")) if call.when == "call" else None
-    if report.failed and life and life.site and life.unfinished == item.funcargs.get("name"):
+    if report.failed and life and life.site and life.unfinished == item.funcargs.get("name", item.name):
         report.sections += life.site.journal_tails()
     return report

@@ -64,6 +64,19 @@ def wait_until_quiet(site):
                       lambda last: last and Verdict("HEALTHY").matches(last[0]), seconds=30)
 
 
+@pytest.fixture
+def site(deploy, faulty_life, request):
+    """The deployment, which is healthy before and after the test."""
+    # A failure leaves the deployment in an unknown state.
+    if not faulty_life.site or faulty_life.unfinished:
+        deploy(faulty_life)
+    faulty_life.unfinished = request.node.name
+    wait_until_quiet(faulty_life.site)
+    yield faulty_life.site
+    wait_until_quiet(faulty_life.site)
+    faulty_life.unfinished = None
+
+
 def run_as_printed(site, remedy):
     if on_host := re.fullmatch(r"(.*) \(on (\w+)\)", remedy):
         print(f"{on_host[2]}# {on_host[1]}")
@@ -129,10 +142,7 @@ def test_all_surfaces_name_the_fault(deploy, faulty_life, table, name):
 
 @pytest.mark.qualify("health-faults")
 @pytest.mark.xdist_group("faults")
-def test_a_server_says_what_it_waits_for_and_the_bundle_has_its_log(deploy, faulty_life):
-    if not faulty_life.site or faulty_life.unfinished:
-        deploy(faulty_life)
-    site = faulty_life.site
+def test_a_server_says_what_it_waits_for_and_the_bundle_has_its_log(site):
     first, second, third = site.voters()
     for name in (first, second, third):
         site.hosts[name].run(["systemctl", "stop", UNIT])
@@ -149,7 +159,31 @@ def test_a_server_says_what_it_waits_for_and_the_bundle_has_its_log(deploy, faul
     expect(any(entry["text"].startswith("unit.stopped") for entry in log), "the bundle lacks the finding", log[-20:])
     expect(not re.search(r"/app/|/registry/|sftp://|BEGIN", bundle), "the bundle quotes a key or a secret")
     site.operator.run("covey apply")
-    wait_until_quiet(site)
+
+
+@pytest.mark.qualify("health-faults")
+@pytest.mark.xdist_group("faults")
+def test_the_webhook_follows_a_finding_from_host_to_host(site):
+    first, second, _ = site.voters()
+    for action, name, affected in (("disable", first, [first]), ("disable", second, [first, second]), ("enable", first, [second])):
+        earlier = len(site.webhook_messages())
+        site.hosts[name].run(["systemctl", action, UNIT])
+        surfaces.expect_on_webhook(site, Verdict("DEGRADED", "host.differs", tuple(f"{host}: " for host in affected)), earlier)
+    site.operator.run("covey apply")
+
+
+@pytest.mark.qualify("health-faults")
+@pytest.mark.xdist_group("faults")
+def test_a_leader_that_loses_large_packets_is_named_by_the_other_hosts(site):
+    """Their old connections to it still work, so they see more of it than the operator does. It reaches no spare."""
+    leader, since = site.status()["leader"], time.time()
+    site.hosts[leader].drop_large_packets()
+    surfaces.wait_for("covey status", site.status, Verdict("AT-RISK", "host.unreachable", (leader, "MTU")).matches, seconds=30)
+    for host in (site.hosts[name] for name in site.voters() if name != leader):
+        surfaces.wait_for(f"the status line on {host.name}", lambda host=host: host.property(AGENT, "StatusText"),
+                          lambda line: "cluster AT-RISK " in line and leader in line and "MTU" in line, seconds=60)
+        expect(not surfaces.journal(host, since, "COVEY_CODE=healing.blocked"), f"{host.name} has blamed the spares")
+    site.hosts[leader].heal()
 
 
 @pytest.mark.qualify("health-quiet")
