@@ -121,7 +121,7 @@ def test_all_surfaces_name_the_fault(deploy, faulty_life, table, name):
     stages = stages if inspect.isgenerator(stages) else iter(())
     next(stages, None)
     injection = time.time() - since
-    finding = surfaces.expect_on_operator(site, verdict)["findings"][0]
+    finding = surfaces.expect_on_operator(site, verdict, fault.seconds)["findings"][0]
     seconds = max(expect_on_hosts(site, fault, verdict, voters, victims, since)) - injection
     surfaces.expect_on_webhook(site, verdict, earlier)
 

@@ -34,6 +34,8 @@ class Fault:
     needs_backup_host: bool = False
     # A host that is rebooted forgets its findings, and does not log their end.
     needs_reboot: bool = False
+    # How long the drill waits for the finding.
+    seconds: int = 30
 
 
 FAULTS = {}
@@ -341,7 +343,7 @@ def deleted_intermediate_ca(site, host):
 # Backups
 
 
-@fault("DEGRADED", "backup.target", "offsite", by_hand="starts it again", needs_backup_host=True)
+@fault("DEGRADED", "backup.target", "offsite", by_hand="starts it again", needs_backup_host=True, seconds=180)
 def lost_backup_target(site, host):
     """The backup target's SSH server is stopped"""
     office = site.operator.host

@@ -73,9 +73,9 @@ def expect_health_unit(host, level, seconds=10):
     wait_for(f"systemctl --failed on {host.name}", lambda: host.text("systemctl", "--failed", "--plain"), is_expected, seconds)
 
 
-def expect_on_operator(site, verdict):
+def expect_on_operator(site, verdict, seconds):
     """Returns the status."""
-    status = wait_for("covey status", site.status, verdict.matches, seconds=30)
+    status = wait_for("covey status", site.status, verdict.matches, seconds)
     checks = {check["name"]: check for check in site.operator.json("covey doctor -o json")["checks"] if check["verdict"] != "pass"}
     expect(checks["cluster.health"]["evidence"].startswith(verdict.level) and verdict.code in checks, "covey doctor disagrees", checks)
     return status
