@@ -1,5 +1,6 @@
 """Scraping, alerts, the webhook, doctor and the support bundle, with real agents. The manual tests take minutes."""
 
+import concurrent.futures
 import contextlib
 import http.server
 import json
@@ -7,6 +8,7 @@ import os
 import pathlib
 import re
 import resource
+import select
 import shutil
 import signal
 import socket
@@ -119,6 +121,27 @@ def test_no_traffic_without_a_certificate_locks_the_operator_out(env, directory)
             assert cluster.operator.status()["reasons"] == []
     peak = re.search(r"VmHWM:\s*(\d+) kB", pathlib.Path("/proc/%d/status" % pid).read_text())[1]
     assert int(peak) < 128 << 10, "half of the unit's MemoryMax"
+
+
+@pytest.mark.thorough
+def test_endless_requests_do_not_lock_the_operator_out(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    requests = b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n" * 10_000
+    addresses = [(cluster.n1.address, port) for port in (2374, AGENT_METRICS_PORT) for _ in range(60)]
+    unsent = {socket.create_connection(address): memoryview(requests) for address in addresses}
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        status = None
+        while not (status and status.done()):
+            readable, writable, _ = select.select(unsent, unsent, [], 1)
+            for connection in writable:
+                sent = connection.send(unsent[connection], socket.MSG_DONTWAIT)
+                unsent[connection] = unsent[connection][sent:] or memoryview(requests)
+            for connection in readable:
+                assert connection.recv(1 << 20), "the agent has closed a connection"
+            status = status or pool.submit(cluster.operator.status)
+    for connection in unsent:
+        connection.close()
+    assert status.result()["reasons"] == []
 
 
 def test_a_crash_leaves_a_backtrace_that_the_symbols_decode(env, directory):

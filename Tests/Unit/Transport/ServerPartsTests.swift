@@ -102,4 +102,20 @@ import Testing
         exchange.respond(calls[0], status: 204, headers: [], body: [])
         #expect(calls.map(exchange.isCurrent) == [false, true])
     }
+
+    @Test func `pipelined requests are served in slices, also after the input has ended`() throws {
+        let context = ServerContext(loop: try EventLoop(), router: GRPCRouter(), limits: ServerLimits())
+        let exchange = HTTP1Exchange(ConnectionState(identity, now: 1), context)
+        let input = Array(String(repeating: "GET / HTTP/1.1\r\nHost: a\r\n\r\n", count: 20).utf8)
+        exchange.receive(input.rawSpan)
+        exchange.endOfInput()
+
+        var served = [exchange.lastSerial - identity.firstSerial]
+        while exchange.needsSlice {
+            #expect(!exchange.isOver)
+            exchange.runSlice()
+            served.append(exchange.lastSerial - identity.firstSerial)
+        }
+        #expect(served == [8, 16, 20] && exchange.isOver)
+    }
 }

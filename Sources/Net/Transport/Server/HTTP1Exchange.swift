@@ -39,6 +39,11 @@ final class HTTP1Exchange: HTTPResponder {
     private var observer: (any CallCancellationObserver)?
     /// The current response has no end of its own; it lasts until the client closes its side of the connection.
     private(set) var endsWithInput = false
+    /// The requests that have begun in one loop iteration.
+    private var slice: (iteration: UInt64, requests: Int) = (0, 0)
+    /// Further pipelined requests wait for `runSlice`. One read can hold thousands, which would keep the loop from all other connections.
+    private(set) var needsSlice = false
+    private static let requestsPerSlice = 8
 
     init(_ connection: ConnectionState, _ context: ServerContext) {
         (self.connection, self.context, lastSerial) = (connection, context, connection.identity.firstSerial)
@@ -111,7 +116,7 @@ final class HTTP1Exchange: HTTPResponder {
     private func noteEnd() {
         guard inputEnded else { return }
         if isInMessage && waiting.isEmpty { dropReceiver() }
-        if current == 0 && (waiting.isEmpty || output.count < HTTP1Exchange.outputMax) { isOver = true }
+        if current == 0 && (waiting.isEmpty || mayParse) { isOver = true }
     }
 
     /// Notifies the receiver that the body will not be completed.
@@ -140,6 +145,13 @@ final class HTTP1Exchange: HTTPResponder {
 
     /// While more than this many response bytes are unsent, no further requests are parsed.
     private static let outputMax = 1 << 20
+    private var mayParse: Bool { !needsSlice && output.count < HTTP1Exchange.outputMax }
+
+    func runSlice() {
+        needsSlice = false
+        slice.requests = 0
+        resumeParsing()
+    }
 
     func pause(_ paused: Bool) {
         context.markDirty(connection)
@@ -152,7 +164,7 @@ final class HTTP1Exchange: HTTPResponder {
 
     /// Resumes parsing pipelined requests, after output has drained or a response has been completed.
     func resumeParsing() {
-        guard !waiting.isEmpty, !isParsing, !isOver else { return }
+        guard !waiting.isEmpty, !isParsing, !isOver, !needsSlice else { return }
         let bytes = waiting
         waiting = []
         let taken = parseRequests(bytes.rawSpan)
@@ -161,8 +173,8 @@ final class HTTP1Exchange: HTTPResponder {
         noteEnd()
     }
 
-    /// Parses requests until one gets no immediate response, the input is used up, or too much output is waiting. Returns the number of
-    /// bytes consumed.
+    /// Parses requests until one gets no immediate response, the input or the slice is used up, or too much output is waiting. Returns the
+    /// number of bytes consumed.
     private func parseRequests(_ bytes: RawSpan) -> Int {
         guard !isParsing else { return 0 }
         isParsing = true
@@ -172,9 +184,18 @@ final class HTTP1Exchange: HTTPResponder {
             upgraded.received(bytes)
             return bytes.byteCount
         }
+        if slice.iteration != context.loop.iterations { slice = (context.loop.iterations, 0) }
         do throws(HTTPError) {
-            while (current == 0 || isInMessage) && !isOver && !isPaused && output.count < HTTP1Exchange.outputMax {
-                if requestStartedAt == 0 && !isInMessage && at < bytes.byteCount { requestStartedAt = connection.lastRead }
+            while (current == 0 || isInMessage) && !isOver && !isPaused && mayParse {
+                if isIdle && at < bytes.byteCount {
+                    guard slice.requests < Self.requestsPerSlice else {
+                        needsSlice = true
+                        context.markDirty(connection)
+                        break
+                    }
+                    slice.requests += 1
+                    requestStartedAt = connection.lastRead
+                }
                 guard let event = try parser.next(bytes, &at) else {
                     sendContinue()
                     break
@@ -197,7 +218,7 @@ final class HTTP1Exchange: HTTPResponder {
             upgraded.received(bytes.extracting(at..<bytes.byteCount))
             at = bytes.byteCount
         }
-        if inputEnded && current == 0 && output.count < HTTP1Exchange.outputMax { isOver = true }
+        if inputEnded && current == 0 && mayParse { isOver = true }
         return at
     }
 

@@ -224,6 +224,12 @@ final class ServerConnection: SocketOwner, ManagedConnection, BufferHolder {
 
     func runSlice() -> Bool {
         waitsForSlice = false
+        if let http1 {
+            markDirty()
+            http1.runSlice()
+            waitsForSlice = http1.needsSlice
+            return waitsForSlice
+        }
         guard hasPostponed, !needsBackpressure, let http2 else { return false }
         markDirty()
         let bytes = postponed.bytes
@@ -243,6 +249,10 @@ final class ServerConnection: SocketOwner, ManagedConnection, BufferHolder {
     func flush() {
         guard !state.isClosed, phase != .ending else { return }
         if phase == .leaving { return leave() }
+        if http1?.needsSlice == true && !waitsForSlice {
+            waitsForSlice = true
+            server.scheduler.add(state.identity.index)
+        }
         guard socket.drain() else { return updateInterest() }
         state.backlogBytes = 0
         if let session = http2?.session {
