@@ -36,6 +36,8 @@ final class AgentDaemon {
     private let paths: ClusterPaths
     private let host: HostRecord
     private let loop: EventLoop
+    /// The control port has its own thread, so that an operator never waits behind the clients of the anonymous ports.
+    private let controlLoop: EventLoop
     private let agent: HostAgent
     private let service: AgentService
     private let tls: TLSContext
@@ -97,21 +99,21 @@ final class AgentDaemon {
         configuration.revocationFile = directories.revokedIdentities
         tls = try TLSContext(configuration) { TerminalOutput.error("covey agent: \($0)\n") }
         loadedTLS = tls
-        service = AgentService(loop, agent, caFile: directories.ca)
+        controlLoop = try EventLoop()
+        service = AgentService(controlLoop, agent, caFile: directories.ca)
         metrics = AgentMetrics(host: host.name)
         metricsServer = HTTPServer(loop: loop, router: GRPCRouter(), limits: .anonymous)
         page = settings.page == "off" ? nil : AgentStatusPage(loop, directories, host)
     }
 
     private func serve() throws -> Int32 {
-
         let addresses = try SocketAddress.resolve(host: host.address, port: String(host.port), passive: true)
         guard let address = addresses.first else {
             throw AgentError(.failed, "\(host.address) is not an address of this host")
         }
         do throws(SystemError) {
             listener = try Listener(
-                address, loop: loop, freeDescriptor: { [service] in HTTPServer.evictConnections(in: [service.server], for: $0) }
+                address, loop: controlLoop, freeDescriptor: { [service] in HTTPServer.evictConnections(in: [service.server], for: $0) }
             ) {
                 [self] descriptor in
                 service.server.add(descriptor, tls: tls.makeServerSession(), grpcOnly: true)
@@ -129,7 +131,11 @@ final class AgentDaemon {
         startControllers()
         JournalEventLog().record(.ready(address: "\(address)", supervisor: supervisor), on: host.name, of: "")
         try notifier.ready(status: "\(host.name) ready")
+        let control = EventLoopBound(controlLoop)
+        let controlThread = BackgroundThread(name: "control") { control.value.run() }
         loop.run()
+        controlLoop.mailbox.post { control.value.stop() }
+        controlThread.join()
         // The agent exits whether or not systemd receives this.
         try? notifier.stopping(status: "\(host.name) stopped: this host is not monitored, and renews no certificates")
         listener?.stop()
