@@ -71,10 +71,8 @@ def test_a_server_that_refuses_new_connections_is_not_healthy(testbed):
     faulty = fleet.followers()[0]
     pid = faulty.property(UNIT, "MainPID")
     faulty.run(["setpriv", "--reuid=covey", "--regid=covey", "--clear-groups", "prlimit", "--pid", pid, "--nofile=20:"])
-    # The server closes idle connections in search of a descriptor, and that of its own agent may be among them.
-    causes = (f"{faulty.name} serves, but new connections", f"the server on {faulty.name} runs, but does not respond")
-    other = fleet.others(faulty)[0]
-    until(lambda: any(cause in other.property(AGENT, "StatusText") for cause in causes), 40, f"{other.name} names none of {causes}")
+    for host in fleet.hosts:
+        wait_for_status_text(host, AGENT, "cluster AT-RISK ", f"{faulty.name}: its server is running out of its 20 file descriptors")
     expect(faulty.property(UNIT, "MainPID") == pid, "the server has been restarted")
     faulty.run(["systemctl", "restart", UNIT])
     wait_until_quiet(fleet)

@@ -173,6 +173,13 @@ def occupied_port(site, host):
     script(host, "systemctl stop squatter.socket; systemctl stop squatter.service || true")
 
 
+@fault("AT-RISK", "unit.descriptors", "{name}: its server is running out of its 20 file descriptors")
+def no_descriptors(site, host):
+    """A server has no file descriptors left"""
+    pid = host.property(UNIT, "MainPID")
+    host.run(["setpriv", "--reuid=covey", "--regid=covey", "--clear-groups", "prlimit", "--pid", pid, "--nofile=20:"])
+
+
 @fault("DEGRADED", "host.differs", "will not start at boot")
 def disabled_server(site, host):
     """A server's unit is disabled"""

@@ -225,6 +225,15 @@ import Testing
         #expect(try host.observe().problems.contains { $0.name == "disk.read-only" } == isFound)
     }
 
+    @Test(arguments: [(35, false), (36, true)])
+    func `a server is reported before it runs out of descriptors`(open: Int, isFound: Bool) throws {
+        let process = "\(directory)/proc/\(try host.machine.unit().mainProcess)"
+        for number in 0..<open { try FileSystem.makeDirectories("\(process)/fd/\(number)") }
+        try write("Max processes   9   9   processes\nMax open files   60   524288   files\n", to: process + "/limits")
+        try write("Name:\tcovey\nFDSize:\t64\n", to: process + "/status")
+        #expect(try host.observe().problems.contains { $0.name == "unit.descriptors" } == isFound)
+    }
+
     @Test func `a plan shows its changes in advance`() throws {
         let changed = Self.text + "  storage: {quota: 1GiB}\n"
         #expect(try files(against: changed).first?.lines == ["- quota-backend-bytes: 8589934592", "+ quota-backend-bytes: 1073741824"])

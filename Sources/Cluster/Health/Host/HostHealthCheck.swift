@@ -16,7 +16,7 @@ enum HostHealthCheckRegistry {
     static let all: [any HostHealthCheck.Type] = [
         ReadOnlyDiskCheck.self, DiskSpaceCheck.self, MissingDataCheck.self, StoreDamageCheck.self, DataOwnerCheck.self,
         FencedMemberCheck.self, PortCheck.self, CrashLoopCheck.self, UnitOverrideCheck.self, InstallationCheck.self,
-        BackupWorkerCheck.self, BackupHealthCheck.self, CAExpiryCheck.self, AgentIdentityCheck.self,
+        BackupWorkerCheck.self, BackupHealthCheck.self, CAExpiryCheck.self, AgentIdentityCheck.self, DescriptorCheck.self,
     ]
 }
 

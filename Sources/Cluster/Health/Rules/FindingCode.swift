@@ -33,7 +33,7 @@ package struct FindingCode: Sendable, Hashable {
     init(_ problem: HealthProblem) {
         switch problem {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .unitOverride, .portInUse, .installation,
-            .readOnlyDisk, .expiredCertificate:
+            .readOnlyDisk, .expiredCertificate, .descriptors:
             self.init(problem.rawValue, .hostFault)
         case .restarts: self.init(problem.rawValue, .serverState)
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .renewal, .caExpiry, .waiting:
@@ -60,6 +60,7 @@ package struct FindingCode: Sendable, Hashable {
         case .allPortsBlocked, .memberCutOff: [.portBlocked]
         case .init(.disk): [.lowDisk, .differs, .init(.backupTarget)]
         case .init(.readOnlyDisk): [.init(.unreadableFile), .unusableRecord, .differs, .init(.renewal)] + Self.ofBackups
+        case .init(.descriptors): [.portBlocked, .memberCutOff, .memberLags, .init(.backupTarget)]
         case .agentRevoked, .init(.agentIdentity): [.agentUnreachable]
         case .clock: [.init(.renewal), .certificateExpiry, .differs] + Self.ofBackups
         case .init(.renewal): [.certificateExpiry]

@@ -15,6 +15,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case unreadableFile = "file.unreadable"
     case restarts = "unit.restarts"
     case unitOverride = "unit.override"
+    case descriptors = "unit.descriptors"
     case portInUse = "port.in-use"
     case installation = "installation.incomplete"
     case agentIdentity = "agent.identity"
@@ -53,7 +54,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .installation, .backups, .expiredCertificate:
             .fail
-        case .readOnlyDisk, .unitOverride, .portInUse: .fail
+        case .readOnlyDisk, .unitOverride, .portInUse, .descriptors: .fail
         case .backup, .backupTarget, .backupDamage, .growth, .healingBlocked, .caExpiry, .renewal: .warn
         case .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: .warn
         case .backupsAreGood, .waiting: .pass
@@ -65,7 +66,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .installation, .unitOverride, .portInUse: true
         case .readOnlyDisk: true
-        case .restarts: !isHealthy
+        case .restarts, .descriptors: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
         case .renewal, .expiredCertificate, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: false
         }
@@ -85,6 +86,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .restarts, .backupsAreGood, .growth, .spaceExhausted, .healingBlocked, .caExpiry, .waiting: nil
         case .backups, .backup, .backupTarget, .backupDamage: .backUpNow
         case .backupWorker: .restartServer(host: host, unit: "covey-backup@\(cluster)")
+        case .descriptors: .restartServer(host: host, unit: "covey-server@\(cluster)")
         case .backupCredentials: .apply
         case .unitOverride, .backupOverride: .reloadUnits(host: host)
         case .portInUse: .findListeners(host: host)
@@ -106,6 +108,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .unreadableFile: "the agent cannot access a file"
         case .restarts: "its server keeps crashing"
         case .unitOverride: "its server does not start with local overrides of its unit"
+        case .descriptors: "its server is running out of file descriptors"
         case .portInUse: "another process listens on a port of its server"
         case .installation: "Covey's installation is incomplete"
         case .agentIdentity: "the agent cannot load its key or its certificates"
