@@ -612,6 +612,23 @@ def test_new_hosts_of_an_imported_kit_are_not_bootstrapped_by_mistake(env, direc
 
 
 @pytest.mark.qualify("backups")
+def test_the_cluster_serves_until_the_restored_data_is_ready(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, servers = cluster.operator, cluster.server_pids()
+    operator.ctl("snapshot", "save", "snapshot.db", host=cluster.n1)
+    operator.before_step("fence", "exit 1")
+    operator.covey("restore", "snapshot.db", "--yes", code=4)
+    assert any((host.data / ".founded/member").exists() for host in cluster.voters)
+    operator.ctl("put", "data/later", "")
+    assert cluster.server_pids() == servers
+
+    (operator.directory / "snapshot.db").unlink()
+    operator.configure(hooks=None)
+    operator.covey("op", "resume")
+    operator.expect_keys()
+
+
+@pytest.mark.qualify("backups")
 def test_only_abandoned_copies_of_backups_are_deleted(env, directory):
     """A fetched backup is not encrypted. One that a running command holds must stay, because its restore may be waiting at the prompt."""
     operator = BackedUpCluster(env, directory, voters=1).operator

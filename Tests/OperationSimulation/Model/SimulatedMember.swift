@@ -139,7 +139,10 @@ struct SimulatedPrograms: ProgramRunner, @unchecked Sendable {
             guard agent.isAlive else { throw OperationError(text: "the agent has ended") }
             if words.contains("--help") { return .init(isGood: true, output: "") }
             if words[0] == "inspect" { return .init(isGood: true, output: try inspect(words[1]).json.text()) }
-            if agent.host.server != nil { world.violation("the data of \(agent.host.name) was changed while its server ran") }
+            // A restore may build new data beside the member's.
+            if agent.host.server != nil, words.contains(world.layout.data) {
+                world.violation("the data of \(agent.host.name) was copied or changed while its server ran")
+            }
             if words[0] == "snapshot" {
                 try restore(words[2], engine: words.contains("--for-etcd") ? "etcd" : "covey", option)
             } else {

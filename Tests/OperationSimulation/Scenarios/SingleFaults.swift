@@ -192,6 +192,9 @@ final class SingleFaults: @unchecked Sendable {
         let process = user.newProcess()
         process.faultsAt = RPC.Agent.stageData.path
         await user.run(.remedy(.restore), in: process)
+        if let host = voters.first(where: { $0.server == nil || !$0.runsAPIServer }) {
+            return world.violation("a restore has stopped a server on \(host.name) before its data was ready")
+        }
         await expectSuccess(of: .remedy(.abort(operation: nil)))
         await followFirstRemedies(after: nil, else: nil)
     }

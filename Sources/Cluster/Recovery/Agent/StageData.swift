@@ -42,7 +42,7 @@ struct StageRecoveryDataStep: LongRunningStep {
 
     func begin() throws(AgentError) -> Plan {
         let places = try MemberDataPaths(machine, quarantined: newCluster.quarantined)
-        try machine.requireServerStopped()
+        if newCluster.copiesMemberData { try machine.requireServerStopped() }
         for directory in places.directories { try machine.makeDataDirectory(directory) }
         // Data of an earlier attempt.
         _ = try machine.discardStagedData(places)

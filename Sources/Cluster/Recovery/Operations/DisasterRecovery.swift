@@ -145,22 +145,22 @@ package struct DisasterRecovery: EmergencyProcedure {
             if view.agents[spec.host]?.canStartActiveRelease != true || operation.inventory.artifact.file != nil {
                 phases.append(.unlisted { try await ReleaseDistributor(operation).stage([spec.host]) })
             }
+            let created = "\(spec.host) created member \(spec.identity.member) of cluster \(spec.identity.cluster) from \(source)"
+            let staging = Phase("data", created) {
+                do throws(OperationError) { try await stage(operation) } catch var error {
+                    if error.cause == .backupUnreadable { throw error }
+                    error.text += "\nIf \(spec.host) is at fault, abort the operation, and start again with: --exclude \(spec.host)"
+                    throw error
+                }
+            }
+            if !spec.copiesMemberData { phases.append(staging) }
             if !apiServers.isEmpty {
                 phases.append(Phase("api servers", "stopped on \(kubernetes)") { try await APIServerControl(operation).stop(apiServers) })
             }
-            phases += [
-                Phase("fence", olds.isEmpty ? "no host has old data" : "old servers stopped and masked on \(shown)") {
-                    try await fence(olds, operation, view)
-                },
-                Phase("data", "\(spec.host) created member \(spec.identity.member) of cluster \(spec.identity.cluster) from \(source)") {
-                    do throws(OperationError) { try await stage(operation) } catch var error {
-                        if error.cause == .backupUnreadable { throw error }
-                        error.text += "\nIf \(spec.host) is at fault, abort the operation, and start again with: --exclude \(spec.host)"
-                        throw error
-                    }
-                },
-                Phase("timeline", "the old members can never rejoin") { try await switchTimeline(operation, view) },
-            ]
+            let fenced = olds.isEmpty ? "no host has old data" : "old servers stopped and masked on \(shown)"
+            phases.append(Phase("fence", fenced) { try await fence(olds, operation, view) })
+            if spec.copiesMemberData { phases.append(staging) }
+            phases.append(Phase("timeline", "the old members can never rejoin") { try await switchTimeline(operation, view) })
         }
         phases += [
             Phase("place", "new data activated on \(spec.host)") {
@@ -373,10 +373,11 @@ package struct DisasterRecovery: EmergencyProcedure {
         let view = await operation.observe(.hosts)
         let names = operation.voters.filter { view.dataOwner(on: $0) == .currentMember }
         try await HostSteps(operation).start(names)
-        if !names.isEmpty { operation.console.log("restarted the members on \(names.joined(separator: ", ")) with their previous data") }
+        let stopped = names.filter { view.agents[$0]?.isRunning == false }.joined(separator: ", ")
+        if !stopped.isEmpty { operation.console.log("restarted the members on \(stopped) with their previous data") }
         let apiServers = spec.apiServers.filter { view.agents[$0] != nil }
         for name in apiServers { try await APIServerControl(operation).restoreManifest(on: name) }
-        if !apiServers.isEmpty { operation.console.log("restarted the API servers on \(apiServers.joined(separator: ", "))") }
+        if !apiServers.isEmpty { operation.console.log("the API servers on \(apiServers.joined(separator: ", ")) may run again") }
         guard view.agents[spec.host] != nil else { return }
         try await operation.step("discard-staged-data", on: spec.host, RPC.Agent.discardStagedData, request)
     }

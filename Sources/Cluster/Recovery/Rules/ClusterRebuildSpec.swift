@@ -9,6 +9,9 @@ package typealias ClusterRebuildSpec = AgentPB.ClusterRebuildSpec
 extension ClusterRebuildSpec {
     package var identity: WALMemberIdentity { WALMemberIdentity(member: MemberID(memberId), cluster: ClusterID(clusterId)) }
 
+    /// Only then must the members stop before the new data is created.
+    package var copiesMemberData: Bool { backup == nil && quarantined.isEmpty }
+
     /// The digest becomes part of a path.
     package var isValid: Bool {
         !token.isEmpty && bump >= 0 && backup.map { $0.sha256.utf8.count == 64 && Hexadecimal.decode($0.sha256) != nil } != false
