@@ -11,6 +11,7 @@ import random
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 
 import pytest
@@ -629,17 +630,21 @@ def test_the_cluster_serves_until_the_restored_data_is_ready(env, directory):
 
 
 @pytest.mark.qualify("backups")
-def test_only_abandoned_copies_of_backups_are_deleted(env, directory):
-    """A fetched backup is not encrypted. One that a running command holds must stay, because its restore may be waiting at the prompt."""
-    operator = BackedUpCluster(env, directory, voters=1).operator
-    ended = subprocess.Popen(["true"])
-    ended.wait()
-    state = operator.directory / ".covey/main"
-    held, abandoned = (state / f"fetched-{pid}-backup-00.db" for pid in (os.getpid(), ended.pid))
-    held.touch()
-    abandoned.touch()
-    operator.covey("restore", "latest", "-i", "key.txt", "--yes")
-    assert list(state.glob("fetched-*")) == [held]
+def test_a_killed_restore_leaves_no_decrypted_file_and_can_be_repeated(env, directory):
+    cluster = BackedUpCluster(env, directory, voters=1)
+    operator = cluster.operator
+    operator.ctl("put", "secret", "confidential")
+    cluster.wait_until_uploaded()
+    operator.before_step("data", "kill -KILL $PPID")
+    operator.covey("restore", "latest", "-i", "key.txt", "--yes", code=-signal.SIGKILL)
+    assert [file for file in operator.state.rglob("*") if file.is_file() and b"confidential" in file.read_bytes()] == []
+
+    operator.configure(hooks=None)
+    operator.ctl("put", "data/later", "")
+    cluster.wait_until_uploaded()
+    operator.follow(re.search(r"covey restore .*", operator.covey("op", "resume", code=4).output)[0])
+    operator.expect_keys()
+    assert "confidential" in operator.ctl("get", "secret")
 
 
 @pytest.mark.qualify("backups")

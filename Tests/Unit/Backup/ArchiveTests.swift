@@ -178,7 +178,7 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         let (catalog, path) = (BackupCatalog(), directory("restored.db"))
         catalog.sources = [.init(name: "near", archive, try planned ?? listing)]
         let restored = try catalog.firstIntact(of: try catalog.candidates(point), log: { _ in }) { candidate throws(ArchiveError) in
-            try archive.restore(candidate.chain, with: [owner], to: path)
+            try archive.restore(candidate.chain, with: [owner], to: .init(named: path))
         }.value
         let revision = restored.point.revision
         #expect(try bucket("key", path) == story.stored(revision), "revision \(revision)")
@@ -234,7 +234,7 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         var chain = try #require(try listing.chains(to: .revision(120), in: timeline).first)
         #expect(try chain.base.facts.index == 9 && archive.reach(of: chain).index == 240)
         chain.requiredIndex = 241
-        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: directory("x.db")) }
+        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: .init(named: directory("x.db"))) }
     }
 
     enum Attack: CaseIterable { case truncate, flip, drop, swap, replay, forge, forgeAsOperator, forgeAsEvicted }
@@ -342,15 +342,17 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
     @Test func `a restore rejects wrong keys and a damaged snapshot, and falls back on the previous one`() throws {
         let later = try backUp(60, host)
         let chain = RestoreChain(.backup(later.name), base: later, runs: [])
-        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [], to: directory("x.db")) }
-        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [AgeIdentity.generate()], to: directory("x.db")) }
+        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [], to: .init(named: directory("x.db"))) }
+        #expect(throws: ArchiveError.self) {
+            try archive.restore(chain, with: [AgeIdentity.generate()], to: .init(named: directory("x.db")))
+        }
         let path = directory("target/" + later.snapshotName)
         let (bytes, older) = (
             try FileSystem.read(path), try FileSystem.read(directory("target/" + (try listing.manifests[0].snapshotName)))
         )
         for damaged in [Array(bytes.dropLast()), bytes + [0], [], older] {
             try FileSystem.write(damaged, to: path, mode: 0o600)
-            #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: directory("x.db")) }
+            #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: .init(named: directory("x.db"))) }
             #expect(try !FileSystem.exists(directory("x.db")) && damage().count == 1)
         }
         #expect(try restore(.newest) == 120)
@@ -611,7 +613,7 @@ extension ArchiveTests {
             let candidates = try catalog.candidates(.newest)
 
             _ = try catalog.firstIntact(of: candidates, log: { Issue.record("\($0)") }) { candidate throws(ArchiveError) in
-                try reader.restore(candidate.chain, with: [test.owner], to: path)
+                try reader.restore(candidate.chain, with: [test.owner], to: .init(named: path))
             }
             let isComplete = try bucket("key", path) == story.stored(120)
             try #require(isComplete, "request \(number)")

@@ -4246,14 +4246,16 @@ package enum AgentPB {
         package var path: String = ""
         package var sha256: String = ""
         package var bytes: UInt64 = 0
+        package var fetchArguments: String = ""
 
         package init() {}
         package init(
-            path: String = "", sha256: String = "", bytes: UInt64 = 0
+            path: String = "", sha256: String = "", bytes: UInt64 = 0, fetchArguments: String = ""
         ) {
             self.path = path
             self.sha256 = sha256
             self.bytes = bytes
+            self.fetchArguments = fetchArguments
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -4262,12 +4264,14 @@ package enum AgentPB {
                 case 1: try reader.read(&path)
                 case 2: try reader.read(&sha256)
                 case 3: try reader.read(&bytes)
+                case 4: try reader.read(&fetchArguments)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(4, fetchArguments)
             writer.field(3, bytes)
             writer.field(2, sha256)
             writer.field(1, path)
@@ -4279,6 +4283,7 @@ package enum AgentPB {
                 FieldDescriptor(1, "path", .string),
                 FieldDescriptor(2, "sha256", .string),
                 FieldDescriptor(3, "bytes", .uint64),
+                FieldDescriptor(4, "fetch_arguments", .string),
             ])
     }
 

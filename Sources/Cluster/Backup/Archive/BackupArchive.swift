@@ -207,22 +207,22 @@ package final class BackupArchive {
 
     package typealias Progress = (_ status: String) throws(ArchiveError) -> Void
 
-    /// Writes a snapshot file to `path`. Applying changes temporarily needs a second file of the same size. `progress` may throw to cancel.
+    /// Writes a snapshot file. Applying changes temporarily needs a second file of the same size. `progress` may throw to cancel.
     package func restore(
-        _ chain: RestoreChain, with identities: [AgeIdentity], to path: String, progress: Progress = { _ in }
+        _ chain: RestoreChain, with identities: [AgeIdentity], to output: RestoreOutput, progress: Progress = { _ in }
     ) throws(ArchiveError) -> Restored {
         if chain.base.isEncrypted && identities.isEmpty { throw .needsKey(name: chain.base.name.short, recipients: chain.base.recipients) }
         // The changes come first, so that a gap is found before a large download.
-        let changes = try ReplayedChanges(chain, near: path)
+        let changes = try ReplayedChanges(chain, near: output.place)
         let restored = try replay(chain, into: changes, with: identities)
         guard changes.count > 0 || !changes.state.buckets.isEmpty else {
-            try fetch(chain.base, with: identities, to: path, progress)
+            try fetch(chain.base, with: identities, to: output, progress)
             return restored
         }
-        let basePath = path + ".base"
-        defer { FileSystem.removeGradually(basePath) }
-        try fetch(chain.base, with: identities, to: basePath, progress)
-        try PointInTimeSnapshot.write(try DatabaseFile(basePath), changes, to: path, progress)
+        try output.withScratchFile { base throws(ArchiveError) in
+            try fetch(chain.base, with: identities, to: base, progress)
+            try PointInTimeSnapshot.write(try DatabaseFile(base.path), changes, to: output, progress)
+        }
         return restored
     }
 
@@ -261,11 +261,11 @@ package final class BackupArchive {
     }
 
     /// Fetches a full backup. The file appears only if it matches the manifest.
-    private func fetch(_ manifest: BackupManifest, with identities: [AgeIdentity], to path: String, _ progress: Progress)
+    private func fetch(_ manifest: BackupManifest, with identities: [AgeIdentity], to output: RestoreOutput, _ progress: Progress)
         throws(ArchiveError)
     {
         let reader = PackedFileReader(target, manifest.snapshotName, with: identities)
-        let file = try HashingFileWriter(path)
+        let file = try HashingFileWriter(output)
         var done: Int64 = 0
         while let chunk = try reader.next() {
             done += Int64(chunk.count)
@@ -274,7 +274,7 @@ package final class BackupArchive {
             try progress("downloaded \(TransferProgress(done, of: manifest.snapshot.bytes))")
         }
         try compare(reader.stored, manifest.stored, manifest.snapshotName)
-        try compare(try file.finish(), manifest.snapshot, path)
+        try compare(try file.finish(), manifest.snapshot, output.place)
     }
 
     private static func opened(_ encrypted: [UInt8], _ identities: [AgeIdentity]) throws(AgeError) -> [OperatorBundleFile]? {

@@ -113,23 +113,39 @@ package final class DatabaseFile {
 
 /// Writes a new local file, and computes its length and digest while doing so.
 package final class HashingFileWriter {
+    /// At most one of these is set.
     private var file: AtomicFileWriter?
+    private var unnamed: DiskFile?
     private let digest = SHA256Digest()
     private var bytes: Int64 = 0
 
-    package init(_ path: String) throws(ArchiveError) {
-        do throws(SystemError) { file = try AtomicFileWriter(path, temporaryPath: path + ".part") } catch { throw .disk(error) }
+    package convenience init(_ path: String) throws(ArchiveError) { try self.init(RestoreOutput(named: path)) }
+
+    init(_ output: RestoreOutput) throws(ArchiveError) {
+        do throws(SystemError) {
+            if output.isNamed {
+                file = try AtomicFileWriter(output.path, temporaryPath: output.path + ".part")
+            } else {
+                unnamed = try DiskFile(opening: output.path, O_WRONLY | O_TRUNC)
+            }
+        } catch { throw .disk(error) }
     }
 
     package func append(_ chunk: [UInt8]) throws(ArchiveError) {
-        do throws(SystemError) { try file?.append(chunk) } catch { throw .disk(error) }
+        do throws(SystemError) {
+            try file?.append(chunk)
+            try unnamed?.append(chunk)
+        } catch { throw .disk(error) }
         digest.update(chunk)
         bytes += Int64(chunk.count)
     }
 
-    /// Syncs the file and gives it its name. Without this call, no file remains.
+    /// Syncs a named file and gives it its name. Without this call, it does not remain.
     package func finish() throws(ArchiveError) -> BackupManifest.StoredFile {
-        do throws(SystemError) { try file?.finish() } catch { throw .disk(error) }
+        do throws(SystemError) {
+            try file?.finish()
+            try unnamed?.close()
+        } catch { throw .disk(error) }
         file = nil
         return BackupManifest.StoredFile(bytes: bytes, sha256: Hexadecimal.encode(digest.finish()))
     }

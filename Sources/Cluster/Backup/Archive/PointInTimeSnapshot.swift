@@ -14,13 +14,13 @@ import Protobuf
 enum PointInTimeSnapshot {
     private typealias Pair = (_ key: RawSpan, _ value: RawSpan) throws(ArchiveError) -> Void
 
-    static func write(_ base: DatabaseFile, _ changes: ReplayedChanges, to path: String, _ progress: BackupArchive.Progress)
+    static func write(_ base: DatabaseFile, _ changes: ReplayedChanges, to output: RestoreOutput, _ progress: BackupArchive.Progress)
         throws(ArchiveError)
     {
         var plan = BoltLayoutPlanner()
         try visit(base, changes, open: { plan.open($0) }) { key, value in plan.add(keyBytes: key.byteCount, valueBytes: value.byteCount) }
         var writer = BoltImageWriter(plan.finish())
-        let file = try HashingFileWriter(path)
+        let file = try HashingFileWriter(output)
         let digest = SHA256Digest()
         var written = 0
         func flush(atLeast count: Int) throws(ArchiveError) {

@@ -113,7 +113,7 @@ actor TargetMaintainer {
         let chain = RestoreChain(.revision(backup.facts.revision), base: base, runs: listing.runs(of: base.name.timeline))
         do throws(ArchiveError) {
             _ = try await thread.run { [settings, ownKey] target throws(ArchiveError) in
-                try BackupArchive(target, settings.credentials.trust).restore(chain, with: [ownKey], to: path)
+                try BackupArchive(target, settings.credentials.trust).restore(chain, with: [ownKey], to: .init(named: path))
             }
         } catch {
             // An operator may have pruned meanwhile.

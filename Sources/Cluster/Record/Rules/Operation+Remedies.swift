@@ -17,5 +17,7 @@ extension AgentPB.Operation {
     }
 
     /// Starts an unfinished restore again, on the hosts that are left. Any other source would bring back the data that it was to replace.
-    package var repeatedRestore: Remedy? { options?.newCluster?.backup.map { .restoreBackup($0.path) } }
+    package var repeatedRestore: Remedy? {
+        options?.newCluster?.backup.map { .restoreBackup($0.path.isEmpty ? $0.fetchArguments : $0.path) }
+    }
 }

@@ -19,14 +19,19 @@ package struct DisasterRecovery: EmergencyProcedure {
     package static let kind = AgentPB.Operation.recoveryKind
 
     private let spec: ClusterRebuildSpec
+    /// The backup on this machine. A fetched one lasts only as long as its command, so its path is not recorded, and empty after that.
+    private let backupPath: String
 
-    package init(_ spec: ClusterRebuildSpec) { self.spec = spec }
+    package init(_ spec: ClusterRebuildSpec, fetchedTo path: String? = nil) {
+        self.spec = spec
+        backupPath = path ?? spec.backup?.path ?? ""
+    }
 
     package init(_ arguments: [String], _ options: OperationOptions) throws(OperationError) {
         guard let spec = options.newCluster, spec.isValid else {
             throw OperationError(.refused, text: "the operation's record is incomplete; start a new recovery")
         }
-        self.spec = spec
+        self.init(spec)
     }
 
     package var arguments: [String] { [spec.host] }
@@ -140,7 +145,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         let kubernetes = apiServers.joined(separator: ", ")
         var phases: [Phase] = []
         if !isSwitched {
-            if let backup = spec.backup, !operation.isResumed { try checkIsReadable(backup.path, operation) }
+            if spec.backup != nil, !operation.isResumed { try checkBackupIsReadable(operation) }
             // A host that rejects the release must do so while the old members still run.
             if view.agents[spec.host]?.canStartActiveRelease != true || operation.inventory.artifact.file != nil {
                 phases.append(.unlisted { try await ReleaseDistributor(operation).stage([spec.host]) })
@@ -212,15 +217,18 @@ package struct DisasterRecovery: EmergencyProcedure {
             let offset = try await operation.step(
                 "receive-backup", on: spec.host, RPC.Agent.receiveBackup, returning: AgentPB.UploadReleaseResponse.self, request
             ).received
-            if offset < backup.bytes { try checkIsReadable(backup.path, operation) }
-            try await HostSteps(operation).upload(backup.path, sha256: backup.sha256, size: backup.bytes, from: offset, to: spec.host)
+            if offset < backup.bytes { try checkBackupIsReadable(operation) }
+            try await HostSteps(operation).upload(backupPath, sha256: backup.sha256, size: backup.bytes, from: offset, to: spec.host)
             operation.console.log("\(spec.host) is checking the backup and building a store from it")
         }
         _ = try await stageData(operation)
     }
 
-    private func checkIsReadable(_ path: String, _ operation: OpenOperation) throws(OperationError) {
-        do throws(OperationError) { _ = try operation.environment.files.readChunk(path, at: 0) } catch {
+    private func checkBackupIsReadable(_ operation: OpenOperation) throws(OperationError) {
+        if backupPath.isEmpty, let again = operation.record.operation?.repeatedRestore?.command(file: operation.coordinator.file) {
+            throw OperationError(text: "the upload is incomplete. To fetch the backup again: \(again)", cause: .backupUnreadable)
+        }
+        do throws(OperationError) { _ = try operation.environment.files.readChunk(backupPath, at: 0) } catch {
             throw OperationError(text: "this machine cannot read the backup: \(error.text)", cause: .backupUnreadable)
         }
     }

@@ -124,7 +124,7 @@ private struct BackupCommand {
             guard try !FileSystem.exists(path) else {
                 throw BackupUsageError(description: "\(path) exists; choose another name, or remove it")
             }
-            let (candidate, restored) = try source.restore(candidates, catalog, to: path)
+            let (candidate, restored) = try source.restore(candidates, catalog, to: .init(named: path))
             let timeline = candidate.chain.base.name.timeline
             if command.values.asJSON {
                 TerminalOutput.json([
@@ -136,7 +136,7 @@ private struct BackupCommand {
             return 0
         }
         return try source.withScratchFile { path in
-            let point = try source.restore(candidates, catalog, to: path).value.point
+            let point = try source.restore(candidates, catalog, to: .init(named: path)).value.point
             TerminalOutput.error("\(point.withAge)\n")
             return try show(path, point.revision)
         }

@@ -17,8 +17,9 @@ import Protobuf
 import Rules
 
 struct FetchedBackup: Sendable {
-    /// A snapshot file beside the operator's identity. An operation that stopped midway continues with it.
-    var path: String
+    var file: RestoreOutput
+    /// The arguments of `covey restore` that fetch it again.
+    var arguments: String
     /// For example `918204-20261218T140000Z of near (/srv/backup), with 17 changes after it`.
     var title: String
     var point: RecoveryPoint
@@ -27,23 +28,15 @@ struct FetchedBackup: Sendable {
     var token: String
     /// The highest revision of a full backup of any timeline.
     var highestRevision: Int64
-
-    func remove() { FileSystem.removeBestEffort(path) }
 }
 
 extension StateDirectory {
-    /// A new path for a backup that is fetched from a target. The file is not encrypted. Its name says which process uses it.
-    func fetchedBackupPath(_ name: String) -> String {
-        "\(root)/fetched-\(getpid())-\(name)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
-    }
-
-    /// Also removes those of commands that were killed. Call it only when no operation is open, because one may need its file.
-    func removeFetchedBackups() {
-        for name in bestEffort({ try FileSystem.names(in: root) }) ?? [] where name.hasPrefix("fetched-") && name.hasSuffix(".db") {
-            guard let process = name.split(separator: "-").dropFirst().first.flatMap({ pid_t($0) }), process > 0 else { continue }
-            let hasEnded = kill(process, 0) != 0 && errno == ESRCH
-            if hasEnded || process == getpid() { FileSystem.removeBestEffort("\(root)/\(name)") }
-        }
+    /// For a backup that is fetched from a target, and is then not encrypted.
+    func unnamedFile() throws(OperationError) -> RestoreOutput {
+        do {
+            try FileSystem.makeDirectories(root)
+            return try RestoreOutput(unnamedAt: "\(root)/fetched-\(Hexadecimal.encode(SecureRandom.bytes(8)))")
+        } catch { throw OperationError(error) }
     }
 }
 
@@ -73,19 +66,19 @@ struct BackupDownloader {
         let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"))
         let catalog = try source.catalog()
         // For a restore, "latest" includes all changes after the last full backup.
-        let candidates = try source.candidates(catalog, command.words.first { $0 != "latest" }, usually: .newest)
+        let named = command.words.first { $0 != "latest" }
+        let candidates = try source.candidates(catalog, named, usually: .newest)
         let (first, files) = try source.operatorFiles(candidates, catalog)
         let chain = first.chain
         let isSameCluster = try checkOrigin(files, of: chain.base.name.short, isForAll: isForAll)
-        try FileSystem.makeDirectories(directory.root)
-        let path = directory.fetchedBackupPath(chain.base.name.short)
+        let file = try directory.unnamedFile()
         // The hosts are enrolled during the download.
         let enrollment = isForAll ? try beginEnrollment(isSameCluster ? files : nil) : nil
         let began = Clock.monotonic()
         let (used, restored): (BackupCatalog.Candidate, BackupArchive.Restored)
         var reporter = WaitReporter(since: began)
         do {
-            (used, restored) = try source.restore(candidates, catalog, to: path) { [events] status throws(ArchiveError) in
+            (used, restored) = try source.restore(candidates, catalog, to: file) { [events] status throws(ArchiveError) in
                 if let line = reporter.line(status, at: Clock.monotonic()) { events.log(line) }
                 if enrollment?.hasFailed == true { throw .cancelled }
             }
@@ -95,14 +88,14 @@ struct BackupDownloader {
             throw error
         }
         let (name, changes) = (used.chain.base.name, restored.changes == 0 ? "" : ", plus \(restored.changes) later changes")
+        let arguments = BackupSource.arguments(
+            repeating: command.values, backup: named, timeline: name.timeline.id, revision: restored.point.revision)
         let backup = FetchedBackup(
-            path: path, title: "\(name.short) of timeline \(name.timeline.short) in \(used.source.archive.target.title)\(changes)",
+            file: file, arguments: arguments,
+            title: "\(name.short) of timeline \(name.timeline.short) in \(used.source.archive.target.title)\(changes)",
             point: restored.point, timeline: name.timeline, token: Self.token(files), highestRevision: catalog.highestRevision)
         events.log("fetched \(backup.title)  \(ProgressLog.seconds(Clock.monotonic() - began))")
-        do { try enrollment?.wait() } catch {
-            backup.remove()
-            throw error
-        }
+        try enrollment?.wait()
         return backup
     }
 

@@ -43,32 +43,28 @@ extension Subcommand {
             let recovery = try await planner.recovery(plan, view)
             session.console.show(notice)
             try await session.coordinator.run(recovery, view: view)
-            command.directory.removeFetchedBackups()
             return 0
         }
         try await planner.checkIsCurrent(plan, view)
-        let file = command.directory.fetchedBackupPath("\(backup.revision)")
-        do throws(OperationError) {
-            try await backup.fetch(command.values, command.file, to: file, excluding: session.agents.excluded.sorted())
-            let (snapshot, seen) = (try SnapshotFileInfo(file), await planner.lastRevision(view) ?? 0)
-            let bump = try RecoveryPlanner.bump(restored: snapshot.revision, seen: seen, view)
-            var spec = try session.coordinator.newTimeline(on: plan.best.name, view, bump: bump)
-            spec.backup = .init(path: file, sha256: snapshot.sha256, bytes: snapshot.bytes)
-            (spec.parent, spec.branchRevision) = (backup.timeline.rawValue, backup.revision)
-            session.console.show(notice)
-            try await session.coordinator.run(DisasterRecovery(spec), view: view)
-        } catch {
-            // An operation that stopped midway still needs the file to continue.
-            if error.kind != .stopped { FileSystem.removeBestEffort(file) }
-            throw error
-        }
-        command.directory.removeFetchedBackups()
+        let file = try command.directory.unnamedFile()
+        defer { withExtendedLifetime(file) {} }
+        try await backup.fetch(command.values, command.file, to: file, excluding: session.agents.excluded.sorted())
+        let snapshot = try SnapshotFileInfo(file.path)
+        let bump = try RecoveryPlanner.bump(restored: snapshot.revision, seen: await planner.lastRevision(view) ?? 0, view)
+
+        var spec = try session.coordinator.newTimeline(on: plan.best.name, view, bump: bump)
+        let arguments = BackupSource.arguments(repeating: command.values, timeline: backup.timeline.rawValue, revision: backup.revision)
+        spec.backup = .init(sha256: snapshot.sha256, bytes: snapshot.bytes, fetchArguments: arguments)
+        spec.parent = backup.timeline.rawValue
+        spec.branchRevision = backup.revision
+        session.console.show(notice)
+        try await session.coordinator.run(DisasterRecovery(spec, fetchedTo: file.path), view: view)
         return 0
     }
 }
 
 extension RecoveryPlan.Backup {
-    fileprivate func fetch(_ values: OptionValues, _ file: InventoryFile, to path: String, excluding hosts: [String])
+    fileprivate func fetch(_ values: OptionValues, _ file: InventoryFile, to output: RestoreOutput, excluding hosts: [String])
         async throws(OperationError)
     {
         let result = await runBlocking {
@@ -77,7 +73,7 @@ extension RecoveryPlan.Backup {
                 let (catalog, timeline) = (try source.catalog(), BackupTimeline(cluster: file.inventory.name, id: self.timeline.rawValue))
                 var candidates = try catalog.candidates(.revision(revision), in: timeline)
                 for number in candidates.indices { candidates[number].chain.requiredIndex = index }
-                _ = try source.restore(candidates, catalog, to: path)
+                _ = try source.restore(candidates, catalog, to: output)
             }
         }
         guard case .failure(let error) = result else { return }

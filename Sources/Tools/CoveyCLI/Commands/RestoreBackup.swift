@@ -80,8 +80,7 @@ extension Subcommand {
         let isForAll = !["dry-run", "key", "prefix"].contains(where: command.values.isSet)
         let backup: FetchedBackup
         do { backup = try downloader.run(isForAll: isForAll) } catch { return command.report(OperationError(error)) }
-        let code: Int32
-        let isStopped = AtomicFlag()
+        defer { withExtendedLifetime(backup) {} }
         if command.values.bool("dry-run") && !downloader.hasOperatorIdentity {
             // This machine cannot query the hosts yet.
             if TerminalOutput.isJSONMode.isSet {
@@ -91,20 +90,11 @@ extension Subcommand {
                 ])
             }
             TerminalOutput.data("\(command.inventory.name) would be restored from \(backup.title): \(backup.point.withAge)\n")
-            code = 0
-        } else {
-            code = downloader.command.run { command, session throws(OperationError) in
-                do throws(OperationError) {
-                    return try await RestoreBackupCommand(command: command, session: session, fetched: backup, began: began).run()
-                } catch {
-                    isStopped.set(error.kind == .stopped)
-                    throw error
-                }
-            }
+            return 0
         }
-        // An operation that stopped midway still needs the file to continue.
-        if !isStopped.isSet { backup.remove() }
-        return code
+        return downloader.command.run { command, session throws(OperationError) in
+            try await RestoreBackupCommand(command: command, session: session, fetched: backup, began: began).run()
+        }
     }
 }
 
@@ -118,7 +108,7 @@ private struct RestoreBackupCommand {
     private var cluster: String { session.inventory.name }
 
     func run() async throws(OperationError) -> Int32 {
-        guard let path = fetched?.path ?? command.words.first else {
+        guard let path = fetched?.file.path ?? command.words.first else {
             throw OperationError(
                 .usage,
                 text: "specify a snapshot file, or restore from a backup target: \(Remedy.restoreBackup("BACKUP", identity: "KEY-FILE"))")
@@ -179,13 +169,12 @@ private struct RestoreBackupCommand {
         }
         session.console.show(text)
         var spec = try session.coordinator.newTimeline(on: host, view, bump: bump)
-        (spec.backup, spec.apiServers) = (.init(path: path, sha256: backup.sha256, bytes: backup.bytes), apiServers)
+        spec.backup = .init(
+            path: fetched == nil ? path : "", sha256: backup.sha256, bytes: backup.bytes, fetchArguments: fetched?.arguments ?? "")
+        spec.apiServers = apiServers
         (spec.parent, spec.branchRevision) = (fetched?.timeline.id ?? 0, backup.revision)
-        // A repeated restore is given only the file that the first one has fetched.
-        if let first = view.record?.openOperation?.options?.newCluster, first.backup?.sha256 == backup.sha256 { spec.parent = first.parent }
         if view.record == nil { spec.ended = fetched?.token ?? "" }
-        try await session.coordinator.run(DisasterRecovery(spec), view: view)
-        command.directory.removeFetchedBackups()
+        try await session.coordinator.run(DisasterRecovery(spec, fetchedTo: fetched?.file.path), view: view)
         session.console.log(
             "\(cluster) was restored \(ProgressLog.seconds(Clock.monotonic() - began)) after the command was started")
         return 0
@@ -220,7 +209,7 @@ private struct RestoreBackupCommand {
             throw OperationError(.usage, text: "\(path): \(response.errorMessage)")
         }
         guard !keys.pairs.isEmpty else {
-            throw OperationError(.refused, text: "\(path) has no key \(isPrefix ? "that begins with " : "")\(key)")
+            throw OperationError(.refused, text: "\(fetched?.title ?? path) has no key \(isPrefix ? "that begins with " : "")\(key)")
         }
         let client = try await healthyMembersClient()
         defer { client.close() }

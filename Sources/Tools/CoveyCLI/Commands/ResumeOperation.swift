@@ -16,7 +16,6 @@ extension Subcommand {
         let soak = command.values.isSet("soak") ? session.coordinator.environment.soak : nil
         try await session.coordinator.resume(
             command.words.first, overrides: try command.overrides(), soak: soak, among: ProcedureRegistry.all)
-        command.directory.removeFetchedBackups()
         command.writeKitIfCreated(session)
         EvictionChecklist(session).printAfterResume()
         return 0
@@ -28,7 +27,6 @@ extension Subcommand {
             options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
         try await session.coordinator.abort(command.words.first, among: ProcedureRegistry.all)
-        command.directory.removeFetchedBackups()
         return 0
     }
 }

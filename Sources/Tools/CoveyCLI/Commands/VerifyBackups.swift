@@ -89,7 +89,7 @@ private struct BackupTrial {
         return try trials.compactMap { title, chain in
             try source.withScratchFile { path -> String? in
                 let subject = "\(target.name): \(title)"
-                do throws(ArchiveError) { _ = try target.archive.restore(chain, with: identities, to: path) } catch {
+                do throws(ArchiveError) { _ = try target.archive.restore(chain, with: identities, to: .init(named: path)) } catch {
                     guard try target.archive.listingIfPruned(chain, after: error) != nil else { return "\(subject): \(error.cause)" }
                     TerminalOutput.data("\(subject) was NOT test-restored; it has been pruned meanwhile\n")
                     return nil
@@ -114,7 +114,7 @@ private struct BackupTrial {
             let began = Clock.monotonic()
             let candidates = try source.candidates(catalog, word, usually: .newest)
             _ = try source.operatorFiles(candidates, catalog)
-            let (candidate, restored) = try source.restore(candidates, catalog, to: path)
+            let (candidate, restored) = try source.restore(candidates, catalog, to: .init(named: path))
             let fetched = Clock.monotonic()
             let base = candidate.chain.base
             let problem = try difference(of: path, from: base)

@@ -11,6 +11,7 @@ import Inventory
 import Linux
 import Operations
 import Primitives
+import RecoveryModel
 import Rules
 
 struct BackupSource: Sendable {
@@ -183,7 +184,7 @@ struct BackupSource: Sendable {
 
     /// Writes a snapshot file from the first candidate that is intact.
     func restore(
-        _ candidates: [BackupCatalog.Candidate], _ catalog: BackupCatalog, to path: String,
+        _ candidates: [BackupCatalog.Candidate], _ catalog: BackupCatalog, to output: RestoreOutput,
         progress: BackupArchive.Progress = BackupSource.progressOnStandardError()
     ) throws -> (candidate: BackupCatalog.Candidate, value: BackupArchive.Restored) {
         let identities = try identities()
@@ -191,7 +192,7 @@ struct BackupSource: Sendable {
             try catalog.firstIntact(of: candidates, log: { TerminalOutput.error("! \($0)\n") }) { candidate throws(ArchiveError) in
                 var chain = candidate.chain
                 if let moment { chain.requiredMoment = moment }
-                return try candidate.source.archive.restore(chain, with: identities, to: path, progress: progress)
+                return try candidate.source.archive.restore(chain, with: identities, to: output, progress: progress)
             }
         }
         // One target may have a gap at a time that another one has recorded.
@@ -206,6 +207,19 @@ struct BackupSource: Sendable {
                 "! no host was recording changes at the requested time, so the data is that of \(result.value.point.moment)\n")
         }
         return result
+    }
+
+    /// The arguments with which `covey restore` fetches the same data again, even after later changes have been uploaded.
+    static func arguments(repeating values: OptionValues, backup: String? = nil, timeline: UInt64, revision: Int64) -> String {
+        func isGiven(_ name: String) -> Bool { values.option(name) != nil && values.isSet(name) }
+        var words = backup.map { [$0] } ?? (isGiven("at") ? [] : ["--revision", String(revision)])
+        words += ["--timeline", ClusterIDText.text(timeline)]
+        for name in ["at", "identity", "target", "endpoint", "region", "trusted-ca", "credentials", "from-cluster"] where isGiven(name) {
+            words += ["--\(name)", values.text(name)]
+        }
+        words += ["virtual-hosted", "accept-unsigned", "accept-unverified"].filter { isGiven($0) && values.bool($0) }.map { "--\($0)" }
+        words += values.list("exclude").flatMap { ["--exclude", $0] }
+        return words.map(ShellQuoting.quoted).joined(separator: " ")
     }
 
     func withScratchFile<Result>(_ body: (String) throws -> Result) throws -> Result {
