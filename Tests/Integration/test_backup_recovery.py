@@ -630,6 +630,18 @@ def test_the_cluster_serves_until_the_restored_data_is_ready(env, directory):
 
 
 @pytest.mark.qualify("backups")
+def test_a_plain_restore_needs_no_key_without_encryption(env, directory):
+    target = pathlib.Path(directory, "target")
+    target.mkdir()
+    operator = Deployment(env, directory, voters=1, backup="{targets: {near: %s}}" % target).bootstrap().operator
+    until(lambda: operator.covey("backup", "now", "--timeout", "2m", code=(0, 1, 3)).code == 0, "no backup was taken")
+    before = operator.member_ids()
+    operator.follow("covey restore")
+    assert operator.member_ids() != before
+    operator.expect_keys()
+
+
+@pytest.mark.qualify("backups")
 def test_a_killed_restore_leaves_no_decrypted_file_and_can_be_repeated(env, directory):
     cluster = BackedUpCluster(env, directory, voters=1)
     operator = cluster.operator

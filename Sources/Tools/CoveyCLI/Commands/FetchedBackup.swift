@@ -55,6 +55,7 @@ struct BackupDownloader {
 
     /// Whether the arguments ask for a backup in a target instead of a snapshot file.
     static func isRequested(_ command: ClusterCommand) -> Bool {
+        if command.words.isEmpty, command.inventory.backup != nil { return true }
         // An argument that names an existing file means that file.
         if let word = command.words.first, word != "latest", FileSystem.isAccessible(word) { return false }
         return command.words.first == "latest"

@@ -39,8 +39,8 @@ extension Subcommand {
                 BACKUP is a snapshot file written by `covey ctl snapshot save` or by the tools of etcd 3.4 to 3.7. The command shows
                 what will be lost and asks for confirmation. Old data is quarantined, old members can never rejoin, and the
                 revision is bumped.
-                With --identity, --target, --at or --revision, the backup comes from a backup target instead: by default the latest
-                one, plus all later changes. On a machine without the cluster's state, the client CA is also restored from the backup,
+                Without a file, the backup comes from a backup target: by default the latest one, plus all later changes. Encrypted
+                backups need --identity. On a machine without the cluster's state, the client CA is also restored from the backup,
                 and the hosts are enrolled over ssh.
                 With --key or --prefix, the cluster keeps running and only those keys are restored, unless they have been modified
                 since.
@@ -111,7 +111,7 @@ private struct RestoreBackupCommand {
         guard let path = fetched?.file.path ?? command.words.first else {
             throw OperationError(
                 .usage,
-                text: "specify a snapshot file, or restore from a backup target: \(Remedy.restoreBackup("BACKUP", identity: "KEY-FILE"))")
+                text: "\(command.file.path) has no backup target. Specify a snapshot file, or: --target LOCATION")
         }
         for option in ["key", "prefix"] where command.values.isSet(option) {
             return try await restoreKeys(command.values.text(option), isPrefix: option == "prefix", from: path)
