@@ -301,7 +301,7 @@ def lose_the_quorum(site, oracle, random):
     site.operator.run("covey apply --yes")
 
 
-@step(has_outage=True, defect="the recovery kit drops spec.ssh, so restoring from scratch fails as the guide describes it")
+@step(has_outage=True)
 def lose_everything(site, oracle, random):
     voters, revision = site.voters(), wait_for_backup(site)
     site.cut_power(site.hosts)
@@ -315,12 +315,7 @@ def lose_everything(site, oracle, random):
         role = "" if name in voters else ", role: spare"
         site.operator.edit_inventory(line, f"    {name}: {{address: {site.hosts[name].address}{role}}}")
 
-    options = f"--target {site.target} --to cluster.yaml"
-    with oracle.known_defect("Permission denied"):
-        restore(site, oracle, options, revision)
-    if oracle.observed_defect:
-        site.operator.edit_inventory("spec:\n", "spec:\n  ssh: {user: admin}\n")
-        restore(site, oracle, options, revision)
+    restore(site, oracle, f"--target {site.target} --to cluster.yaml", revision)
     # The new cluster record does not know who has set the generation, so `covey apply` no longer raises it.
     site.operator.raises_generation = True
     site.install_secrets(site.hosts)

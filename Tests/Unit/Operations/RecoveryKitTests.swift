@@ -50,11 +50,12 @@ import Testing
         #expect(again?.description.contains("already exists") == true)
     }
 
-    @Test func `the inventory of a kit has the UID and no hooks`() throws {
+    @Test func `the inventory of a kit has the UID and the SSH settings, but no hooks`() throws {
         let text = """
             metadata: {name: main}
             spec:
               hosts: {kv1: 10.0.0.11, kv2: 10.0.0.12, kv3: 10.0.0.13}
+              ssh: {user: admin, port: 2222}
               hooks:
                 beforeStep: [/bin/false]
 
@@ -64,6 +65,6 @@ import Testing
         _ = try ClusterCAs.creatingIfMissing(directory("one"), original)
         let files = try RecoveryKit.files(of: directory("one")) + [OperatorBundleFile(OperatorBundleFile.inventory, Array(text.utf8))]
         let restored = try #require(try RecoveryKit(files)?.inventory()).inventory
-        #expect(restored.hooks.isEmpty && restored.uid == uid && restored.hosts.count == 3)
+        #expect(restored.hooks.isEmpty && restored.uid == uid && restored.hosts.count == 3 && restored.ssh == original.ssh)
     }
 }

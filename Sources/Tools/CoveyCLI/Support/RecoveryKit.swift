@@ -130,8 +130,8 @@ struct RecoveryKit {
     /// The inventory without its hooks; nil if the kit has none.
     func inventory() throws(InventoryDocument.Failure) -> InventoryDocument? {
         guard let file = files.first(where: { $0.name == OperatorBundleFile.inventory }) else { return nil }
-        return try InventoryDocument(parsing: String(decoding: file.bytes, as: UTF8.self), name: "the kit's inventory").withoutLocalSettings
-            .withUID(uid)
+        let stored = try InventoryDocument(parsing: String(decoding: file.bytes, as: UTF8.self), name: "the kit's inventory")
+        return try stored.withoutLocalSettings.with(stored.inventory.ssh).withUID(uid)
     }
 
     /// Installs all CAs or none, because their directory gets its final name last.
