@@ -55,6 +55,7 @@ SHARDS = {
     "operations": Shard(INTEGRATION, is_in_memory=True),
     "operations-failures": Shard(INTEGRATION, is_in_memory=True),
     "operations-trust": Shard(INTEGRATION, is_in_memory=True),
+    "teams": Shard(INTEGRATION, is_in_memory=True),
     "compatibility": Shard(f"{INTEGRATION}; {DIFFERENTIAL}", is_in_memory=True),
     "server-load": Shard(PYTEST + " --io-threads=3", is_in_memory=True),
     "sick-members": Shard(PYTEST + " -s", is_in_memory=True),

@@ -81,12 +81,13 @@ extension ClusterCommand {
         if values.asJSON {
             TerminalOutput.json([
                 "file": .string(kit.path), "recipients": .array(kit.recipients.map { .string($0.description) }),
-                "identity": kit.identity.map { .string($0.secretText) } ?? .null,
+                "identity": kit.identity.map { .string($0.secretText) } ?? .null, "fingerprint": .string(kit.fingerprint),
             ])
         } else {
             TerminalOutput.data("\(kit.path)\n")
-            TerminalOutput.error(kit.identityNotice)
+            TerminalOutput.error(kit.identityNotice + kit.fingerprintNotice)
         }
+        if let previous = kit.previousPath { TerminalOutput.error("The previous kit is now \(previous).\n") }
         TerminalOutput.error(
             "Exported the recovery kit of \(inventory.name), encrypted to \(kit.recipients.map(\.description).joined(separator: ", ")).\n"
                 + "Keep it off this machine. To use it: \(Remedy.importRecoveryKit(path: kit.path, identity: "KEY"))\n")
@@ -124,6 +125,9 @@ private struct KitImport {
         let existing: InventoryDocument?, document: InventoryDocument, directory: StateDirectory
         do {
             let kit = try RecoveryKit(encrypted: try PKIFileSystem.local.read(source), identities, source: source)
+            TerminalOutput.error(
+                "The kit is for cluster \(kit.uid), and has the fingerprint \(kit.fingerprint)\n"
+                    + "Do not use it unless that is the one that was printed when it was written.\n")
             existing = try PKIFileSystem.local.exists(path) ? InventoryFile.read(path).document : nil
             document = try inventory(existing, kit)
             directory = try StateDirectory(values.text("state-dir"), cluster: document.inventory.name, uid: kit.uid)

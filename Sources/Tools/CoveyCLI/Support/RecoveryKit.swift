@@ -17,6 +17,8 @@ import Rules
 
 struct RecoveryKit {
     let uid: String
+    /// Of the agent CA. Anybody can encrypt a kit to a public key, so only this shows whose it is.
+    let fingerprint: String
     private let files: [OperatorBundleFile]
 
     // MARK: Writing
@@ -48,8 +50,13 @@ struct RecoveryKit {
     struct Export {
         var path: String
         var recipients: [AgeRecipient]
+        var fingerprint: String
+        /// The new name of the kit that was at `path`.
+        var previousPath: String?
         /// The identity that was generated because there were no recipients. It is stored nowhere.
         var identity: AgeIdentity?
+
+        var fingerprintNotice: String { "Keep the kit's fingerprint with its key: \(fingerprint)\n" }
 
         var identityNotice: String {
             identity.map {
@@ -59,13 +66,15 @@ struct RecoveryKit {
         }
     }
 
-    /// Never overwrites a file. Without `path`, the kit is written beside the inventory; without `recipients`, it is encrypted to those of
-    /// the backups, or to a new identity.
+    /// Never overwrites a file. Without `path`, the kit is written beside the inventory, and the previous one is renamed. Without
+    /// `recipients`, it is encrypted to those of the backups, or to a new identity.
     static func export(_ command: ClusterCommand, to path: String? = nil, recipients: [AgeRecipient] = []) throws(OperationError) -> Export
     {
         do {
-            var export = Export(path: try path ?? unusedPath(command), recipients: recipients)
-            guard try !PKIFileSystem.local.exists(export.path) else {
+            let fingerprint = CAFingerprint.of(try CAStore(command.directory.pki, .agent).current)
+            var export = Export(path: path ?? usualStem(command) + ".age", recipients: recipients, fingerprint: fingerprint)
+            let exists = try PKIFileSystem.local.exists(export.path)
+            guard !exists || path == nil else {
                 throw OperationError(.refused, text: "\(export.path) already exists and will not be overwritten")
             }
             if recipients.isEmpty { export.recipients = (command.inventory.backup?.caRecipients ?? []).compactMap { AgeRecipient($0) } }
@@ -74,20 +83,25 @@ struct RecoveryKit {
                 (export.identity, export.recipients) = (identity, [identity.recipient])
             }
             let inventory = OperatorBundleFile(OperatorBundleFile.inventory, Array(command.file.document.text.utf8))
-            try PKIFileSystem.local.write(
-                encrypted(try files(of: command.directory) + [inventory], to: export.recipients), to: export.path, mode: 0o600)
+            let content = encrypted(try files(of: command.directory) + [inventory], to: export.recipients)
+            if exists { export.previousPath = try keepPreviousKit(usualStem(command)) }
+            try PKIFileSystem.local.write(content, to: export.path, mode: 0o600)
             return export
         } catch { throw OperationError(error) }
     }
 
-    private static func unusedPath(_ command: ClusterCommand) throws(PKIError) -> String {
+    /// It is named after the state directory, because another cluster may have the same name.
+    private static func usualStem(_ command: ClusterCommand) -> String {
         let parent = command.file.path.lastIndex(of: "/").map { String(command.file.path[...$0]) } ?? ""
-        let stem = "\(parent)\(command.inventory.name)-recovery-kit"
-        var (path, number) = (stem + ".age", 1)
-        while try PKIFileSystem.local.exists(path) {
-            number += 1
-            path = "\(stem)-\(number).age"
-        }
+        return "\(parent)\(command.directory.root.split(separator: "/").last ?? "")-recovery-kit"
+    }
+
+    /// Returns the path of the copy. The original stays until its successor has been written.
+    private static func keepPreviousKit(_ stem: String) throws(PKIError) -> String {
+        var number = 1
+        while try PKIFileSystem.local.exists("\(stem).old-\(number).age") { number += 1 }
+        let path = "\(stem).old-\(number).age"
+        try PKIFileSystem.local.write(try PKIFileSystem.local.read(stem + ".age"), to: path, mode: 0o600)
         return path
     }
 
@@ -98,7 +112,7 @@ struct RecoveryKit {
         do throws(OperationError) {
             let kit = try export(command)
             session.console.log("wrote the recovery kit \(kit.path). Copy it off this machine, then confirm that: \(again) --stored")
-            TerminalOutput.error(kit.identityNotice)
+            TerminalOutput.error(kit.identityNotice + kit.fingerprintNotice)
         } catch { session.console.log("! the recovery kit was not written: \(error.text). To try again: \(again)") }
     }
 
@@ -122,9 +136,11 @@ struct RecoveryKit {
         let path = OperatorBundleFile.caDirectory + "agent-ca"
         // Files without a readable agent CA are not a kit.
         guard files.contains(where: { $0.name == path + ".key" }), let pem = files.first(where: { $0.name == path + ".crt" })?.bytes,
-            let uid = (try? Certificate.chain(pem: pem))?.first?.clusterUID, Hexadecimal.decode(uid)?.count == 16
+            let ca = (try? Certificate.chain(pem: pem))?.first, let uid = ca.clusterUID, Hexadecimal.decode(uid)?.count == 16
         else { return nil }
-        (self.uid, self.files) = (uid, files)
+        self.uid = uid
+        self.files = files
+        fingerprint = CAFingerprint.of(ca)
     }
 
     /// The inventory without its hooks; nil if the kit has none.
