@@ -25,3 +25,18 @@ def test_the_newest_kit_has_the_usual_name_and_shows_its_fingerprint(env, direct
     assert (operator.directory / "main-recovery-kit.old-1.age").read_bytes() == first
     assert fingerprint in import_kit(cluster, laptop) and fingerprint not in cluster.first_apply
     laptop.wait_until_healthy(["n1"])
+
+
+def test_a_host_that_is_deleted_from_the_inventory_loses_its_access(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, discarded = cluster.operator, cluster.n4
+    operator.covey("certs", "distribute-cas")
+    discarded.kill()
+    root = discarded.intermediate("client").issue(cluster.directory / "root", "/CN=root")
+    assert cluster.n1.accepts("client", root)
+
+    operator.edit("    n4: {%s, role: spare}\n" % discarded.inventory_entry, "")
+    assert "n4 is not in the inventory, but its certificates are valid" in operator.covey("status")
+    assert "its certificates were revoked" in operator.covey("apply")
+    until(lambda: not any(host.accepts("client", root) for host in cluster.voters), "a member accepts the discarded host")
+    operator.covey("host", "evict", "n4", "--yes")

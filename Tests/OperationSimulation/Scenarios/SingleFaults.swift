@@ -56,6 +56,8 @@ final class SingleFaults: @unchecked Sendable {
             await expectSuccess(of: .remedy(.decommission))
         } else if world.dice.oneIn(8) {
             await abandonDecommission()
+        } else if voters.count > 2, !world.hasEnded {
+            await Leftovers(user).run()
         }
     }
 

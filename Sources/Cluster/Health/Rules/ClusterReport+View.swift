@@ -137,6 +137,9 @@ extension ClusterReport {
         for fork in view.forks {
             worsen(.fork, .atRisk, "some hosts run timeline \(fork.token), which a second recovery started", .apply)
         }
+        for name in Set(record.content.certificatesOfHosts(absentFrom: inventory).map(\.owner)).sorted() where record.openOperation == nil {
+            notes.append("\(name) is not in the inventory, but its certificates are valid until an operator applies one without it")
+        }
         if !record.pauseReason.isEmpty { notes.append("operations are paused: \(record.pauseReason)") }
         if !record.hasRecoveryKit, record.activeMembership != nil {
             notes.append(

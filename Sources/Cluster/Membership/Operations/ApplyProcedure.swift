@@ -135,6 +135,7 @@ package final class ApplyProcedure: Procedure {
         desired.rebuilds = Set(options.rebuilds)
         desired.acceptsEvenCount = options.acceptsEvenCount || target.inventory.allowsEvenVoters
         desired.hadData = try coordinator.environment.certificates?.isInherited() ?? false
+        desired.mayRevoke = coordinator.environment.signatures.principal.isOperator
         // Agents cannot upload a release, so members keep theirs.
         if coordinator.environment.signatures.principal.isOperator, let release = try coordinator.release(of: target.inventory) {
             desired.release = .init(

@@ -29,6 +29,8 @@ package struct DesiredState: Sendable, Equatable {
     package var acceptsEvenCount = false
     /// The cluster is known to have had data, whatever the record says.
     package var hadData = false
+    /// Only an operator may change who is trusted.
+    package var mayRevoke = false
 
     package init(inventory: Inventory) { self.inventory = inventory }
 }
@@ -444,7 +446,8 @@ package struct ChangePlanner {
                     && (agent.inventoryDigest != inventory.digest.hex || view.records[name] == nil || !agent.recordProblem.isEmpty
                         || view.lacksRevocations(name))
             }
-        if plan.kind == .change || isStale || mayRestart || plan.differences.contains(where: \.isRepaired) {
+        let revokes = desired.mayRevoke && view.record?.content.certificatesOfHosts(absentFrom: inventory).isEmpty == false
+        if plan.kind == .change || isStale || revokes || mayRestart || plan.differences.contains(where: \.isRepaired) {
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.publish)
         }

@@ -125,6 +125,16 @@ package struct ClusterRecord: Sendable, Equatable {
         revoked.removeAll { $0.notAfter < horizon }
     }
 
+    /// What would let a host reach the members although neither `inventory` nor the membership lists it. An agent's own certificate is not
+    /// among them, because a host that returns needs it to learn that its member was removed.
+    package func certificatesOfHosts(absentFrom inventory: Inventory) -> [AgentPB.IssuedCertificate] {
+        #if PLANTED_DEFECTS
+            if PlantedDefect.discardedHostsKeepTrust.isPlanted { return [] }
+        #endif
+        let listed = Set((inventory.hosts + memberHosts).map(\.name))
+        return issued.filter { $0.belongsToHost && CARole(rawValue: $0.ca) != nil && !listed.contains($0.owner) }
+    }
+
     /// Records that the CA `new` issues certificates in place of `old`. Both are in PEM form.
     package mutating func replaceCA(_ role: String, _ old: [UInt8], with new: [UInt8]) {
         let entries = [old, new].map { AgentPB.CertificateFile(name: role, pem: $0) }

@@ -51,6 +51,8 @@
         case uncoordinatedReboots
         /// A host judges the cluster by its members, and assumes that the other hosts are like itself.
         case hostsSeeOnlyMembers
+        /// A host that was deleted from the inventory keeps its intermediate CAs.
+        case discardedHostsKeepTrust
 
         private static let planted = Mutex<PlantedDefect?>(nil)
 
