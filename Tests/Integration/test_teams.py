@@ -40,3 +40,59 @@ def test_a_host_that_is_deleted_from_the_inventory_loses_its_access(env, directo
     assert "its certificates were revoked" in operator.covey("apply")
     until(lambda: not any(host.accepts("client", root) for host in cluster.voters), "a member accepts the discarded host")
     operator.covey("host", "evict", "n4", "--yes")
+
+
+# Former operators
+
+
+def key_of(machine):
+    return Credentials.at(machine.state / "main/operator/agent")
+
+
+def expired_key(cluster):
+    return key_of(cluster.add_operator("bob")).reissue(Credentials.at(cluster.operator.state / "main/pki/agent-ca"), days_ago=40)
+
+
+def revoked_key(cluster):
+    key = key_of(cluster.add_operator("bob"))
+    cluster.operator.covey("operator", "revoke", "bob", "--yes")
+    return key
+
+
+def plant_record(hosts, key):
+    """Gives the hosts a newer record that pauses the cluster and revokes nobody, and returns it."""
+    record = hosts[0].record()
+    record.ballot.epoch += 1
+    record.pause_reason = "planted"
+    del record.revoked[:]
+    signed = key.sign(record)
+    for host in hosts:
+        host.kill()
+        for path in host.record_files:
+            path.write_bytes(signed.SerializeToString())
+        host.start()
+    return signed
+
+
+@pytest.mark.parametrize("former_key", [expired_key, revoked_key])
+def test_one_host_with_a_former_operators_key_decides_nothing(env, directory, former_key):
+    cluster = Deployment(env, directory).bootstrap()
+    pipeline = cluster.add_operator("pipeline")
+    forged = plant_record([cluster.n3], former_key(cluster))
+    revoked = {certificate.serial for certificate in cluster.n1.record().revoked}
+    assert not cluster.n1.agent_accepts(cluster.n3.credentials("agent"), "Accept", forged)
+
+    assert not (pipeline.state / "main/record").exists()
+    assert ("record.invalid", "n3") in {(finding["code"], finding["host"]) for finding in pipeline.status()["findings"]}
+    until(lambda: pipeline.status()["votersHealthy"] == 3, "the members do not serve")
+    pipeline.covey("host", "evict", "n3", "--yes")
+    for host in (cluster.n1, cluster.n2, cluster.n4):
+        assert host.record().pause_reason == "" and revoked <= {certificate.serial for certificate in host.record().revoked}
+
+
+def test_a_record_outlives_the_certificate_of_its_signer(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    plant_record([cluster.n1, cluster.n2], expired_key(cluster))
+    assert "paused: planted" in cluster.operator.covey("restart", "--yes", code=5)
+    until(lambda: cluster.n3.record().pause_reason and cluster.n4.record().pause_reason, "the other hosts do not catch up")
+    cluster.operator.covey("op", "unpause")

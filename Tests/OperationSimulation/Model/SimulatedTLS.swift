@@ -2,6 +2,7 @@
 
 import AgentProtocol
 import Crypto
+import Primitives
 import Rules
 
 final class PEMFile {
@@ -74,8 +75,12 @@ final class PEMFiles {
 
 /// A keyed checksum in place of ECDSA. A process can sign only as itself.
 struct SimulatedSignatures: SignatureScheme {
+    static let expiredOperator = Principal.operator("expired")
+
     let principal: Principal
     let uid: String
+
+    static func serial(of principal: Principal) -> String { Hexadecimal.encode(Array(principal.description.utf8)) }
 
     private func checksum(_ certificate: [UInt8], _ message: [UInt8]) -> [UInt8] {
         var hasher = Hasher()
@@ -90,9 +95,9 @@ struct SimulatedSignatures: SignatureScheme {
         return AgentPB.Signature(certificate: certificate, value: checksum(certificate, message))
     }
 
-    func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> (principal: Principal, serial: String)? {
+    func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> Signer? {
         guard signature.value == checksum(signature.certificate, message) else { return nil }
         let name = String(decoding: signature.certificate, as: UTF8.self)
-        return Principal(commonName: name).map { ($0, "serial of \(name)") }
+        return Principal(commonName: name).map { Signer($0, serial: Self.serial(of: $0), hasExpired: $0 == Self.expiredOperator) }
     }
 }

@@ -16,9 +16,52 @@ struct Leftovers {
 
     func run() async {
         let episodes = [
-            discardSpare,
+            discardSpare, useExpiredKey, useRevokedKey,
         ]
         do { try await episodes[world.rotating(among: episodes.count)]() } catch { world.violation("without any fault: \(error)") }
+    }
+
+    private func useExpiredKey() async throws { try await forgeRecord(as: SimulatedSignatures.expiredOperator) }
+
+    private func useRevokedKey() async throws {
+        let former = Principal.operator("bob")
+        var certificate = AgentPB.IssuedCertificate()
+        certificate.ca = "agent"
+        certificate.owner = "operator bob"
+        certificate.serial = SimulatedSignatures.serial(of: former)
+        certificate.notAfter = World.epoch + 365 * 86_400
+        try await user.newProcess().coordinator().run(RecordUpdate(["revoke"]) { [certificate] in $0.revoke([certificate], now: World.epoch) })
+        try await forgeRecord(as: former)
+    }
+
+    /// Root on one host has a former operator's key. Neither the other hosts nor a pipeline without any state may follow it.
+    private func forgeRecord(as former: Principal) async throws {
+        let hostile = world.dice.pick(voters)!
+        guard var content = hostile.record?.content else { return }
+        content.ballot = content.ballot.successor(for: former, nonce: 1)
+        content.revoked = []
+        let forged = try VerifiedRecord(signing: content, with: SimulatedSignatures(principal: former, uid: World.uid))
+        try hostile.storage.put(forged.signed.encoded(), at: SimulatedHost.paths.recordCopy)
+        hostile.restartAgent()
+        guard hostile.record == forged else { return world.violation("the forged record was not planted") }
+
+        await offer(forged, by: hostile.signatures.principal)
+        let pipeline = Operator(world: world, machine: Workstation(.operator(""), user.machine.file))
+        if try await pipeline.newProcess().coordinator(withCAs: false).reader.observe(.hosts).record == forged {
+            world.violation("a pipeline follows a record of \(former)")
+        }
+        for host in world.hosts where host !== hostile && host.record == forged {
+            world.violation("\(host.name) follows a record of \(former)")
+        }
+    }
+
+    /// Sends a record to every host, and waits until they have asked each other for theirs.
+    private func offer(_ record: VerifiedRecord, by caller: Principal) async {
+        for host in world.hosts {
+            let address = AgentAddress(uid: host.uid, host: host.name, address: host.address, port: 0)
+            let _: Result<AgentPB.Empty, _> = await world.deliver(RPC.Agent.accept, record.signed, to: host, address, from: caller)
+        }
+        await world.scheduler.sleep(.seconds(30))
     }
 
     private func discardSpare() async throws {

@@ -26,9 +26,9 @@ struct UnkeyedSignatures: SignatureScheme {
         .init(certificate: Array(principal.description.utf8), value: SHA256Digest.hash(message))
     }
 
-    func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> (principal: Principal, serial: String)? {
+    func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> Signer? {
         guard signature.value == SHA256Digest.hash(message) else { return nil }
-        return Principal(commonName: String(decoding: signature.certificate, as: UTF8.self)).map { ($0, "01") }
+        return Principal(commonName: String(decoding: signature.certificate, as: UTF8.self)).map { Signer($0, serial: "01") }
     }
 }
 

@@ -17,10 +17,10 @@ struct FakeSignatures: SignatureScheme {
         return AgentPB.Signature(certificate: name, value: ClusterRecord.digest(name + message))
     }
 
-    func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> (principal: Principal, serial: String)? {
+    func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> Signer? {
         let name = String(decoding: signature.certificate, as: UTF8.self)
         guard signature.value == ClusterRecord.digest(signature.certificate + message) else { return nil }
-        return Principal(commonName: name).map { ($0, name) }
+        return Principal(commonName: name).map { Signer($0, serial: name, hasExpired: $0 == .operator("expired")) }
     }
 }
 

@@ -66,10 +66,10 @@ package final class ManagedHost {
         }
     }
 
-    package func accept(_ signed: AgentPB.SignedRecord) throws(AgentError) -> AgentPB.AcceptResponse {
+    package func accept(_ signed: AgentPB.SignedRecord, from source: RecordSource = .oneHost) throws(AgentError) -> AgentPB.AcceptResponse {
         // A record takes effect even if it cannot be stored.
         defer { stopRetiredServer() }
-        let response = try acceptor.accept(signed)
+        let response = try acceptor.accept(signed, from: source)
         if response.refusal.isEmpty { machine.crashPoint("record/acted") }
         return response
     }
@@ -82,12 +82,14 @@ package final class ManagedHost {
         stopRetiredServer()
     }
 
-    /// Adopts a record that another host has, if it is valid and newer.
-    package func learn(_ signed: AgentPB.SignedRecord) {
+    /// Adopts a record that another host has, if it is valid and newer. Returns false if it is refused.
+    @discardableResult
+    package func learn(_ signed: AgentPB.SignedRecord, from source: RecordSource = .oneHost) -> Bool {
         let before = machine.knownRecord
         // An invalid record is the other host's problem, which `covey status` reports.
-        _ = try? acceptor.learn(signed)
+        let verified = try? acceptor.learn(signed, from: source)
         if machine.knownRecord != before { stopRetiredServer() }
+        return verified != nil
     }
 
     private func stopRetiredServer() {

@@ -27,6 +27,14 @@ package enum StepScope: Sendable {
     case cluster
 }
 
+/// Who vouches for a record. That matters if its signer is no longer an operator.
+package enum RecordSource: Sendable {
+    case `operator`
+    case oneHost
+    /// What each of the other hosts has reported.
+    case hosts([String: AgentPB.SignedRecord])
+}
+
 package final class RecordAcceptor {
     /// Why this host would not declare a member dead; nil if it would.
     package var objectionToReplacing: (_ member: String, ClusterRecord) -> String? = { name, _ in "it has not observed \(name)" }
@@ -183,8 +191,8 @@ package final class RecordAcceptor {
     }
 
     /// Acknowledges a record only if it is on the disk, and no higher ballot has been promised.
-    package func accept(_ signed: AgentPB.SignedRecord) throws(AgentError) -> AgentPB.AcceptResponse {
-        let record = try learn(signed)
+    package func accept(_ signed: AgentPB.SignedRecord, from source: RecordSource = .oneHost) throws(AgentError) -> AgentPB.AcceptResponse {
+        let record = try learn(signed, from: source)
         if !isDurable || readFailure != nil { throw AgentError(.refused, "\(host.name): \(readFailure ?? writeFailure ?? "")") }
         if record == stored, record.ballot >= ballot { return AgentPB.AcceptResponse() }
         let refusal = "\(ballot.coordinator) holds epoch \(ballot.epoch), and has replaced epoch \(record.ballot.epoch)"
@@ -193,10 +201,10 @@ package final class RecordAcceptor {
         return AgentPB.AcceptResponse(refusal: refusal)
     }
 
-    /// Adopts a valid record if it is newer, whoever passes it on. It takes effect even if it cannot be stored, so that a host with a full
-    /// disk still fences old coordinators and enforces revocations.
+    /// Adopts a valid record if it is newer. It takes effect even if it cannot be stored, so that a host with a full disk still
+    /// fences old coordinators and enforces revocations.
     @discardableResult
-    package func learn(_ signed: AgentPB.SignedRecord) throws(AgentError) -> VerifiedRecord {
+    package func learn(_ signed: AgentPB.SignedRecord, from source: RecordSource = .oneHost) throws(AgentError) -> VerifiedRecord {
         load()
         let record: VerifiedRecord
         do throws(RecordError) { record = try verifier.verify(signed) } catch { throw AgentError(.denied, "\(host.name): \(error)") }
@@ -205,6 +213,7 @@ package final class RecordAcceptor {
             if record == previous { retryStoring() }
             return record
         }
+        if let doubt = doubt(about: record, from: source) { throw AgentError(.denied, "\(host.name) refuses the record: \(doubt)") }
         if let previous, record.ballot == previous.ballot, record.sequence == previous.sequence + 1, record.parent != previous.digest {
             throw AgentError(.denied, "\(host.name): record \(record.sequence) does not follow the one that this host has")
         }
@@ -218,6 +227,15 @@ package final class RecordAcceptor {
         if !isRecordInaccessible { readFailures.record = nil }
         store(record, after: previous)
         return record
+    }
+
+    private func doubt(about record: VerifiedRecord, from source: RecordSource) -> String? {
+        switch source {
+        case .operator: nil
+        case .oneHost: verifier.doubt(about: record, held: [:])
+        // An invalid record supports nothing.
+        case .hosts(let reports): verifier.doubt(about: record, held: reports.compactMapValues { try? verifier.verify($0) })
+        }
     }
 
     /// Repeats a write that failed, and restores files that were lost. The agent calls it periodically.

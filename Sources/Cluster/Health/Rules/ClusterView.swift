@@ -256,6 +256,7 @@ package struct ClusterView: Sendable {
                 invalidRecords[host] = error.description
             }
         }
+        discardRecordsOfFormerOperators(verifier, known: known)
         let held = records.sorted { $0.key < $1.key }.map(\.value)
         let all = (known.map { [$0] } ?? []) + held
         let heads = all.filter { one in !all.contains { $0 != one && $0.content.order(relativeTo: one.content) == .newer } }
@@ -272,8 +273,23 @@ package struct ClusterView: Sendable {
                 if PlantedDefect.unsignedEpochs.isPlanted, let claimed = report.promise?.ballot { highestBallot = claimed }
             #endif
             guard let (ballot, coordinator) = verifier.verify(report.promise) else { continue }
+            let isPromisedByMost = reports.isMajority { $0.value.promise?.ballot == ballot }
+            if !isPromisedByMost, let promise = report.promise, verifier.isOfFormerOperator(promise, record) { continue }
             // An agent can sign any epoch, so its ballot counts only within one that an operator has started.
             if coordinator.isOperator || ballot.isSameEpoch(as: highestBallot) { highestBallot = ballot }
+        }
+    }
+
+    /// A record that an undoubted one of its chain supersedes is kept, because its host is merely behind.
+    private mutating func discardRecordsOfFormerOperators(_ verifier: RecordVerifier, known: VerifiedRecord?) {
+        let held = records
+        let doubts = held.compactMapValues { verifier.doubt(about: $0, held: held) }
+        let trusted = held.filter { doubts[$0.key] == nil }.map(\.value) + [known].compactMap(\.self)
+        for (host, record) in held where doubts[host] != nil {
+            let isSuperseded = trusted.contains { $0.origin == record.origin && $0.content.order(relativeTo: record.content) == .newer }
+            if isSuperseded { continue }
+            records[host] = nil
+            invalidRecords[host] = doubts[host]
         }
     }
 }

@@ -3,8 +3,15 @@
 import AgentProtocol
 import Operations
 import Protobuf
+import Rules
 
 struct RecordGossip: Controller {
+    private struct Report {
+        var host: String
+        var record: AgentPB.SignedRecord
+        var isRefused: Bool
+    }
+
     let agent: HostActor
     let transport: any AgentTransport
     /// The pause is short after the start, because a retired member must be stopped before it can serve.
@@ -17,14 +24,20 @@ struct RecordGossip: Controller {
     }
 
     func fetch() async {
-        _ = await agent.otherHosts().concurrentMap { host in
+        let reports = await agent.otherHosts().concurrentMap { host -> Report? in
             let request = AgentPB.Empty()
             // A host that does not respond is asked again in the next round.
             let signed: AgentPB.SignedRecord? = try? await transport.call(
                 host, RPC.Agent.getRecord, request, seconds: 5, policy: .patientProbe)
-            guard let signed, !signed.payload.isEmpty else { return }
-            await agent.run { $0.learn(signed) }
-        }
+            guard let signed, !signed.payload.isEmpty else { return nil }
+            // A retired member must not go on serving while a dead host is waited for.
+            let isValid = await agent.run { $0.learn(signed) }
+            return Report(host: host.host, record: signed, isRefused: !isValid)
+        }.compactMap(\.self)
+
+        // Together, the hosts can vouch for a record whose signer's certificate has expired.
+        let source = RecordSource.hosts(Dictionary(reports.map { ($0.host, $0.record) }) { first, _ in first })
+        for report in reports where report.isRefused { _ = await agent.run { $0.learn(report.record, from: source) } }
     }
 }
 

@@ -23,7 +23,8 @@ enum AcceptHandler: AgentQuery {
     static func respond(_ request: AgentPB.SignedRecord, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
         -> AgentPB.AcceptResponse
     {
-        try await agent.run(as: caller) { host throws(AgentError) in try host.accept(request) }
+        let source: RecordSource = caller.principal.isOperator ? .operator : .oneHost
+        return try await agent.run(as: caller) { host throws(AgentError) in try host.accept(request, from: source) }
     }
 }
 

@@ -57,13 +57,13 @@ package final class CertificateSignatures: SignatureScheme {
         } catch { throw RecordError("cannot sign: \(error)") }
     }
 
-    package func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> (principal: Principal, serial: String)? {
+    package func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> Signer? {
         // No signature is valid while the bundle is unreadable. Intermediate CAs in the signature are ignored.
         guard signature.certificate.count <= Self.certificateBytesMax, let trusted = try? current().trusted,
             let leaf = try? Certificate.chain(pem: signature.certificate)[0], !leaf.isCA,
             CertificateChainVerifier.verificationError([leaf], trusted: trusted, usages: [.client], at: nil) == nil,
             let principal = Principal(commonName: leaf.commonName), DetachedSignature.isValid(leaf.publicKey, message, signature.value)
         else { return nil }
-        return (principal, Hexadecimal.encode(leaf.serial))
+        return Signer(principal, serial: Hexadecimal.encode(leaf.serial), hasExpired: leaf.notAfter < Int64(Clock.wall() / 1_000_000_000))
     }
 }

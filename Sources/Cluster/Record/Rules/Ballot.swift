@@ -38,13 +38,26 @@ package struct RecordError: Error, Equatable, CustomStringConvertible {
     package init(_ description: String) { self.description = description }
 }
 
+package struct Signer: Sendable {
+    package var principal: Principal
+    /// Of its certificate.
+    package var serial: String
+    /// According to this machine's clock.
+    package var hasExpired: Bool
+
+    package init(_ principal: Principal, serial: String, hasExpired: Bool = false) {
+        self.principal = principal
+        self.serial = serial
+        self.hasExpired = hasExpired
+    }
+}
+
 /// Signs with this process's identity, and verifies signatures against the cluster's agent CA.
 package protocol SignatureScheme: Sendable {
     var principal: Principal { get }
     func sign(_ message: [UInt8]) throws(RecordError) -> AgentPB.Signature
-    /// The signer and the serial number of its certificate; nil if the signature is invalid. Validity dates are ignored, so that wrong
-    /// clocks cannot invalidate a record.
-    func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> (principal: Principal, serial: String)?
+    /// Nil if the signature is invalid. Dates do not make it so, because records outlive certificates, and clocks can be wrong.
+    func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> Signer?
 }
 
 extension AgentPB.Ballot: Comparable {

@@ -53,6 +53,10 @@
         case hostsSeeOnlyMembers
         /// A host that was deleted from the inventory keeps its intermediate CAs.
         case discardedHostsKeepTrust
+        /// One host can introduce a record that is signed with an expired key.
+        case expiredKeysDecide
+        /// A machine that has never seen the record follows one that a revoked operator has signed.
+        case unseenRevocations
 
         private static let planted = Mutex<PlantedDefect?>(nil)
 

@@ -29,12 +29,16 @@ package final class VerifiedRecord: Sendable, Equatable {
 
     package static func == (a: VerifiedRecord, b: VerifiedRecord) -> Bool { a === b || a.digest == b.digest }
 
+    /// The last record that an operator has signed: this one, or its basis.
+    fileprivate var operatorsDecision: (payload: [UInt8], signature: AgentPB.Signature?) {
+        signed.basis.isEmpty ? (signed.payload, signed.signatures.first) : (signed.basis, signed.basisSignature)
+    }
+
     /// Assembles a child that hosts have signed. `RecordVerifier` drops the handovers that it does not need.
     package func child(_ payload: [UInt8], endorsedBy signatures: [AgentPB.Signature]) -> AgentPB.SignedRecord {
         let isBasis = signed.basis.isEmpty
         return AgentPB.SignedRecord(
-            payload: payload, signatures: signatures, basis: isBasis ? signed.payload : signed.basis,
-            basisSignature: isBasis ? signed.signatures.first : signed.basisSignature,
+            payload: payload, signatures: signatures, basis: operatorsDecision.payload, basisSignature: operatorsDecision.signature,
             handovers: isBasis ? [] : signed.handovers + [.init(payload: signed.payload, signatures: signed.signatures)])
     }
 }
@@ -116,9 +120,44 @@ package struct RecordVerifier: Sendable {
     }
 
     private func signer(_ signature: AgentPB.Signature, _ message: [UInt8]) -> Principal? {
-        guard let (principal, serial) = scheme.signer(of: signature, over: message) else { return nil }
-        if case .agent(let host) = principal, known?.evicted.contains(host) == true { return nil }
-        return known?.revoked.contains { $0.serial == serial } == true ? nil : principal
+        guard let signer = scheme.signer(of: signature, over: message) else { return nil }
+        if case .agent(let host) = signer.principal, known?.evicted.contains(host) == true { return nil }
+        return known?.revoked.contains { $0.serial == signer.serial } == true ? nil : signer.principal
+    }
+}
+
+// MARK: Former operators
+
+extension RecordVerifier {
+    /// Why a valid record may have been made with the key of a former operator; nil if it can be followed. `held` has the records that
+    /// the hosts report.
+    package func doubt(about record: VerifiedRecord, held: [String: VerifiedRecord]) -> String? {
+        let (payload, signature) = record.operatorsDecision
+        guard payload != known?.operatorsDecision.payload, let signature,
+            let signer = scheme.signer(of: signature, over: ClusterRecord.message(payload))
+        else { return nil }
+        let holders = Set(held.filter { $0.value.operatorsDecision.payload == payload }.keys)
+        #if PLANTED_DEFECTS
+            if (signer.hasExpired ? PlantedDefect.expiredKeysDecide : .unseenRevocations).isPlanted { return nil }
+        #endif
+
+        let opponents = held.filter { !holders.contains($0.key) && $0.value.revoked.contains { $0.serial == signer.serial } }.keys.sorted()
+        if !opponents.isEmpty, opponents.count >= holders.count {
+            return "it is signed by \(signer.principal), who is revoked according to \(opponents.joined(separator: ", "))"
+        }
+
+        // The known voters may all have been replaced since.
+        let isOnMostHosts = held.keys.isMajority(holders.contains) && (holders.count > 1 || known == nil)
+        guard signer.hasExpired, !isOnMostHosts, known?.acceptors.isMajority(holders.contains) != true else { return nil }
+        return "it is signed with the expired certificate of \(signer.principal), and most hosts do not have it"
+    }
+
+    /// Whether the ballot's signer is no longer trusted, according to this machine's clock or to `record`.
+    func isOfFormerOperator(_ signed: AgentPB.SignedBallot, _ record: VerifiedRecord?) -> Bool {
+        guard let ballot = signed.ballot, let signature = signed.signature,
+            let signer = scheme.signer(of: signature, over: ballot.message(uid))
+        else { return true }
+        return signer.hasExpired || record?.revoked.contains { $0.serial == signer.serial } == true
     }
 }
 
