@@ -15,10 +15,33 @@ struct Leftovers {
     init(_ user: Operator) { self.user = user }
 
     func run() async {
-        let episodes = [
-            discardSpare, useExpiredKey, useRevokedKey,
-        ]
+        let episodes = [discardSpare, useExpiredKey, useRevokedKey, useStateOfSuccessor]
         do { try await episodes[world.rotating(among: episodes.count)]() } catch { world.violation("without any fault: \(error)") }
+    }
+
+    /// Somebody has declared the cluster dead and restored it elsewhere, and now uses that state directory with the original's inventory.
+    private func useStateOfSuccessor() async throws {
+        guard let original = voters[0].record, var membership = original.membership else { return }
+        let elsewhere = try InventoryDocument(parsing: original.inventory.text.replacing("10.0.0.", with: "10.8.0."))
+        var content = ClusterRecord(uid: World.uid, inventory: elsewhere)
+        content.origin = ~original.origin
+        content.end(membership.timeline)
+        membership.token = "successor"
+        membership.clusterID = "0000000000000001"
+        for host in elsewhere.inventory.voters { membership.update(host.name) { $0.peerURL = host.peerURL } }
+        // It may have been decommissioned since.
+        content.membership = world.dice.oneIn(3) ? nil : membership
+        let successor = try VerifiedRecord(signing: content, with: SimulatedSignatures(principal: .operator(""), uid: World.uid))
+
+        let colleague = Operator(world: world, machine: Workstation(.operator(""), user.machine.file))
+        colleague.machine.record = successor
+        for remedy in [Remedy.apply, .pause, .restart(host: nil), .recover, .restore, .decommission] {
+            await colleague.run(.remedy(remedy))
+        }
+        await offer(successor, by: .operator(""))
+        for host in voters where host.record?.origin != original.origin || host.server == nil {
+            world.violation("a copy of the cluster has changed \(host.name)")
+        }
     }
 
     private func useExpiredKey() async throws { try await forgeRecord(as: SimulatedSignatures.expiredOperator) }
@@ -30,7 +53,8 @@ struct Leftovers {
         certificate.owner = "operator bob"
         certificate.serial = SimulatedSignatures.serial(of: former)
         certificate.notAfter = World.epoch + 365 * 86_400
-        try await user.newProcess().coordinator().run(RecordUpdate(["revoke"]) { [certificate] in $0.revoke([certificate], now: World.epoch) })
+        try await user.newProcess().coordinator().run(
+            RecordUpdate(["revoke"]) { [certificate] in $0.revoke([certificate], now: World.epoch) })
         try await forgeRecord(as: former)
     }
 

@@ -213,6 +213,11 @@ package final class RecordAcceptor {
             if record == previous { retryStoring() }
             return record
         }
+        if let previous, record.content.isRestoredElsewhere(than: previous.content),
+            !isTakenOver(by: record.content, from: previous.content)
+        {
+            throw AgentError(.denied, "\(host.name): the record is that of a cluster which was restored onto other hosts")
+        }
         if let doubt = doubt(about: record, from: source) { throw AgentError(.denied, "\(host.name) refuses the record: \(doubt)") }
         if let previous, record.ballot == previous.ballot, record.sequence == previous.sequence + 1, record.parent != previous.digest {
             throw AgentError(.denied, "\(host.name): record \(record.sequence) does not follow the one that this host has")
@@ -227,6 +232,13 @@ package final class RecordAcceptor {
         if !isRecordInaccessible { readFailures.record = nil }
         store(record, after: previous)
         return record
+    }
+
+    /// Whether an operator has added this host to another chain, and has confirmed the end of its member if it has one.
+    private func isTakenOver(by record: ClusterRecord, from own: ClusterRecord) -> Bool {
+        let isListed = record.target.inventory.hosts.contains { $0.name == host.name && $0.address == host.address }
+        let hasMember = own.membership?.member(named: host.name) != nil && system.memberData().state != .absent
+        return isListed && (!hasMember || record.allows(.quarantine(host: host.name)))
     }
 
     private func doubt(about record: VerifiedRecord, from source: RecordSource) -> String? {

@@ -53,6 +53,14 @@ extension ClusterReport {
         }
         evidence.certificates = certificates
         self.init(inventory, evidence, view.members)
+        if let refusal = view.survivingOriginal(on: inventory) {
+            // All other rules would compare one cluster's hosts with the other's record.
+            symptoms = []
+            remedies = []
+            drift = []
+            worsen(.foreignCluster, .unknown, "\(refusal.what). \(refusal.advice)")
+            return
+        }
         let general = remedies
         remedies = []
         let operation = assessOperation(view)

@@ -186,9 +186,23 @@ package struct ClusterView: Sendable {
         return ledger?.members.first { $0.memberID == best }?.name
     }
 
+    /// Nil unless the file describes a cluster that still exists, while this machine manages a copy of it.
+    func survivingOriginal(on inventory: Inventory) -> Refusal? {
+        guard let record = record?.content else { return nil }
+        let holders = inventory.voters.map(\.name).filter { records[$0].map { record.isRestoredElsewhere(than: $0.content) } == true }
+        guard inventory.voters.map(\.name).isMajority(holders.contains) else { return nil }
+        let copy = record.inventory.inventory.voters.map(\.address).joined(separator: ", ")
+        return Refusal(
+            "HOSTS",
+            "the original cluster still exists on \(holders.joined(separator: ", ")), but this state directory manages the one that was "
+                + "restored onto \(copy)",
+            "Manage the original from its own state directory. Stop one of the two, because they write to the same backups.")
+    }
+
     /// Refuses a file that lists none of the voters of a running cluster, because it is probably a copy that kept the UID. To end the
     /// cluster's timeline, it must list most of them.
     package func checkIsDescribed(by inventory: Inventory, isEnding: Bool = false) throws(Refusal) {
+        if let refusal = survivingOriginal(on: inventory) { throw refusal }
         guard let record, let membership = record.activeMembership, inventory.digest != record.inventory.inventory.digest else { return }
         let voters = record.hosts.filter { membership.member(named: $0.name)?.wasStarted == true }
         let listed = voters.filter { host in inventory.hosts.contains { $0.name == host.name && $0.address == host.address } }

@@ -203,6 +203,15 @@ package struct ClusterRecord: Sendable, Equatable {
         return sequence == other.sequence ? .same : sequence > other.sequence ? .newer : .older
     }
 
+    /// Whether this is another chain, which was restored onto none of the hosts of the running cluster `original`.
+    package func isRestoredElsewhere(than original: ClusterRecord) -> Bool {
+        #if PLANTED_DEFECTS
+            if PlantedDefect.copyEndsOriginal.isPlanted { return false }
+        #endif
+        guard origin != original.origin, original.activeMembership != nil else { return false }
+        return Set(inventory.inventory.voters.map(\.address)).isDisjoint(with: original.hosts.map(\.address))
+    }
+
     // MARK: Encoding
 
     package var payload: [UInt8] {

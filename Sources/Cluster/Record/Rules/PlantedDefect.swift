@@ -57,6 +57,8 @@
         case expiredKeysDecide
         /// A machine that has never seen the record follows one that a revoked operator has signed.
         case unseenRevocations
+        /// The record of a cluster that was restored onto other hosts stops the original's members.
+        case copyEndsOriginal
 
         private static let planted = Mutex<PlantedDefect?>(nil)
 
