@@ -107,6 +107,10 @@ package struct InventoryDocument: Sendable, Equatable {
         }
     }
 
+    package var withoutBackups: Self {
+        get throws(Failure) { try applying(inventory.backup == nil ? [] : [.remove(["spec", "backup"])]) }
+    }
+
     /// Adds the settings that are not nil.
     package func with(_ ssh: SSHSettings) throws(Failure) -> Self {
         let values: [(name: String, value: YAMLEditor.Value?)] = [
@@ -140,6 +144,7 @@ package struct InventoryDocument: Sendable, Equatable {
         }
         var text = text
         var expected = Self.values(inventory.resolved)
+        var removed: [[String]] = []
         do throws(YAMLError) {
             for edit in edits {
                 switch edit {
@@ -149,21 +154,23 @@ package struct InventoryDocument: Sendable, Equatable {
                 case .remove(let path):
                     text = try YAMLEditor(text).removing(path)
                     expected = expected.filter { !$0.key.starts(with: path) }
+                    removed.append(path)
                 }
             }
         } catch { throw failure(["\(error); edit the file by hand"]) }
         let result: Self
         do throws(Failure) { result = try Self(parsing: text, name: "edited inventory") } catch { throw failure(error.lines) }
-        guard Self.values(result.inventory.resolved) == expected else {
+        guard Self.values(result.inventory.resolved, removed: removed) == expected else {
             throw failure(["the edit would not change exactly these settings; edit the file by hand"])
         }
         return result
     }
 
-    /// Every scalar setting by its path, including defaults.
-    private static func values(_ root: ResolvedSetting) -> [[String]: String] {
+    /// Every scalar setting by its path, including defaults, except for those that have taken the place of a removed group.
+    private static func values(_ root: ResolvedSetting, removed: [[String]] = []) -> [[String]: String] {
         var found: [[String]: String] = [:]
         func visit(_ setting: ResolvedSetting, _ path: [String]) {
+            if setting.place == nil, removed.contains(path) { return }
             switch setting.content {
             case .absent: break
             case .list(let items): for (index, item) in items.enumerated() { visit(item, path + [String(index)]) }

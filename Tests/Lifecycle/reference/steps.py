@@ -315,7 +315,7 @@ def lose_everything(site, oracle, random):
         role = "" if name in voters else ", role: spare"
         site.operator.edit_inventory(line, f"    {name}: {{address: {site.hosts[name].address}{role}}}")
 
-    restore(site, oracle, f"--target {site.target} --to cluster.yaml", revision)
+    restore(site, oracle, f"--target {site.target} --successor --to cluster.yaml", revision)
     # The new cluster record does not know who has set the generation, so `covey apply` no longer raises it.
     site.operator.raises_generation = True
     site.install_secrets(site.hosts)

@@ -22,6 +22,8 @@ package enum Loss: Sendable, Hashable {
     case distrustUnknownCA
     /// A migration raises the cluster version, which cannot be lowered to 3.4 again.
     case leaveEtcd34
+    /// A backup is restored into a clone.
+    case newIdentity
 
     /// The form in which a record lists the loss.
     package var key: String {
@@ -34,6 +36,7 @@ package enum Loss: Sendable, Hashable {
         case .lowerTolerance(let count): "tolerance \(count)"
         case .replaceCA(let role): "replace \(role.rawValue) CA"
         case .distrustUnknownCA: "distrust unknown CA"
+        case .newIdentity: "new identity"
         case .leaveEtcd34: "leave 3.4"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
         }
@@ -50,6 +53,7 @@ package enum Loss: Sendable, Hashable {
         case .replaceCA(let role):
             "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"
                 + (role == .client ? ". Clients must then trust it" : "")
+        case .newIdentity: "creates a CLONE with a new UID and new CAs. To replace a dead cluster instead, add: --successor"
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
         case .distrustUnknownCA: "DISTRUSTS an older client CA without waiting for its clients: their certificates stop working"
         case .bypassHosts(let hosts):

@@ -14,6 +14,7 @@ import Linux
 import Operations
 import Primitives
 import Protobuf
+import RecoveryModel
 import Rules
 
 struct FetchedBackup: Sendable {
@@ -24,10 +25,16 @@ struct FetchedBackup: Sendable {
     var title: String
     var point: RecoveryPoint
     var timeline: BackupTimeline
-    /// The token of the timeline from which the backup comes; empty when unknown.
-    var token: String
+    /// What was stored with the data; nil if it is restored into another cluster.
+    var operatorFiles: [OperatorBundleFile]?
     /// The highest revision of a full backup of any timeline.
     var highestRevision: Int64
+
+    /// The token of the timeline that the restore ends; empty when unknown.
+    var token: String {
+        let ledger = operatorFiles?.first { $0.name == OperatorBundleFile.ledger }
+        return ledger.flatMap { Ledger(text: String(decoding: $0.bytes, as: UTF8.self)) }?.token ?? ""
+    }
 }
 
 extension StateDirectory {
@@ -41,8 +48,10 @@ extension StateDirectory {
 }
 
 struct BackupDownloader {
-    /// Replaced when the inventory file gets its UID.
+    /// Replaced when the inventory file gets its UID, and for a clone.
     private(set) var command: ClusterCommand
+    /// The UID of the original, if the restore creates a clone.
+    private(set) var clonedCluster: String?
     private let events: ProgressLog
     /// Whether a majority of the voters' hosts have agents of the backup's CA. Nothing else shows that the CA is not a forgery.
     private var areCAsConfirmed = false
@@ -71,7 +80,7 @@ struct BackupDownloader {
         let candidates = try source.candidates(catalog, named, usually: .newest)
         let (first, files) = try source.operatorFiles(candidates, catalog)
         let chain = first.chain
-        let isSameCluster = try checkOrigin(files, of: chain.base.name.short, isForAll: isForAll)
+        let isSameCluster = try checkOrigin(files, of: chain.base.name.short, in: source, isForAll: isForAll)
         let file = try directory.unnamedFile()
         // The hosts are enrolled during the download.
         let enrollment = isForAll ? try beginEnrollment(isSameCluster ? files : nil) : nil
@@ -89,25 +98,24 @@ struct BackupDownloader {
             throw error
         }
         let (name, changes) = (used.chain.base.name, restored.changes == 0 ? "" : ", plus \(restored.changes) later changes")
-        let arguments = BackupSource.arguments(
+        var arguments = BackupSource.arguments(
             repeating: command.values, backup: named, timeline: name.timeline.id, revision: restored.point.revision)
+        if let clonedCluster, !command.values.isSet("from-cluster") { arguments += " --from-cluster \(ShellQuoting.quoted(clonedCluster))" }
         let backup = FetchedBackup(
             file: file, arguments: arguments,
             title: "\(name.short) of timeline \(name.timeline.short) in \(used.source.archive.target.title)\(changes)",
-            point: restored.point, timeline: name.timeline, token: Self.token(files), highestRevision: catalog.highestRevision)
+            point: restored.point, timeline: name.timeline, operatorFiles: isSameCluster ? files : nil,
+            highestRevision: catalog.highestRevision)
         events.log("fetched \(backup.title)  \(ProgressLog.seconds(Clock.monotonic() - began))")
         try enrollment?.wait()
         return backup
     }
 
-    private static func token(_ files: [OperatorBundleFile]) -> String {
-        files.first { $0.name == OperatorBundleFile.ledger }.flatMap { Ledger(text: String(decoding: $0.bytes, as: UTF8.self)) }?.token
-            ?? ""
-    }
-
     /// Refuses another cluster's backup unless --from-cluster names it, and gives a new inventory its UID. Returns whether the backup
     /// belongs to the inventory's cluster.
-    private mutating func checkOrigin(_ files: [OperatorBundleFile], of backup: String, isForAll: Bool) throws -> Bool {
+    private mutating func checkOrigin(_ files: [OperatorBundleFile], of backup: String, in source: BackupSource, isForAll: Bool) throws
+        -> Bool
+    {
         try directory.checkOwner(command.file)
         let stored = files.first { $0.name == OperatorBundleFile.uid }.map { String(decoding: $0.bytes, as: UTF8.self) }
         guard let origin = stored?.filter({ !$0.isWhitespace }).reported, !origin.isEmpty else {
@@ -126,6 +134,16 @@ struct BackupDownloader {
                     + "changed.\nTo restore another cluster's data, add: --from-cluster \(origin)")
         }
         let isSameCluster = command.inventory.uid.map { $0 == origin } ?? named.isEmpty
+        let identity = try RestoreIdentity(command, files)
+        if isSameCluster, !["key", "prefix"].contains(where: command.values.isSet), try identity.needsClone(of: origin) {
+            clonedCluster = origin
+            if isForAll {
+                command = try identity.confirmClone(readingFrom: source.targets)
+            } else {
+                TerminalOutput.data(identity.cloneNotice)
+            }
+            return false
+        }
         guard isForAll else { return isSameCluster }
         if !hasOperatorIdentity {
             areCAsConfirmed = try checkAgents(
@@ -216,7 +234,7 @@ struct BackupDownloader {
     /// Nil when this command enrolls no host.
     private func beginEnrollment(_ files: [OperatorBundleFile]?) throws -> BackgroundWork? {
         // For a cluster that this machine knows, hosts may be off and are then left out. New hosts must all be there.
-        let isNew = !hasOperatorIdentity || command.values.isSet("to")
+        let isNew = !hasOperatorIdentity || command.values.isSet("to") || command.flag("successor") || clonedCluster != nil
         try directory.create()
         try directory.markAsInherited()
         let hadCAs = ClusterCAs.areOnThisMachine(directory)

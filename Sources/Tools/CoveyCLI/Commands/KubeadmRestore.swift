@@ -27,7 +27,8 @@ extension Subcommand {
                     "Directory with this node's static pod manifests, for a stacked control plane.")
             ]),
         unusedOptions: CommonOptions.restoreOptionChecks + [
-            .conflicts("manifests", "file", "to", "yes", "exclude", "from-cluster", "catch-up-timeout", "remote-shell", "dry-run")
+            .conflicts(
+                "manifests", "file", "to", "yes", "exclude", "from-cluster", "catch-up-timeout", "remote-shell", "dry-run", "successor")
         ],
         alone: { typed in
             let directory = typed.values.text("manifests")

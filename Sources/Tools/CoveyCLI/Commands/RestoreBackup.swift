@@ -20,6 +20,7 @@ extension CommonOptions {
         standard + [
             yes, exclude, catchUpTimeout,
             Option("to", .text, "The inventory of the hosts to restore to, if it is not --file."),
+            Option("successor", .bool, "On other hosts: confirm that the cluster is dead, and take over its identity and its backups."),
             Option("dry-run", .bool, "Only show what would be lost or restored."),
             Option(
                 "remote-shell", .text,
@@ -42,6 +43,7 @@ extension Subcommand {
                 Without a file, the backup comes from a backup target: by default the latest one, plus all later changes. Encrypted
                 backups need --identity. On a machine without the cluster's state, the client CA is also restored from the backup,
                 and the hosts are enrolled over ssh.
+                On hosts where the cluster has not run, the result is a clone with its own identity, unless --successor is given.
                 With --key or --prefix, the cluster keeps running and only those keys are restored, unless they have been modified
                 since.
                 """,
@@ -51,8 +53,8 @@ extension Subcommand {
                 Option("overwrite", .bool, "With --key or --prefix: also overwrite what was changed since the backup."),
             ]),
         unusedOptions: CommonOptions.restoreOptionChecks + [
-            .conflicts("key", "prefix", "yes", "exclude", "catch-up-timeout", "to", "remote-shell"),
-            .conflicts("prefix", "yes", "exclude", "catch-up-timeout", "to", "remote-shell"),
+            .conflicts("key", "prefix", "yes", "exclude", "catch-up-timeout", "to", "remote-shell", "successor"),
+            .conflicts("prefix", "yes", "exclude", "catch-up-timeout", "to", "remote-shell", "successor"),
         ])
 
     static func restoring(_ definition: Command, unusedOptions: [UnusedOptionCheck], alone: @escaping StandaloneHandler = { _ in nil })
@@ -81,7 +83,7 @@ extension Subcommand {
         let backup: FetchedBackup
         do { backup = try downloader.run(isForAll: isForAll) } catch { return command.report(OperationError(error)) }
         defer { withExtendedLifetime(backup) {} }
-        if command.values.bool("dry-run") && !downloader.hasOperatorIdentity {
+        if command.values.bool("dry-run"), !downloader.hasOperatorIdentity || downloader.clonedCluster != nil {
             // This machine cannot query the hosts yet.
             if TerminalOutput.isJSONMode.isSet {
                 TerminalOutput.json([
@@ -133,6 +135,14 @@ private struct RestoreBackupCommand {
                 + "Remove it from \(command.file.path), or give a reinstalled host a new name, and run the command again")
     }
 
+    /// A snapshot file names no cluster, so only this machine can know that its identity has been in use.
+    private func checkIdentity(_ view: ClusterView) throws(OperationError) {
+        let isKnownHere = try command.directory.isInherited() || view.ledger != nil
+        let hasExisted = fetched.map { $0.operatorFiles != nil } ?? isKnownHere
+        guard hasExisted, view.records.values.allSatisfy({ $0.membership == nil }) else { return }
+        try RestoreIdentity(command, fetched?.operatorFiles ?? []).checkMayContinue(try command.uid)
+    }
+
     private func restore(_ path: String) async throws(OperationError) -> Int32 {
         try refuseEvictedHosts()
         ProgressLog(session.inventory).log("checking \(fetched == nil ? path : "the backup")")
@@ -146,6 +156,7 @@ private struct RestoreBackupCommand {
                 text: "no voter's agent is reachable, so there is no host to restore to. Enroll new hosts first: "
                     + "\(Remedy.enroll(host: nil).command(file: session.coordinator.file))\n\(BackupDownloader.reclaimAdvice)")
         }
+        try checkIdentity(view)
         let seen = await RecoveryPlanner(session.coordinator).lastRevision(view)
         let highest = [seen, fetched?.highestRevision].compactMap(\.self).filter(RevisionBump.isPlausible).max() ?? 0
         let bump = try RecoveryPlanner.bump(restored: backup.revision, seen: highest, view)
@@ -175,6 +186,7 @@ private struct RestoreBackupCommand {
         (spec.parent, spec.branchRevision) = (fetched?.timeline.id ?? 0, backup.revision)
         if view.record == nil { spec.ended = fetched?.token ?? "" }
         try await session.coordinator.run(DisasterRecovery(spec, fetchedTo: fetched?.file.path), view: view)
+        command.registerContext()
         session.console.log(
             "\(cluster) was restored \(ProgressLog.seconds(Clock.monotonic() - began)) after the command was started")
         return 0

@@ -51,12 +51,12 @@ struct BackupSource: Sendable {
     init(_ values: OptionValues, _ file: InventoryFile?, excluded: [String] = []) throws {
         func given(_ name: String) -> String? { values.option(name) != nil && !values.text(name).isEmpty ? values.text(name) : nil }
         self.values = values
-        cluster = given("cluster") ?? file?.inventory.name
+        let isOtherCluster = given("from-cluster").map { $0 != file?.inventory.uid } ?? false
+        cluster = given("cluster") ?? (isOtherCluster ? nil : file?.inventory.name)
         uid = given("from-cluster") ?? (cluster == file?.inventory.name ? file?.inventory.uid : nil)
         let acceptsUnsigned = values.option("accept-unsigned") != nil && values.bool("accept-unsigned")
         var (cas, distrusted, agents) = ([Certificate](), excluded, AgentPool?.none)
-        if let file, let uid, uid == file.inventory.uid {
-            let directory = try StateDirectory(values.text("state-dir"), of: file.inventory)
+        if let file, let uid, let directory = try Self.stateDirectory(of: uid, file, in: values.text("state-dir")) {
             let (own, onHost) = (CallerIdentity.toAgents(directory), FileSystem.parent(of: file.path) + "/" + BackupCredentials.fileName)
             let record = try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord()
             distrusted += try directory.evictedHosts()
@@ -71,7 +71,9 @@ struct BackupSource: Sendable {
                 (cas, distrusted) = (trust.cas, distrusted + trust.distrustedHosts)
             }
             cas += try record?.content.backupCAs(before: cas) ?? []
-            if FileSystem.mayExist(own.certificate) { agents = AgentPool(uid: uid, file.inventory, GRPCAgentTransport(own)) }
+            if !isOtherCluster, FileSystem.mayExist(own.certificate) {
+                agents = AgentPool(uid: uid, file.inventory, GRPCAgentTransport(own))
+            }
             agents?.exclude(distrusted)
         }
         trust = BackupTrust(cas: cas, distrustedHosts: distrusted, acceptsUnsigned: acceptsUnsigned)
@@ -88,6 +90,13 @@ struct BackupSource: Sendable {
         let names = known.map(\.name).joined(separator: ", ")
         throw UsageError(
             description: "\(wanted) is neither a target in the inventory (\(names)) nor a valid location: \(TargetSettings.allowed)")
+    }
+
+    /// Nil for another cluster than the file's that this machine does not know.
+    private static func stateDirectory(of uid: String, _ file: InventoryFile, in base: String) throws -> StateDirectory? {
+        if uid == file.inventory.uid { return try StateDirectory(base, of: file.inventory) }
+        let names = try FileSystem.namesIfExists(in: base).filter { try FileSystem.status("\(base)/\($0)").isDirectory }
+        return try names.map { try StateDirectory(base, cluster: $0, uid: nil) }.first { $0.uid == uid }
     }
 
     /// Lists all targets. A directory that has no backups on this machine is looked for on each host.

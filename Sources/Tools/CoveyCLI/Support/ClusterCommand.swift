@@ -128,7 +128,7 @@ extension Subcommand {
     }
 
     /// After one of these has succeeded, this machine manages the cluster.
-    private static let commandsWithContext = ["apply", "host enroll", "inventory pull", "restore", "operator accept"]
+    private static let commandsWithContext = ["apply", "host enroll", "inventory pull", "operator accept"]
 
     /// Returns the exit code.
     static func reportUnreadableInventory(_ error: InventoryFile.Failure, isNamed: Bool) -> Int32 {

@@ -1,0 +1,113 @@
+// Decides whether a restore continues its cluster or creates a clone, so that a rehearsal cannot take the original's place (ADR 50).
+
+import BackupModel
+import CLI
+import Crypto
+import IO
+import Inventory
+import Linux
+import Operations
+import Rules
+
+struct RestoreIdentity {
+    private let command: ClusterCommand
+    /// What this machine and the backup know about the cluster.
+    private let formerInventories: [Inventory]
+
+    /// `files` are those of the backup, and empty for a snapshot file.
+    init(_ command: ClusterCommand, _ files: [OperatorBundleFile]) throws(OperationError) {
+        self.command = command
+        let known = try OperatorFiles(inventoryPath: command.file.path, directory: command.directory).knownRecord()?.inventory
+        // An inventory that this release cannot parse names no hosts, so all hosts count as other ones.
+        let stored = files.first { $0.name == OperatorBundleFile.inventory }
+            .flatMap { try? InventoryDocument(parsing: String(decoding: $0.bytes, as: UTF8.self)) }
+        formerInventories = [known, stored].compactMap { $0?.inventory }
+    }
+
+    private var isAtOtherAddresses: Bool {
+        Set(command.inventory.voters.map(\.address)).isDisjoint(with: formerInventories.flatMap(\.hosts).map(\.address))
+    }
+
+    /// Whether to create a clone of the cluster with this UID. Throws if it is declared dead, but is not.
+    func needsClone(of uid: String) throws(OperationError) -> Bool {
+        // The cluster may have moved to these hosts since.
+        if command.inventory.voters.contains(where: { hasAgent(of: uid, $0) }) { return false }
+        return try !mayKeepIdentity(uid)
+    }
+
+    /// For hosts that are enrolled with the cluster's identity, but have never had its record.
+    func checkMayContinue(_ uid: String) throws(OperationError) {
+        if try mayKeepIdentity(uid) { return }
+        throw OperationError(
+            .refused,
+            text: """
+                these hosts are enrolled for cluster \(uid), which is not known to have run on them. They would take over its backups.
+                If that cluster is dead, add: --successor. For a copy, reinstall the hosts, and give the inventory another metadata.uid
+                """)
+    }
+
+    private func mayKeepIdentity(_ uid: String) throws(OperationError) -> Bool {
+        // A rehearsal may use the address of a spare, or of a former host.
+        guard command.flag("successor") else { return !isAtOtherAddresses && majorityElsewhere(of: uid) == nil }
+        guard let alive = majorityElsewhere(of: uid) else { return true }
+        throw OperationError(
+            .refused,
+            text: "cluster \(uid) is not dead: its agents respond at \(alive.map(\.address).joined(separator: ", ")).\n"
+                + "For a rehearsal or a copy, omit --successor. Otherwise switch those hosts off")
+    }
+
+    /// A majority of the former voters whose agents respond, and which the inventory does not list.
+    private func majorityElsewhere(of uid: String) -> [Inventory.Host]? {
+        let listed = command.inventory.hosts.map(\.address)
+        for voters in formerInventories.map(\.voters) {
+            let alive = voters.filter { !listed.contains($0.address) && hasAgent(of: uid, $0) }
+            if voters.isMajority(alive.contains) { return alive }
+        }
+        return nil
+    }
+
+    /// Whether the host's agent claims to belong to the cluster. This machine may lack the CA to verify that.
+    private func hasAgent(of uid: String, _ host: Inventory.Host) -> Bool {
+        guard !command.values.list("exclude").contains(host.name) else { return false }
+        let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 3_000_000_000, usesHTTP2: true, verifies: false)
+        // Silence proves nothing, which is why only the operator can declare a cluster dead.
+        return (try? probe.handshake(host.address, host.instance.agentPort, name: host.name, confirmed: false))?.clusterUID == uid
+    }
+
+    // MARK: The clone
+
+    private var clonePath: String {
+        (command.file.path.hasSuffix(".yaml") ? String(command.file.path.dropLast(5)) : command.file.path) + "-clone.yaml"
+    }
+
+    var cloneNotice: String {
+        "The cluster does not run on the hosts in \(command.file.path). It stays as it is, and so do its backups.\n"
+            + Impact(losses: [.newIdentity]).text
+    }
+
+    /// Returns the command for the clone. The given file stays unchanged, so that the restore can be repeated.
+    func confirmClone(readingFrom targets: [TargetSettings]) throws -> ClusterCommand {
+        let console = TerminalConsole(command.inventory, hooks: nil, confirmation: command.flag("yes") ? .assumeYes : .prompt)
+        console.show(cloneNotice)
+        try blockOn { try await console.confirm(Impact(losses: [.newIdentity])) }
+
+        let existing = try FileSystem.exists(clonePath) ? InventoryFile.read(clonePath).document : nil
+        var document = try command.file.document.withUID(existing?.inventory.uid ?? ClusterCommand.newUID())
+        let taken = (targets + formerInventories.flatMap { $0.backup?.targets ?? [] }).map(\.location)
+        if document.inventory.backup?.targets.contains(where: { taken.contains($0.location) }) == true {
+            document = try document.withoutBackups
+            console.log("! the clone takes no backups, because its targets would be the original's")
+        }
+        guard existing == nil || existing == document, document.inventory.uid != command.inventory.uid else {
+            throw OperationError(
+                .refused,
+                text: "\(clonePath) exists, and differs from \(command.file.path). For a new clone, move it aside.\n"
+                    + "To restore that clone again, use: --to \(clonePath) --from-cluster \(command.inventory.uid ?? "UID")")
+        }
+        try PKIFileSystem.local.write(Array(document.text.utf8), to: clonePath, mode: 0o644)
+        CommandFailure.note(.preparations)
+        console.log("the clone's inventory is \(clonePath)")
+        let file = InventoryFile(path: clonePath, document: document)
+        return try ClusterCommand(name: command.name, words: command.words, values: command.values, file: file)
+    }
+}
