@@ -281,6 +281,38 @@ def restore_to_before_a_switchover(site, oracle, random):
     retry(lambda: site.patroni.set_lock_ttl(30))
 
 
+@step()
+def rehearse_a_recovery(site, oracle, random):
+    """The lab has no other hosts, so the spares leave the cluster meanwhile."""
+    operator, spares = site.operator, site.spares()
+    for name in spares:
+        operator.edit_inventory(re.search(rf"(?m)^    {name}: .*\n", operator.read("cluster.yaml"))[0], "")
+    operator.run("covey apply --yes; covey backup now")
+    site.cut_power(spares)
+    site.reinstall(spares)
+
+    key, timelines = next(iter(site.recorder.acknowledged())), script(operator.host, "ls /srv/backup/main")
+    addresses = "; ".join(rf"s/{site.hosts[old].address}\b/{site.hosts[new].address}/" for old, new in zip(site.voters(), spares))
+    output = operator.run(f"""
+        mkdir rehearsal; cd rehearsal
+        sed '{addresses}' ../cluster.yaml > cluster.yaml
+        covey kit import {KIT} -i {SAFE}/key.txt
+        covey restore --target {site.target} {BACKUP_KEYS} --to cluster.yaml --yes
+        (eval "$(covey env cluster-clone.yaml)"; covey ctl get {key} --keys-only)
+        cp ../cluster.yaml .; covey apply
+        cd; rm -r rehearsal""")
+    assert key in output.splitlines()
+    assert script(operator.host, "ls /srv/backup/main") == timelines
+    oracle.expect_working()
+
+    site.cut_power(spares)
+    site.reinstall(spares)
+    for name in spares:
+        site.add_spare(name)
+    site.enroll(spares)
+    operator.run("covey apply; covey certs distribute-cas")
+
+
 @step(has_outage=True)
 def lose_the_quorum(site, oracle, random):
     survivor, *lost = random.sample(site.voters(), 3)
