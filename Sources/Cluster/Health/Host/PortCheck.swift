@@ -9,8 +9,10 @@ enum PortCheck: HostHealthCheck {
     static func evaluate(_ member: HealthCheckContext, _ machine: Machine) throws(SystemError) -> HealthFinding? {
         // The server of an adopted unit may be a container that outlives it.
         guard member.unit.mainProcess == 0, let inventory = member.inventory, inventory.adoptedUnit(of: machine.name) == nil,
-            let host = inventory.hosts.first(where: { $0.name == machine.name })
+            var host = inventory.hosts.first(where: { $0.name == machine.name })
         else { return nil }
+        // After a move, the next server will listen at the new address.
+        host.address = machine.host.address
         for (role, port) in [(CARole.client, host.clientPort), (.peer, host.peerPort)] {
             do throws(SystemError) { try machine.environment.network.checkCanListen(inventory.localAddress(host, role), port) } catch {
                 // The server itself may have been started in the meantime.
