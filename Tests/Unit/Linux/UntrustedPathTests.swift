@@ -1,6 +1,5 @@
 // Attacks by a second user on root's file operations.
 
-import Dispatch
 import Glibc
 import Linux
 import Synchronization
@@ -99,8 +98,8 @@ struct UntrustedPathTests {
         try withLayout { theirs, safe in
             let stop = Atomic(false)
             let swaps = Atomic(0)
-            let group = DispatchGroup()
-            DispatchQueue.global().async(group: group) {
+            // A dispatch queue gets no thread while other tests keep the cores busy.
+            let thread = BackgroundThread(name: "attacker") {
                 asAttacker {
                     while !stop.load(ordering: .relaxed) {
                         let (entry, directory, link) = (theirs + "/tree/entry", theirs + "/directory", theirs + "/link")
@@ -118,7 +117,7 @@ struct UntrustedPathTests {
                 bestEffort { try FileSystem.removeTree(theirs + "/tree/entry") }
             }
             stop.store(true, ordering: .relaxed)
-            group.wait()
+            thread.join()
             let count = swaps.load(ordering: .relaxed)
             #expect(count >= 3000)
         }
