@@ -645,8 +645,8 @@ def test_restore_from_scratch_trusts_no_former_host_and_no_agent_ca_from_the_bac
     source.append("--accept-unsigned")
     laptop.file.write_text(laptop.run("covey", "backup", "get", "--inventory", *source).stdout)
     restore = laptop.start("restore", *source, "--to", "cluster.yaml", "--yes", *cluster.remote_shell)
-    restore.wait_for("n4  enrolled")
     for host in hosts:
+        restore.wait_for(host.name + "  enrolled")
         host.start()
     restore.wait(0)
     laptop.wait_until_healthy([host.name for host in hosts])
