@@ -17,7 +17,7 @@ from drills.fleet import AGENT
 from drills.invariants import HEALTH
 from harness.checks import expect
 from reference import surfaces
-from reference.faults import FAULTS, HAS_NO_AGENT, IS_CUT_OFF, OBSERVES, backup_host
+from reference.faults import FAULTS, HAS_NO_AGENT, IS_CUT_OFF, OBSERVES, WORKER, backup_host
 from reference.hosts import concurrently, script
 from reference.life import Life
 from reference.oracle import Oracle
@@ -159,6 +159,15 @@ def test_a_server_says_what_it_waits_for_and_the_bundle_has_its_log(site):
     expect(any(entry["text"].startswith("unit.stopped") for entry in log), "the bundle lacks the finding", log[-20:])
     expect(not re.search(r"/app/|/registry/|sftp://|BEGIN", bundle), "the bundle quotes a key or a secret")
     site.operator.run("covey apply")
+
+
+@pytest.mark.qualify("health-faults")
+@pytest.mark.xdist_group("faults")
+def test_a_requested_backup_does_not_wait_for_a_worker_that_has_just_hung(site):
+    host = site.hosts[backup_host(site)]
+    host.run(["systemctl", "kill", "--signal=STOP", WORKER])
+    assert "has not reported" in site.operator.run("covey backup now --timeout 3m", status=[4])
+    host.run(["systemctl", "kill", "--signal=CONT", WORKER])
 
 
 @pytest.mark.qualify("health-faults")

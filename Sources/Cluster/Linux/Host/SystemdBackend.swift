@@ -207,7 +207,9 @@ package final class SystemdBackend: ServiceBackend {
     package func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String? {
         let unit = "covey-backup@\(cluster).service"
         let status = try withBus { bus throws(DBusError) in try bus.status(unit) }
-        guard status.activeState == "failed" || status.subState == "auto-restart" else { return nil }
+        // The failure must not vanish during each new attempt.
+        let isRetrying = status.subState == "auto-restart" || status.activeState == "activating" && status.restarts > 0
+        guard status.activeState == "failed" || isRetrying else { return nil }
         return status.exitSignal == 0 ? "exit \(status.exitStatus): \(JournalReader.lastMessage(of: unit))" : "signal \(status.exitSignal)"
     }
 

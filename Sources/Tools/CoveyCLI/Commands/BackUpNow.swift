@@ -53,7 +53,12 @@ extension OperatorSession {
         let tracker = BackupProgressTracker(before, requested: requested)
         let given = command.values.duration("timeout") / GoDuration.second
         let seconds = command.values.isSet("timeout") ? given : Int64(reader.storeTimeout(seconds: Int(given)))
-        try await poll(seconds: seconds, "the backup is not verified") {
+        var nextCheck = runtime.monotonic
+        try await poll(seconds: seconds, "the backup is not verified") { () async throws(OperationError) in
+            if runtime.monotonic >= nextCheck {
+                try checkWorkers(on: [taker], await reader.observe(.hosts, policy: .probe))
+                nextCheck = runtime.monotonic + Duration.seconds(5).nanoseconds
+            }
             // An agent that does not respond is polled again.
             guard let report = try? await agents.backupReport(of: taker) else { return false }
             return tracker.update(report) { console.log(taker, $0.reported) }
@@ -75,16 +80,17 @@ extension RecoveryKit {
 
 extension OperatorSession {
     /// No host takes over from a worker that fails, so the request would never be served.
+    fileprivate func checkWorkers(on hosts: [String], _ view: ClusterView) throws(OperationError) {
+        try coordinator.checking { try view.checkStartObstacles(on: hosts, among: HealthProblem.backupObstacles) }
+    }
+
     fileprivate func workingBackupHost(_ view: ClusterView) async throws(OperationError) -> (host: String, report: BackupReport) {
-        func checkWorkers(on hosts: [String]) throws(OperationError) {
-            try coordinator.checking { try view.checkStartObstacles(on: hosts, among: HealthProblem.backupObstacles) }
-        }
         let elected: (host: String, report: BackupReport)
         do throws(OperationError) { elected = try await backupHost() } catch {
-            try checkWorkers(on: view.agents.keys.sorted())
+            try checkWorkers(on: view.agents.keys.sorted(), view)
             throw error
         }
-        try checkWorkers(on: [elected.host])
+        try checkWorkers(on: [elected.host], view)
         return elected
     }
 

@@ -78,10 +78,10 @@ struct OperatorSession: Sendable {
     }
 
     /// Polls until `condition` holds, outside an operation.
-    func poll(seconds: Int64, _ what: String, until condition: () async -> Bool) async throws(OperationError) {
+    func poll(seconds: Int64, _ what: String, until condition: () async throws(OperationError) -> Bool) async throws(OperationError) {
         let began = runtime.monotonic
         var reporter = WaitReporter(since: began)
-        while !(await condition()) {
+        while try await !condition() {
             guard (runtime.monotonic - began) / 1_000_000_000 < seconds else {
                 throw OperationError(.stopped, text: "\(what) (waited \(seconds) s)")
             }
