@@ -4,7 +4,7 @@
 
 package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     // The cluster and its members.
-    case apply
+    case apply, savePlan
     /// Replace the inventory file with the one in effect.
     case pull
     case add(host: String)
@@ -128,6 +128,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
 
         switch self {
         case .apply: return covey("apply")
+        case .savePlan: return covey("apply --save-plan FILE")
         case .pull: return covey("inventory pull")
         case .add(let host): return covey("member add", host)
         case .rebuild(let host): return covey("member rebuild", host)

@@ -16,6 +16,17 @@ package enum CanonicalInventory {
         return InventoryDigest(hex: Hexadecimal.encode(SHA256Digest.hash(Array(text.utf8))))
     }
 
+    /// The value of each setting in the canonical form, by its path.
+    package static func settings(_ resolved: ResolvedSetting) -> [String: String] {
+        var found: [String: String] = [:]
+        func visit(_ value: JSONValue, _ path: String) {
+            guard let members = value.members else { return found[path] = value.text() }
+            for member in members { visit(member.value, "\(path)/\(member.name)") }
+        }
+        visit(node(resolved, at: []), "")
+        return found
+    }
+
     private static func node(_ resolved: ResolvedSetting, at path: [String]) -> JSONValue {
         switch resolved.content {
         case .absent: .null

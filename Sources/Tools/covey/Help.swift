@@ -80,6 +80,8 @@ enum Help {
         init --name staging --jump me@bastion.example 10.1.0.11 > staging.yaml
         apply
         apply --dry-run
+        apply --save-plan plan.json
+        apply --plan plan.json
         apply --context staging --yes
         adopt https://10.0.0.11:2379 --cacert ca.crt --cert me.crt --key me.key
         migrate --to covey --dry-run

@@ -11,7 +11,7 @@ package struct AdoptionProcedure: Procedure {
     package init(_ arguments: [String], _ options: OperationOptions) {}
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
+        try coordinator.checkFileIsCurrent()
         var proposal = Proposal(target: coordinator.document)
         proposal.requiresAllHosts = true
         return proposal

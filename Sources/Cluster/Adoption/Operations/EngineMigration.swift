@@ -18,7 +18,6 @@ package struct EngineMigration: Procedure {
     package init(to engine: String, _ overrides: SafetyCheckOverrides) {
         self.engine = engine
         options = OperationOptions(overrides)
-        options.isInventoryEdited = true
     }
 
     package init(_ arguments: [String], _ options: OperationOptions) throws(OperationError) {
@@ -41,11 +40,10 @@ package struct EngineMigration: Procedure {
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let voters = try coordinator.checking { try view.activeMembership() }.voters.map(\.name)
         try view.record?.inventory.inventory.refuseToStop(voters)
+        if !isResuming { try coordinator.checkFileIsCurrent(mayUndo: true) }
         // The target of a stopped migration may have been switched back for one member's rollback.
-        let target =
-            isResuming
-            ? try coordinator.checking { try (view.record?.target ?? coordinator.document).withEngine(engine) }
-            : try coordinator.edited(view) { try $0.withEngine(engine) }
+        let base = isResuming ? view.record?.target ?? coordinator.document : coordinator.document
+        let target = try coordinator.checking { try base.withEngine(engine) }
         // With both engines in the cluster, the versions differ by intent.
         let isMixed = isResuming || view.ledger?.isMigrating == true
         let checks = SafetyCheck.change.filter { !isMixed || $0 != .version }

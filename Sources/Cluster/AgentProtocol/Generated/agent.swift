@@ -270,6 +270,8 @@ package enum AgentPB {
         package var joining: [String] = []
         package var lastReplacement: Int64 = 0
         package var drained: [String] = []
+        package var deviations: AgentPB.InventoryDeviations? = nil
+        package var appliedFiles: [AgentPB.InventoryFingerprint] = []
 
         package init() {}
         package init(
@@ -278,7 +280,8 @@ package enum AgentPB {
             removedMembers: [UInt64] = [], issued: [AgentPB.IssuedCertificate] = [], revoked: [AgentPB.IssuedCertificate] = [],
             evicted: [String] = [], pauseReason: String = "", hasRecoveryKit: Bool = false, operation: AgentPB.Operation? = nil,
             origin: UInt64 = 0, revisionFloor: Int64 = 0, caHistory: [AgentPB.CertificateFile] = [], distrusted: [String] = [],
-            joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = []
+            joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = [], deviations: AgentPB.InventoryDeviations? = nil,
+            appliedFiles: [AgentPB.InventoryFingerprint] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -302,6 +305,8 @@ package enum AgentPB {
             self.joining = joining
             self.lastReplacement = lastReplacement
             self.drained = drained
+            self.deviations = deviations
+            self.appliedFiles = appliedFiles
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -329,12 +334,16 @@ package enum AgentPB {
                 case 20: try reader.read(&joining)
                 case 21: try reader.read(&lastReplacement)
                 case 22: try reader.read(&drained)
+                case 23: try reader.read(&deviations)
+                case 24: try reader.read(&appliedFiles)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(24, appliedFiles)
+            writer.field(23, deviations)
             writer.field(22, drained)
             writer.field(21, lastReplacement)
             writer.field(20, joining)
@@ -384,6 +393,120 @@ package enum AgentPB {
                 FieldDescriptor(20, "joining", .string, .repeated),
                 FieldDescriptor(21, "last_replacement", .int64),
                 FieldDescriptor(22, "drained", .string, .repeated),
+                FieldDescriptor(23, "deviations", .message({ AgentPB.InventoryDeviations.descriptor }), .explicit),
+                FieldDescriptor(24, "applied_files", .message({ AgentPB.InventoryFingerprint.descriptor }), .repeated),
+            ])
+    }
+
+    /// What commands and agents have changed in the inventory in effect, and the inventory file does not say.
+    package struct InventoryDeviations: WireMessage {
+        package var roles: [String] = []
+        package var droppedUnits: [String] = []
+        package var evicted: [String] = []
+        package var engine: Bool = false
+
+        package init() {}
+        package init(
+            roles: [String] = [], droppedUnits: [String] = [], evicted: [String] = [], engine: Bool = false
+        ) {
+            self.roles = roles
+            self.droppedUnits = droppedUnits
+            self.evicted = evicted
+            self.engine = engine
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&roles)
+                case 2: try reader.read(&droppedUnits)
+                case 3: try reader.read(&evicted)
+                case 4: try reader.read(&engine)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(4, engine)
+            writer.field(3, evicted)
+            writer.field(2, droppedUnits)
+            writer.field(1, roles)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.InventoryDeviations",
+            [
+                FieldDescriptor(1, "roles", .string, .repeated),
+                FieldDescriptor(2, "dropped_units", .string, .repeated),
+                FieldDescriptor(3, "evicted", .string, .repeated),
+                FieldDescriptor(4, "engine", .bool),
+            ])
+    }
+
+    package struct InventoryFingerprint: WireMessage {
+        package var settings: [UInt64] = []
+
+        package init() {}
+        package init(
+            settings: [UInt64] = []
+        ) {
+            self.settings = settings
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&settings)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.packed(1, settings)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.InventoryFingerprint",
+            [
+                FieldDescriptor(1, "settings", .uint64, .packed)
+            ])
+    }
+
+    /// The inventory file from which an operation's inventory was derived.
+    package struct SourceFile: WireMessage {
+        package var fingerprint: AgentPB.InventoryFingerprint? = nil
+        package var deviations: AgentPB.InventoryDeviations? = nil
+
+        package init() {}
+        package init(
+            fingerprint: AgentPB.InventoryFingerprint? = nil, deviations: AgentPB.InventoryDeviations? = nil
+        ) {
+            self.fingerprint = fingerprint
+            self.deviations = deviations
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&fingerprint)
+                case 2: try reader.read(&deviations)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, deviations)
+            writer.field(1, fingerprint)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.SourceFile",
+            [
+                FieldDescriptor(1, "fingerprint", .message({ AgentPB.InventoryFingerprint.descriptor }), .explicit),
+                FieldDescriptor(2, "deviations", .message({ AgentPB.InventoryDeviations.descriptor }), .explicit),
             ])
     }
 
@@ -602,7 +725,6 @@ package enum AgentPB {
     package struct OperationOptions: WireMessage {
         package var overriddenChecks: [String] = []
         package var overrideReason: String = ""
-        package var isInventoryEdited: Bool = false
         package var distrusted: [String] = []
         package var rebuilds: [UInt64] = []
         package var acceptsEvenCount: Bool = false
@@ -612,17 +734,17 @@ package enum AgentPB {
         package var rotation: AgentPB.CARotationOptions? = nil
         package var newCluster: AgentPB.ClusterRebuildSpec? = nil
         package var soakSeconds: Int64 = 0
+        package var source: AgentPB.SourceFile? = nil
 
         package init() {}
         package init(
-            overriddenChecks: [String] = [], overrideReason: String = "", isInventoryEdited: Bool = false, distrusted: [String] = [],
-            rebuilds: [UInt64] = [], acceptsEvenCount: Bool = false, canarySeconds: Int64 = 0, rollbacks: [AgentPB.HostRelease] = [],
-            bootId: String = "", rotation: AgentPB.CARotationOptions? = nil, newCluster: AgentPB.ClusterRebuildSpec? = nil,
-            soakSeconds: Int64 = 0
+            overriddenChecks: [String] = [], overrideReason: String = "", distrusted: [String] = [], rebuilds: [UInt64] = [],
+            acceptsEvenCount: Bool = false, canarySeconds: Int64 = 0, rollbacks: [AgentPB.HostRelease] = [], bootId: String = "",
+            rotation: AgentPB.CARotationOptions? = nil, newCluster: AgentPB.ClusterRebuildSpec? = nil, soakSeconds: Int64 = 0,
+            source: AgentPB.SourceFile? = nil
         ) {
             self.overriddenChecks = overriddenChecks
             self.overrideReason = overrideReason
-            self.isInventoryEdited = isInventoryEdited
             self.distrusted = distrusted
             self.rebuilds = rebuilds
             self.acceptsEvenCount = acceptsEvenCount
@@ -632,6 +754,7 @@ package enum AgentPB {
             self.rotation = rotation
             self.newCluster = newCluster
             self.soakSeconds = soakSeconds
+            self.source = source
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -639,7 +762,6 @@ package enum AgentPB {
                 switch field {
                 case 1: try reader.read(&overriddenChecks)
                 case 2: try reader.read(&overrideReason)
-                case 3: try reader.read(&isInventoryEdited)
                 case 4: try reader.read(&distrusted)
                 case 5: try reader.read(&rebuilds)
                 case 6: try reader.read(&acceptsEvenCount)
@@ -649,12 +771,14 @@ package enum AgentPB {
                 case 10: try reader.read(&rotation)
                 case 11: try reader.read(&newCluster)
                 case 12: try reader.read(&soakSeconds)
+                case 13: try reader.read(&source)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(13, source)
             writer.field(12, soakSeconds)
             writer.field(11, newCluster)
             writer.field(10, rotation)
@@ -664,7 +788,6 @@ package enum AgentPB {
             writer.field(6, acceptsEvenCount)
             writer.packed(5, rebuilds)
             writer.field(4, distrusted)
-            writer.field(3, isInventoryEdited)
             writer.field(2, overrideReason)
             writer.field(1, overriddenChecks)
         }
@@ -674,7 +797,6 @@ package enum AgentPB {
             [
                 FieldDescriptor(1, "overridden_checks", .string, .repeated),
                 FieldDescriptor(2, "override_reason", .string),
-                FieldDescriptor(3, "is_inventory_edited", .bool),
                 FieldDescriptor(4, "distrusted", .string, .repeated),
                 FieldDescriptor(5, "rebuilds", .uint64, .packed),
                 FieldDescriptor(6, "accepts_even_count", .bool),
@@ -684,6 +806,7 @@ package enum AgentPB {
                 FieldDescriptor(10, "rotation", .message({ AgentPB.CARotationOptions.descriptor }), .explicit),
                 FieldDescriptor(11, "new_cluster", .message({ AgentPB.ClusterRebuildSpec.descriptor }), .explicit),
                 FieldDescriptor(12, "soak_seconds", .int64),
+                FieldDescriptor(13, "source", .message({ AgentPB.SourceFile.descriptor }), .explicit),
             ])
     }
 

@@ -14,7 +14,7 @@ package struct CADistribution: Procedure {
     package init(_ arguments: [String], _ options: OperationOptions) {}
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
+        try coordinator.checkFileIsCurrent()
         try coordinator.checking { for host in coordinator.inventory.hosts { try view.checkAddress(of: host) } }
         var proposal = Proposal(target: coordinator.document)
         proposal.change = { if $0.membership == nil { $0.inventory = $0.target } }

@@ -13,6 +13,8 @@ package struct AgentFiles: LocalFiles {
 
     package func knownRecord() -> VerifiedRecord? { record }
     package func remember(_ record: VerifiedRecord) {}
+    package func lastMatchedVersion() -> String? { nil }
+    package func rememberMatch(with version: String) {}
     package func release(_ inventory: Inventory) -> LocalRelease? { nil }
 
     package func replaceInventory(_ old: InventoryDocument, with new: InventoryDocument) throws(OperationError) {

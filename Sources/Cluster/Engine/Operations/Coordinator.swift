@@ -8,16 +8,19 @@ import Inventory
 import Rules
 
 package struct Coordinator: Sendable {
-    /// The inventory file of this machine.
-    package let document: InventoryDocument
+    /// The inventory file of this machine, as it is written.
+    package let source: InventoryDocument
     package private(set) var environment: Environment
     package let reader: ClusterReader
 
     package init(_ document: InventoryDocument, uid: String, _ environment: Environment) throws(OperationError) {
-        (self.document, self.environment) = (document, environment)
+        source = document
+        self.environment = environment
         reader = try ClusterReader(AgentPool(uid: uid, document.inventory, environment.transport), environment)
     }
 
+    /// The file as the newest known record reads it. If that fails, `checkFileIsCurrent` keeps it from being applied.
+    package var document: InventoryDocument { (try? reader.record?.content.resolving(source)) ?? source }
     package var inventory: Inventory { document.inventory }
     package var agents: AgentPool { reader.agents }
     package var console: any OperatorConsole { environment.console }
@@ -180,6 +183,11 @@ package struct Coordinator: Sendable {
         let kind = resuming?.kind ?? (environment.signatures.principal.isOperator ? type(of: procedure).kind : ReconcileOperationNames.kind)
         var options = procedure.options
         if kind != ReconcileOperationNames.kind { options.soakSeconds = environment.soak.components.seconds }
+        if let resuming {
+            options.source = resuming.options?.source
+        } else if let target = proposal.target, environment.signatures.principal.isOperator {
+            options.source = .init(fingerprint: .init(source.inventory), deviations: .init(of: target.inventory, from: source.inventory))
+        }
         let operation = try await begin(kind, procedure.arguments, options, proposal, view, resuming: resuming)
         defer { environment.runtime.deferSignals(false) }
         do throws(OperationError) {
@@ -328,34 +336,27 @@ package struct Coordinator: Sendable {
 
     // MARK: The inventory file
 
-    /// This machine's inventory after a command's edit, with the next generation, so that older copies of the file are refused.
-    package func edited(_ view: ClusterView, _ edit: (InventoryDocument) throws -> InventoryDocument) throws(OperationError)
-        -> InventoryDocument
-    {
+    /// Whether the file takes back changes that were applied recently.
+    var undoesChanges: Bool { reader.record?.content.isUndone(by: source.inventory, resolved: inventory) == true }
+
+    /// Refuses an outdated file. One that was current before it was edited may undo changes.
+    package func checkFileIsCurrent(mayUndo: Bool = false) throws(OperationError) {
+        guard let record = reader.record?.content else { return }
         try checking {
-            try ChangePlanner.checkInventoryIsCurrent(inventory, view.record?.content)
-            let changed = try edit(document)
-            let generation = max(inventory.generation, view.record?.inventory.inventory.generation ?? 0)
-            return changed == document ? document : try changed.withGeneration(generation + 1)
+            try ChangePlanner.checkInventoryIsCurrent(record.resolving(source).inventory, record)
+            guard !mayUndo, environment.signatures.principal.isOperator, undoesChanges,
+                try environment.files.lastMatchedVersion() != record.fileVersion
+            else { return }
+            throw Refusal(
+                "OUTDATED", "\(file) would undo changes that were applied from another copy of it",
+                "Update your checkout, or fetch the inventory in effect. To undo them on purpose, apply a saved plan", .pull, .savePlan)
         }
     }
 
-    /// Repeats a command's edit on this machine's file. No text is taken from the record, so the file keeps its comments and hooks.
-    func updateFile(to wanted: Inventory) {
-        guard environment.signatures.principal.isOperator, inventory.generation < wanted.generation else { return }
-        do {
-            var changed = document
-            for host in inventory.hosts where !wanted.hosts.contains(where: { $0.name == host.name }) {
-                changed = try changed.withoutHost(host.name)
-            }
-            changed = try changed.withoutAdoptedUnits(on: wanted.hosts.filter { $0.unit == nil }.map(\.name))
-            changed = try changed.withVoters(Set(wanted.voters.map(\.name))).withEngine(wanted.engine.name).withGeneration(
-                wanted.generation)
-            guard changed.inventory.digest == wanted.digest else { throw RecordError("it has other differences") }
-            try environment.files.replaceInventory(document, with: changed)
-            console.log("updated \(file) to generation \(wanted.generation); commit it wherever you keep it")
-        } catch {
-            console.log("! \(file) was not updated: \(error). To fetch the inventory that is in effect: \(Remedy.pull.command(file: file))")
+    func noteIfFileIsCurrent(_ written: InventoryDocument? = nil) {
+        guard let record = reader.record, (written ?? document).inventory.digest == record.inventory.inventory.digest else { return }
+        do throws(OperationError) { try environment.files.rememberMatch(with: record.fileVersion) } catch {
+            console.log("! cannot note on this machine that \(file) is current: \(error)")
         }
     }
 
@@ -365,12 +366,14 @@ package struct Coordinator: Sendable {
         let view = await reader.observe(.hosts)
         try checking { if view.record == nil { _ = try view.activeMembership() } }
         try retireReplacedCAs(view.record?.content)
+        noteIfFileIsCurrent()
         guard let current = view.record?.inventory,
-            current.inventory.digest != inventory.digest || current.inventory.generation != inventory.generation
+            current.inventory.digest != source.inventory.digest || current.inventory.generation != inventory.generation
         else { return nil }
         let pulled = try checking { try current.withoutLocalSettings.with(inventory.ssh).withUID(agents.uid) }
-        do { try save(document) } catch { throw OperationError(error) }
-        try environment.files.replaceInventory(document, with: pulled)
+        do { try save(source) } catch { throw OperationError(error) }
+        try environment.files.replaceInventory(source, with: pulled)
+        noteIfFileIsCurrent(pulled)
         return pulled
     }
 }

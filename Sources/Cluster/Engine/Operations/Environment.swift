@@ -126,6 +126,9 @@ package protocol LocalFiles: Sendable {
     /// The newest record that this machine has verified; nil only if it never had one.
     func knownRecord() throws(OperationError) -> VerifiedRecord?
     func remember(_ record: VerifiedRecord) throws(OperationError)
+    /// The record's `fileVersion` when this copy of the inventory file last matched it.
+    func lastMatchedVersion() throws(OperationError) -> String?
+    func rememberMatch(with version: String) throws(OperationError)
     /// The release that the inventory names, after checking it; nil if it names none.
     func release(_ inventory: Inventory) throws(OperationError) -> LocalRelease?
     /// Up to 1 MiB of a release or a backup.

@@ -147,7 +147,9 @@ package final class RecordAcceptor {
     }
 
     private func requireOwnFile(equals document: InventoryDocument) throws(AgentError) {
-        let (own, other) = (system.inventoryFile()?.inventory, document.inventory)
+        // A file that cannot be resolved equals nothing.
+        let own = (try? system.inventoryFile().map { try stored?.content.resolving($0) ?? $0 })?.inventory
+        let other = document.inventory
         guard own?.digest == other.digest, own?.generation == other.generation else {
             throw AgentError(.denied, "\(host.name): this host's inventory file is missing, or differs from the operation's inventory")
         }

@@ -8,6 +8,20 @@ extension ClusterReport {
     /// Clocks that differ by more than this are reported. The limit allows for the time that the reports take to arrive.
     private static let clockSkewMax: Int64 = 30
 
+    /// For an operator's inventory file as it is written.
+    package init(source: InventoryDocument, _ view: ClusterView, file: String, now: UInt64, isOnHost: Bool = false) {
+        // A file that cannot be resolved is reported as differing from the inventory in effect.
+        let inventory = ((try? view.record?.content.resolving(source)) ?? source).inventory
+        self.init(inventory, view, file: file, now: now, isOnHost: isOnHost)
+        guard !isOnHost else { return }
+        if let note = AgentPB.InventoryDeviations(of: inventory, from: source.inventory).summary(of: inventory, file: file) {
+            notes.append(note)
+        }
+        if view.record?.content.isUndone(by: source.inventory, resolved: inventory) == true {
+            drift.insert("\(file) would undo recent changes. If it is outdated: \(Remedy.pull.command(file: file))", at: 0)
+        }
+    }
+
     /// `file` is the path of `inventory`, and `now` is in nanoseconds since 1970. On a host, `now` is no second opinion on the time.
     package init(_ inventory: Inventory, _ view: ClusterView, file: String, now: UInt64, isOnHost: Bool = false) {
         var evidence = Observations(ledger: view.ledger, source: "agents of \(view.agents.keys.sorted().joined(separator: ", "))")

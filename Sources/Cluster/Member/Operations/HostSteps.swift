@@ -70,15 +70,13 @@ package struct HostSteps: Sendable {
         }
     }
 
-    /// Puts the operation's inventory into effect: in the record, in this machine's file, and in the files of every reachable host.
+    /// Puts the operation's inventory into effect: in the record, and in the files of every reachable host.
     package func publish() async throws(OperationError) {
-        let isAutomatic = operation.record.operation?.options?.isInventoryEdited == true
         let mayRevoke = operation.environment.signatures.principal.isOperator
         let discarded = mayRevoke ? operation.record.certificatesOfHosts(absentFrom: operation.inventory) : []
         try await operation.commit { [now = operation.runtime.now] record in
             if !discarded.isEmpty { record.revoke(discarded, now: now) }
-            if record.target.inventory.generation != record.inventory.inventory.generation { record.isGenerationAutomatic = isAutomatic }
-            record.inventory = record.target
+            record.putTargetIntoEffect()
             record.membership?.adopt(record.target.inventory)
             record.membership?.isClosed = false
             record.joining = []
@@ -86,7 +84,7 @@ package struct HostSteps: Sendable {
         for host in Set(discarded.map(\.owner)).sorted() {
             operation.console.log(host, "is no longer in the inventory, so its certificates were revoked")
         }
-        operation.coordinator.updateFile(to: operation.inventory)
+        operation.coordinator.noteIfFileIsCurrent()
         try await endMigrationIfComplete()
         let hosts = await configurable(operation.inventory.hosts.map(\.name))
         try await render(hosts.filter(operation.voters.contains))

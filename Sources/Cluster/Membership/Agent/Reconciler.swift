@@ -64,7 +64,7 @@ struct Reconciler: Controller {
         do {
             let view = try await makeCoordinator(document).reader.observe(.hosts, policy: .probe)
             let name = await agent.run { $0.machine.name }
-            decision = ReconcileRules(host: name, path: path, inventory: document.inventory, view: view).decide()
+            decision = try ReconcileRules(host: name, path: path, file: document, view: view).decide()
         } catch { decision = .waiting("\(error)") }
         nextPoll = agent.runtime.monotonic + Self.shortInterval
         // The file may have changed during the observation.

@@ -15,13 +15,17 @@ package final class ApplyProcedure: Procedure {
     package struct Options: Sendable {
         package var overrides = SafetyCheckOverrides()
         package var acceptsEvenCount = false
-        /// Hosts that become voters, and those that become spares. The inventory file is edited accordingly.
+        /// Hosts that become voters, and those that become spares.
         package var adding: [String] = []
         package var removing: [String] = []
         /// Hosts whose members are removed and added again.
         package var rebuilding: [String] = []
         /// Show the plan and change nothing.
         package var isDryRun = false
+        /// Receives the plan of a dry run that has passed its checks.
+        package var save: (@Sendable (SavedPlan) throws(OperationError) -> Void)?
+        /// The only plan that may be executed.
+        package var approved: SavedPlan?
 
         package init() {}
     }
@@ -40,40 +44,54 @@ package final class ApplyProcedure: Procedure {
     private let target: InventoryDocument?
     /// The Raft term when the safety checks passed, so that an election in between is noticed.
     private let checkedTerm = Mutex<UInt64?>(nil)
+    /// The inventory that was in effect when the target was chosen.
+    private let basis: InventoryDocument?
 
-    private init(_ options: OperationOptions, target: InventoryDocument?) { (self.options, self.target) = (options, target) }
-    package convenience init(_ arguments: [String], _ options: OperationOptions) { self.init(options, target: nil) }
+    private init(_ options: OperationOptions, target: InventoryDocument?, basis: InventoryDocument?) {
+        self.options = options
+        self.target = target
+        self.basis = basis
+    }
+
+    package convenience init(_ arguments: [String], _ options: OperationOptions) { self.init(options, target: nil, basis: nil) }
 
     package static func run(_ coordinator: Coordinator, _ options: Options = Options()) async throws(OperationError) -> Outcome {
         var outcome = Outcome.upToDate
         // A plan of kind `repair` starts stopped members, and the next one does the rest.
         for isLast in [false, true] {
-            var view = await coordinator.reader.observe(.full, against: coordinator.document)
+            let expected = coordinator.document
+            var view = await coordinator.reader.observe(.full, against: expected)
             try coordinator.retireReplacedCAs(view.record?.content)
             let target = try chooseTarget(coordinator, options, view)
-            if target != coordinator.document { view = await coordinator.reader.observe(.full, against: target) }
+            let basis = view.record?.inventory
+            if target != expected { view = await coordinator.reader.observe(.full, against: target) }
             let rebuilds = try options.rebuilding.map { name throws(OperationError) in
                 guard let member = view.ledger?.member(named: name) else {
                     throw OperationError(.refused, text: "\(name) is not a member, so it cannot be rebuilt")
                 }
                 return member.memberID
             }
-            var recorded = OperationOptions(
-                isInventoryEdited: target != coordinator.document, rebuilds: rebuilds, acceptsEvenCount: options.acceptsEvenCount)
+            var recorded = OperationOptions(rebuilds: rebuilds, acceptsEvenCount: options.acceptsEvenCount)
             recorded.overrides = options.overrides
-            let procedure = ApplyProcedure(recorded, target: target)
+            let procedure = ApplyProcedure(recorded, target: target, basis: basis)
             // Looking is always allowed, and so is finding nothing to do in a paused cluster.
             let obstacle = options.isDryRun ? nil : coordinator.obstacle(view)
             if let obstacle, view.record?.openOperation != nil { throw obstacle }
 
             let plan = try await procedure.planOnceStarted(coordinator, target, &view)
+            let saved = SavedPlan(plan, file: coordinator.source.inventory, view.record?.content)
+            try coordinator.checking { try options.approved?.check(allows: saved) }
+            describeFile(coordinator)
             if plan.kind == .nothing, coordinator.operationToContinue(view) == nil {
                 coordinator.console.show(plan, target.inventory)
+                coordinator.noteIfFileIsCurrent()
+                if plan.isUpToDate { try options.save?(saved) }
                 return plan.isUpToDate ? outcome : .cannotRepair
             }
             if let obstacle { throw obstacle }
             if options.isDryRun {
                 _ = try await procedure.propose(coordinator, view, isResuming: false)
+                try options.save?(saved)
                 return .wouldChange
             }
             try await coordinator.run(procedure, view: view)
@@ -96,11 +114,16 @@ package final class ApplyProcedure: Procedure {
         -> InventoryDocument
     {
         let named = options.adding + options.removing + options.rebuilding
-        guard !named.isEmpty else { return try withNextGeneration(coordinator, view) }
+        try coordinator.checking {
+            try view.checkRecordIsKnown()
+            try view.checkIsDescribed(by: coordinator.inventory)
+        }
+        try coordinator.checkFileIsCurrent(mayUndo: options.save != nil || options.approved != nil)
+        guard !named.isEmpty else { return coordinator.document }
         let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
         let listed = coordinator.inventory.hosts.map(\.name)
         if let unknown = named.first(where: { !listed.contains($0) && !(options.removing.contains($0) && members.contains($0)) }) {
-            try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
+            if view.record?.evicted.contains(unknown) == true { throw OperationError(.evicted(unknown), file: coordinator.file) }
             throw OperationError(.usage, text: "\(unknown) is not a host in \(coordinator.file)")
         }
         if !options.adding.isEmpty, options.adding.allSatisfy(members.contains), !options.removing.isEmpty,
@@ -113,20 +136,19 @@ package final class ApplyProcedure: Procedure {
         guard !voters.isEmpty else {
             throw OperationError(.refused, text: "COUNT: the change would leave no voters.\nTo end the cluster: \(Remedy.decommission)")
         }
-        return try coordinator.edited(view) {
+        return try coordinator.checking {
             // Other absent voters join in the same plan.
             let joining = options.adding.isEmpty ? [] : voters.filter { !members.contains($0) }.sorted()
-            return try $0.withVoters(voters).withoutAdoptedUnits(on: options.rebuilding + joining)
+            return try coordinator.document.withVoters(voters).withoutAdoptedUnits(on: options.rebuilding + joining)
         }
     }
 
-    /// Once commands maintain the generation, a manual edit raises it too, so that older copies of the file are refused.
-    private static func withNextGeneration(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> InventoryDocument {
-        let own = coordinator.inventory
-        guard coordinator.environment.signatures.principal.isOperator, let record = view.record, record.isGenerationAutomatic,
-            record.inventory.inventory.generation == own.generation, record.inventory.inventory.digest != own.digest
-        else { return coordinator.document }
-        return try coordinator.checking { try coordinator.document.withGeneration(own.generation + 1) }
+    private static func describeFile(_ coordinator: Coordinator) {
+        let deviations = AgentPB.InventoryDeviations(of: coordinator.inventory, from: coordinator.source.inventory)
+        if let summary = deviations.summary(of: coordinator.inventory, file: coordinator.file) {
+            coordinator.console.show("Note: \(summary).\n")
+        }
+        if coordinator.undoesChanges { coordinator.console.show("! \(coordinator.file) UNDOES changes that were applied recently.\n") }
     }
 
     private func plan(_ coordinator: Coordinator, _ target: InventoryDocument, _ view: ClusterView) throws(OperationError) -> ChangePlan {
@@ -136,6 +158,9 @@ package final class ApplyProcedure: Procedure {
         desired.acceptsEvenCount = options.acceptsEvenCount || target.inventory.allowsEvenVoters
         desired.hadData = try coordinator.environment.certificates?.isInherited() ?? false
         desired.mayRevoke = coordinator.environment.signatures.principal.isOperator
+        if coordinator.environment.signatures.principal.isOperator, self.target != nil, let record = view.record {
+            desired.endsDeviations = record.deviations != .init(of: target.inventory, from: coordinator.source.inventory)
+        }
         // Agents cannot upload a release, so members keep theirs.
         if coordinator.environment.signatures.principal.isOperator, let release = try coordinator.release(of: target.inventory) {
             desired.release = .init(
@@ -194,7 +219,8 @@ package final class ApplyProcedure: Procedure {
         let view = await operation.observe(.full)
         let plan = try plan(operation.coordinator, operation.record.target, view)
         let confirmed = Int(clamping: operation.record.operation?.tolerance ?? 0)
-        guard plan.impact.losses.allSatisfy(operation.record.allows), plan.impact.tolerance ?? confirmed >= confirmed else {
+        let hasSameBasis = basis == nil || basis == operation.record.inventory
+        guard hasSameBasis, plan.impact.losses.allSatisfy(operation.record.allows), plan.impact.tolerance ?? confirmed >= confirmed else {
             throw OperationError(.refused, text: "the cluster has changed since the plan was computed; run the command again")
         }
         if var context = plan.safetyCheckContext(operation.inventory, isResuming: operation.isResumed) {

@@ -13,7 +13,7 @@ package struct HostEviction: EmergencyProcedure {
     private init(_ name: String) { self.name = name }
     package init(_ arguments: [String], _ options: OperationOptions) { name = arguments.first ?? "" }
     package var arguments: [String] { [name] }
-    package var options: OperationOptions { OperationOptions(isInventoryEdited: true, distrusted: [name]) }
+    package var options: OperationOptions { OperationOptions(distrusted: [name]) }
 
     package static func run(_ name: String, _ coordinator: Coordinator) async throws(OperationError) {
         coordinator.agents.exclude([name])
@@ -52,7 +52,7 @@ package struct HostEviction: EmergencyProcedure {
         }
         let target = try coordinator.checking {
             guard current.hosts.contains(where: { $0.name == name }) else { return record.inventory }
-            return try record.inventory.withoutHost(name).withGeneration(max(current.generation, coordinator.inventory.generation) + 1)
+            return try record.inventory.withoutHost(name)
         }
         var proposal = Proposal(impact: impact, target: target)
         let (now, local) = (coordinator.environment.runtime.now, try coordinator.environment.certificates?.issued() ?? [])
@@ -60,7 +60,9 @@ package struct HostEviction: EmergencyProcedure {
         proposal.change = { [name] record in
             if !record.evicted.contains(name) { record.evicted.append(name) }
             record.revoke((record.issued + local).filter { $0.owner == name }, now: now)
-            (record.inventory, record.isGenerationAutomatic) = (target, true)
+            if record.inventory != target { record.deviations.evicted = Set(record.deviations.evicted + [name]).sorted() }
+            record.deviations.roles.removeAll { $0 == name }
+            record.inventory = target
             record.membership?.adopt(target.inventory)
         }
         return proposal
@@ -69,9 +71,7 @@ package struct HostEviction: EmergencyProcedure {
     package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
         let members = MembershipChanger(operation)
         operation.noteChange()
-        var phases = [
-            Phase("revoke", "the hosts refuse the certificates of \(name)") { operation.coordinator.updateFile(to: operation.inventory) }
-        ]
+        var phases = [Phase.unlisted { operation.console.log(name, "its certificates are revoked") }]
         let member = operation.record.activeMembership?.member(named: name)
         if let member {
             phases.append(

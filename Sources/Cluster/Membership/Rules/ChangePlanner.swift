@@ -31,6 +31,8 @@ package struct DesiredState: Sendable, Equatable {
     package var hadData = false
     /// Only an operator may change who is trusted.
     package var mayRevoke = false
+    /// The file has caught up with a change that a command or an agent has made.
+    package var endsDeviations = false
 
     package init(inventory: Inventory) { self.inventory = inventory }
 }
@@ -51,7 +53,6 @@ package struct ChangePlanner {
         try view.checkRecordIsKnown()
         try view.checkIsDescribed(by: desired.inventory)
         try view.checkMembersAcceptAgents()
-        try checkInventoryIsCurrent(desired.inventory, view.record?.content)
         planner.plan.leftOut = view.unreachable.keys.sorted()
         if let membership = view.record?.activeMembership {
             try planner.planChange(membership)
@@ -61,14 +62,10 @@ package struct ChangePlanner {
         return planner.plan
     }
 
-    /// Refuses a file that would revert newer changes. Commands that edit the inventory raise its generation, and users may do the same.
+    /// Refuses a resolved file whose hosts or generation show that it is outdated.
     package static func checkInventoryIsCurrent(_ inventory: Inventory, _ record: ClusterRecord?) throws(Refusal) {
         guard let record else { return }
-        if let host = inventory.hosts.first(where: { record.evicted.contains($0.name) }) {
-            throw Refusal(
-                "HOSTS", "\(host.name) was evicted, and its name cannot be used again",
-                "Give a reinstalled host a new name, or fetch the inventory that is in effect", .pull)
-        }
+        if let host = inventory.hosts.first(where: { record.evicted.contains($0.name) }) { throw .evicted(host.name) }
         let current = record.inventory.inventory
         guard inventory.instance == current.instance else {
             throw Refusal("INSTANCE", "spec.instance cannot be changed", "Set it to \(current.instance.number) again")
@@ -438,7 +435,7 @@ package struct ChangePlanner {
             append(.enableAuthentication)
         }
         let isStale =
-            view.record?.inventory.inventory.digest != inventory.digest || view.ledger?.isClosed == true
+            view.record?.inventory.inventory.digest != inventory.digest || view.ledger?.isClosed == true || desired.endsDeviations
             || view.record?.joining.isEmpty == false || view.record?.drained.contains { view.members[$0]?.isHealthy != false } == true
             || view.record?.inventory.inventory.generation ?? 0 < inventory.generation
             || view.agents.contains { name, agent in
@@ -478,5 +475,13 @@ package struct ChangePlanner {
         let findings = agent.problems.filter { HealthProblem(rawValue: $0.name)?.blocksNothingToDo(isHealthy: isHealthy) == true }
         if !findings.isEmpty { return .init(host: name, what: findings.map(\.evidence).joined(separator: "; ")) }
         return isHealthy ? nil : .init(host: name, what: "member is not serving", mayBeStarting: true)
+    }
+}
+
+extension Refusal {
+    package static func evicted(_ host: String) -> Refusal {
+        Refusal(
+            "HOSTS", "\(host) was evicted, and its name cannot be used again",
+            "Give a reinstalled host a new name, or fetch the inventory that is in effect", .pull)
     }
 }

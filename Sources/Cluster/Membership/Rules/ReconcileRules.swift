@@ -23,11 +23,17 @@ package struct ReconcileRules: Sendable {
     private let host: String
     private let path: String
     private let inventory: Inventory
+    /// Of the file as it is written.
+    private let fileDigest: InventoryDigest
     private let view: ClusterView
 
     /// `view` needs no member reports.
-    package init(host: String, path: String, inventory: Inventory, view: ClusterView) {
-        (self.host, self.path, self.inventory, self.view) = (host, path, inventory, view)
+    package init(host: String, path: String, file: InventoryDocument, view: ClusterView) throws(InventoryDocument.Failure) {
+        self.host = host
+        self.path = path
+        self.view = view
+        inventory = (try view.record?.content.resolving(file) ?? file).inventory
+        fileDigest = file.inventory.digest
     }
 
     private var apply: String { Remedy.apply.command(file: path) }
@@ -70,9 +76,9 @@ package struct ReconcileRules: Sendable {
         guard let agent = view.agents[name] else { return "the agent on \(name) is unreachable" }
         guard let file = agent.file else { return "\(name) has no inventory file" }
         if !file.problem.isEmpty { return "invalid inventory on \(name): \(file.problem)" }
-        if file.digest != inventory.digest.hex {
+        if file.digest != fileDigest.hex {
             return "inventory mismatch on \(name): digest \(file.digest.reported.prefix(12)), generation \(file.generation); this host has "
-                + "\(inventory.digest.short), generation \(inventory.generation)"
+                + "\(fileDigest.short), generation \(inventory.generation)"
         }
         guard file.generation != inventory.generation else { return nil }
         return "\(name) has inventory generation \(file.generation); this host has \(inventory.generation)"

@@ -53,6 +53,21 @@ package struct OperatorFiles: LocalFiles {
         } catch { throw OperationError(error) }
     }
 
+    private var matchFile: String { directory.root + "/inventory-version" }
+    private var matchPrefix: String { StateDirectory.absolute(inventoryPath) + "\n" }
+
+    package func lastMatchedVersion() throws(OperationError) -> String? {
+        do {
+            let text = String(decoding: try FileSystem.readIfExists(matchFile) ?? [], as: UTF8.self)
+            return text.hasPrefix(matchPrefix) ? String(text.dropFirst(matchPrefix.count)) : nil
+        } catch { throw OperationError(error) }
+    }
+
+    package func rememberMatch(with version: String) throws(OperationError) {
+        guard try lastMatchedVersion() != version else { return }
+        do { try FileSystem.write(Array((matchPrefix + version).utf8), to: matchFile, mode: 0o600) } catch { throw OperationError(error) }
+    }
+
     package func release(_ inventory: Inventory) throws(OperationError) -> LocalRelease? { try ReleaseArtifact(inventory)?.release }
 
     package func readChunk(_ path: String, at offset: UInt64) throws(OperationError) -> [UInt8] {
@@ -61,7 +76,13 @@ package struct OperatorFiles: LocalFiles {
 }
 
 extension StateDirectory {
-    /// A file among the CAs that a recovery kit brings along, with one host name a line.
+    /// The file as the newest record on this machine reads it.
+    package func resolving(_ file: InventoryFile) throws(OperationError) -> InventoryFile {
+        guard file.inventory.uid != nil, let record = try knownRecord() else { return file }
+        // A command that acts on the file reports the failure, and `covey inventory pull` must still work.
+        return InventoryFile(path: file.path, document: (try? record.content.resolving(file.document)) ?? file.document)
+    }
+
     private var inheritanceMarker: String { root + "/inherited" }
 
     /// Whether this state comes from a recovery kit or a backup. The cluster then had data, even if no host has a record of it.
@@ -71,6 +92,7 @@ extension StateDirectory {
 
     package func markAsInherited() throws(PKIError) { try disk.pki.write([], to: inheritanceMarker, mode: 0o600) }
 
+    /// A file among the CAs that a recovery kit brings along, with one host name a line.
     package static let evictedHostsFile = "evicted"
 
     /// According to the known record, and to the recovery kit or the backup from which this machine was restored.
@@ -86,7 +108,7 @@ extension StateDirectory {
         try disk.write(Array(lines.joined().utf8), to: "\(pki)/\(Self.evictedHostsFile)", mode: 0o600)
     }
 
-    fileprivate func knownRecord() throws(OperationError) -> VerifiedRecord? {
+    package func knownRecord() throws(OperationError) -> VerifiedRecord? {
         do {
             guard let bytes = try disk.readIfExists(record) else { return nil }
             return try VerifiedRecord(stored: AgentPB.SignedRecord(decoding: bytes))

@@ -19,8 +19,11 @@ package struct ClusterRecord: Sendable, Equatable {
     package var ballot = AgentPB.Ballot()
     /// The inventory in effect.
     package var inventory: InventoryDocument
-    /// A command set the inventory's generation, so the user may edit the file without raising it.
+    /// A command of release 0.1 set the inventory's generation, so the user may edit the file without raising it.
     package var isGenerationAutomatic = false
+    package var deviations = AgentPB.InventoryDeviations()
+    /// The last few inventory files that operators have applied, the oldest first.
+    package var appliedFiles: [AgentPB.InventoryFingerprint] = []
     /// The current timeline and its members; nil before the bootstrap and after decommissioning.
     package var membership: Ledger?
     /// A host stops a server that belongs to one of these timelines.
@@ -222,7 +225,8 @@ package struct ClusterRecord: Sendable, Equatable {
             isGenerationAutomatic: isGenerationAutomatic, membership: membership?.json.text() ?? "", endedTimelines: endedTimelines,
             removedMembers: removedMembers, issued: issued, revoked: revoked, evicted: evicted, pauseReason: pauseReason,
             hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin, revisionFloor: revisionFloor,
-            caHistory: caHistory, distrusted: distrustedCAs, joining: joining, lastReplacement: lastReplacement, drained: drained
+            caHistory: caHistory, distrusted: distrustedCAs, joining: joining, lastReplacement: lastReplacement, drained: drained,
+            deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles
         ).encoded()
     }
 
@@ -236,6 +240,8 @@ package struct ClusterRecord: Sendable, Equatable {
             (pauseReason, hasRecoveryKit, operation) = (wire.pauseReason, wire.hasRecoveryKit, wire.operation)
             (caHistory, distrustedCAs) = (wire.caHistory, wire.distrusted)
             (joining, lastReplacement, drained) = (wire.joining, wire.lastReplacement, wire.drained)
+            deviations = wire.deviations ?? .init()
+            appliedFiles = wire.appliedFiles
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)

@@ -20,8 +20,8 @@ package struct Replacement: Sendable, Equatable {
         var next = record
         if new != old {
             next.inventory = try record.inventory.withVoters(voters.subtracting([old]).union([new]))
-                .withGeneration(min(inventory.generation, .max - 1) + 1)
-            (next.target, next.isGenerationAutomatic) = (next.inventory, true)
+            next.target = next.inventory
+            next.deviations.roles = Set(record.deviations.roles + [old, new]).sorted()
             next.membership?.adopt(next.target.inventory)
         }
         next.membership?.update(old) { $0.isLeaving = true }

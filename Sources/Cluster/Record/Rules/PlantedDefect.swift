@@ -59,6 +59,8 @@
         case unseenRevocations
         /// The record of a cluster that was restored onto other hosts stops the original's members.
         case copyEndsOriginal
+        /// An unchanged inventory file takes a replacement back.
+        case fileUndoesReplacement
 
         private static let planted = Mutex<PlantedDefect?>(nil)
 

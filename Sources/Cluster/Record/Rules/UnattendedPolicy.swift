@@ -26,6 +26,7 @@ package enum UnattendedPolicy {
         if mayReplace, record.removedMembers.starts(with: basis.removedMembers) {
             (expected.removedMembers, expected.joining) = (record.removedMembers, record.joining)
             expected.lastReplacement = record.lastReplacement.bounded
+            expected.deviations.roles = record.deviations.roles
         }
         try require(record == expected, "end a timeline, or change which certificates and hosts are trusted")
         try require(record.sequence > basis.sequence && record.sequence - basis.sequence < 1 << 32, "skip records")

@@ -52,7 +52,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             let roles = casToReplace(view.record?.target.inventory ?? coordinator.inventory, view, coordinator.environment)
             return Proposal(impact: Impact(losses: roles.map(Loss.replaceCA)))
         }
-        try coordinator.checking { try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content) }
+        try coordinator.checkFileIsCurrent()
         let hosts = participants(coordinator.inventory, view)
         guard hosts.contains(spec.host) else {
             throw OperationError(
@@ -258,7 +258,8 @@ package struct DisasterRecovery: EmergencyProcedure {
             where record.allows(.endTimeline(token: timeline.token)) {
                 record.end(timeline)
             }
-            (record.membership, record.inventory) = (membership, record.target)
+            record.membership = membership
+            record.putTargetIntoEffect()
             record.operation?.acceptors = []
         }
     }

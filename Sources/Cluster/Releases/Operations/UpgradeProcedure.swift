@@ -20,10 +20,8 @@ package struct UpgradeProcedure: Procedure {
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let target = isResuming ? view.record?.target ?? coordinator.document : coordinator.document
-        try coordinator.checking {
-            try ChangePlanner.checkInventoryIsCurrent(target.inventory, view.record?.content)
-            try view.checkEngine(of: target.inventory, on: view.agents.keys.sorted())
-        }
+        if !isResuming { try coordinator.checkFileIsCurrent() }
+        try coordinator.checking { try view.checkEngine(of: target.inventory, on: view.agents.keys.sorted()) }
         // Mixed versions are expected in a partly completed upgrade.
         let isBegun = isResuming || Set((view.ledger?.voters ?? []).compactMap { view.agents[$0.name]?.runningRelease }).count > 1
         let checks = SafetyCheck.change.filter { !isBegun || $0 != .version }

@@ -1,9 +1,12 @@
 // `covey apply`: creates the cluster, or changes it to match the inventory.
 
+import Advice
 import AgentProtocol
 import CLI
 import IO
 import Inventory
+import JSON
+import Linux
 import Operations
 import Rules
 
@@ -24,7 +27,10 @@ extension Subcommand {
             options: CommonOptions.standard + CommonOptions.membership + [
                 CommonOptions.soak, Option("detailed-exitcode", .bool, "With --dry-run: exit code 10 when there is something to do."),
                 HostInstaller.option, Option("skip-preflight", .bool, "Create the cluster even if its hosts fail `covey host preflight`."),
-            ])
+                Option("save-plan", .text, "Like --dry-run, and write the plan to this file."),
+                Option("plan", .text, "Execute the plan in this file without a prompt, or refuse if it is no longer the same."),
+            ]),
+        unusedOptions: [.conflicts("plan", "save-plan", "dry-run", "binary")]
     ) { $0.apply() }
 }
 
@@ -33,9 +39,11 @@ extension ClusterCommand {
     func apply(adding: [String] = [], removing: [String] = []) -> Int32 {
         reportingFailureSync { () throws(OperationError) in
             _ = try overrides()
-            do { if try setUpNewHosts(adding: adding, removing: removing) { return flag("detailed-exitcode") ? 10 : 0 } } catch {
-                throw OperationError(error)
-            }
+            // A saved plan covers only hosts that have agents.
+            let setsUpHosts = try [planFile("plan"), planFile("save-plan")] == [nil, nil]
+            do {
+                if setsUpHosts, try setUpNewHosts(adding: adding, removing: removing) { return flag("detailed-exitcode") ? 10 : 0 }
+            } catch { throw OperationError(error) }
             return try reloaded().run { command, session throws(OperationError) in
                 try await command.checkHostsOfNewCluster(session)
                 return try await command.apply(session, adding: adding, removing: removing)
@@ -65,9 +73,11 @@ extension ClusterCommand {
     {
         var options = ApplyProcedure.Options()
         (options.adding, options.removing, options.rebuilding) = (adding, removing, rebuilding)
-        (options.overrides, options.acceptsEvenCount, options.isDryRun) = (
-            try overrides(), flag("accept-even"), isDryRun || flag("dry-run")
-        )
+        options.overrides = try overrides()
+        options.acceptsEvenCount = flag("accept-even")
+        options.isDryRun = isDryRun || self.isDryRun
+        if let path = try planFile("plan") { options.approved = try SavedPlan(reading: path) }
+        if let path = try planFile("save-plan") { options.save = { plan throws(OperationError) in try plan.write(to: path) } }
         let timeline = session.reader.record?.activeMembership?.token
         switch try await ApplyProcedure.run(session.coordinator, options) {
         case .upToDate: return 0
@@ -79,11 +89,34 @@ extension ClusterCommand {
         }
     }
 
+    /// A script's unset variable must not turn either option into a plain `covey apply`.
+    private func planFile(_ option: String) throws(OperationError) -> String? {
+        guard values.option(option) != nil, values.isSet(option) else { return nil }
+        guard !values.text(option).isEmpty else { throw OperationError(.usage, text: "--\(option) needs the name of a file") }
+        return values.text(option)
+    }
+
     /// Writes the recovery kit if the operation that has just ended bootstrapped or adopted the cluster.
     func writeKitIfCreated(_ session: OperatorSession) {
         guard let record = session.reader.record, let operation = record.operation, let membership = record.activeMembership,
             [ApplyProcedure.kind, AdoptionProcedure.kind].contains(operation.kind), membership.bootstrapped >= operation.began
         else { return }
         RecoveryKit.writeAfterBootstrap(self, session)
+    }
+}
+
+extension SavedPlan {
+    fileprivate init(reading path: String) throws(OperationError) {
+        let json: JSONValue
+        do { json = try JSONValue(parsing: FileSystem.read(path)) } catch { throw OperationError(.usage, text: "\(path): \(error)") }
+        guard let plan = SavedPlan(json) else { throw OperationError(.usage, text: "\(path) was not written by \(Remedy.savePlan)") }
+        self = plan
+    }
+
+    fileprivate func write(to path: String) throws(OperationError) {
+        if FileSystem.mayExist(path), (try? SavedPlan(reading: path)) == nil {
+            throw OperationError(.refused, text: "\(path) exists, and is not a saved plan, so it is not overwritten")
+        }
+        do { try FileSystem.write(Array((json.text() + "\n").utf8), to: path, mode: 0o644) } catch { throw OperationError(error) }
     }
 }

@@ -92,7 +92,7 @@ struct Doctor {
         var probes = await ClusterPreflight(file: file).hostChecks(session, view)
         var found: [(host: String, check: AgentPB.Check)] = []
         if view.record != nil {
-            found = checks(ClusterReport(inventory, view, file: file.path, now: session.runtime.wall))
+            found = checks(ClusterReport(source: session.coordinator.source, view, file: file.path, now: session.runtime.wall))
             // The findings and the network checks cover these.
             probes.removeAll { ["agent", HealthProblem.foreignData.rawValue].contains($0.check.name) }
             probes.removeAll { $0.check.name == "disk.space" && view.ledger?.member(named: $0.host) != nil }

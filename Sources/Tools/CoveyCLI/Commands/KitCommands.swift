@@ -68,7 +68,7 @@ extension ClusterCommand {
                 session.console.log("! no agent is reachable, so the kit lists only the evictions that this machine has seen")
             }
             let path = command.values.text("output-file")
-            command.announce(try RecoveryKit.export(command, to: path.isEmpty ? nil : path, recipients: recipients))
+            command.announce(try RecoveryKit.export(command.reloaded(), to: path.isEmpty ? nil : path, recipients: recipients))
             do throws(OperationError) { return try await Self.recordKit(session) } catch {
                 let confirm = Remedy.exportRecoveryKit.command(file: command.file.path) + " --stored"
                 session.console.log("! the kit was written, but the cluster has not recorded that. Run later: \(confirm)\n\(error.text)")

@@ -1,4 +1,4 @@
-// `covey member add`, `remove`, `replace` and `rebuild`. They are `covey apply` with an edit, which is also made to the inventory file.
+// `covey member add`, `remove`, `replace` and `rebuild`. They are `covey apply` with other roles, which the cluster record keeps.
 
 import Advice
 import CLI

@@ -15,7 +15,7 @@ extension Subcommand {
                 Migrates the members one by one, the leader last. Each is stopped, has its data converted in place, and is restarted
                 as the same member, with the same addresses and certificates. Its data must match the other members' before the next
                 one is migrated. A member that does not start with the new engine is reverted.
-                The old data is kept next to the new data. The inventory's `engine` setting is updated.
+                The old data is kept next to the new data. The cluster remembers its engine, so the inventory needs no edit.
                 Exit codes: 0 done, 1 failed and rolled back, 3 refused and nothing changed, 4 stopped midway, 5 locked by another
                 operation.
                 """,
@@ -94,10 +94,8 @@ private struct MigrationPlan {
     /// Refuses if the inventory changes more than the engine, so that `covey apply` can show those changes first.
     private static func requireNoOtherChange(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) {
         guard let current = view.record?.inventory.inventory else { return }
-        let digest = try coordinator.checking {
-            try ChangePlanner.checkInventoryIsCurrent(coordinator.inventory, view.record?.content)
-            return try coordinator.document.withEngine(current.engine.name).inventory.digest
-        }
+        try coordinator.checkFileIsCurrent(mayUndo: true)
+        let digest = try coordinator.checking { try coordinator.document.withEngine(current.engine.name).inventory.digest }
         guard digest != current.digest else { return }
         throw OperationError(
             .refused,

@@ -14,7 +14,7 @@ extension Subcommand {
             description: "Shows the difference, and keeps the old file as FILE.bak. Hooks are not fetched, because they run locally.",
             options: CommonOptions.standard)
     ) { command, session throws(OperationError) in
-        let (path, old) = (command.file.path, command.file.document)
+        let (path, old) = (command.file.path, command.source)
         let pulled = try await session.pull()
         let difference = pulled.map { lineDifference(from: old.text, to: $0.text) } ?? []
         if command.values.asJSON {
@@ -22,12 +22,12 @@ extension Subcommand {
                 "file": .string(path), "isChanged": .bool(pulled != nil), "difference": .array(difference.map { .string($0) }),
             ])
         }
-        guard let pulled else {
+        guard pulled != nil else {
             TerminalOutput.data("\(path) is the inventory that is in effect\n")
             return 0
         }
         TerminalOutput.data(difference.map { $0 + "\n" }.joined())
-        TerminalOutput.data("\(path) is now generation \(pulled.inventory.generation); the old file is \(path).bak\n")
+        TerminalOutput.data("\(path) is now the inventory that is in effect; the old file is \(path).bak\n")
         if !old.inventory.hooks.isEmpty { TerminalOutput.data("Copy spec.hooks from the old file to keep your hooks.\n") }
         return 0
     }

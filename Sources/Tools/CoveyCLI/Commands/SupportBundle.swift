@@ -50,7 +50,7 @@ private struct SupportBundle: Sendable {
 
     func json(checks: [(host: String, check: AgentPB.Check)]) async -> JSONValue {
         let inventory = view.record?.inventory.inventory ?? session.inventory
-        let report = ClusterReport(inventory, view, file: Remedy.defaultFile, now: session.runtime.wall)
+        let report = ClusterReport(source: session.coordinator.source, view, file: Remedy.defaultFile, now: session.runtime.wall)
         let hosts = await session.agents.hosts.concurrentMap { JSONValue.Member($0, await host($0)) }
         let operation = view.operation.map {
             object(["id": .string($0.id), "kind": .string($0.kind), "state": .string($0.state), "began": .number($0.began)])

@@ -65,7 +65,7 @@ private struct WhoChangedCommand: Sendable {
         var readFailure: String?
         var current: KeyLastChangeReport.CurrentValue?
         do throws(ClientError) {
-            var configuration = ClientConfiguration(endpoints: observer.file.inventory.voters.map(\.clientURL), timeout: .seconds(5))
+            var configuration = ClientConfiguration(endpoints: observer.endpoints, timeout: .seconds(5))
             configuration.tls = observer.credentials.tls
             let pair = try await Client(configuration).kv.range(RangeRequest(key: key)).kvs.first
             current = pair.map { .init(revision: $0.modRevision, created: $0.createRevision, version: $0.version, lease: $0.lease) }

@@ -140,16 +140,13 @@ struct EnrollCommand: Sendable {
     }
 
     func selectedHosts() throws(OperationError) -> [Inventory.Host] {
-        if let unknown = hosts.first(where: { name in !file.inventory.hosts.contains { $0.name == name } }) {
-            throw OperationError(.usage, text: "\(unknown) is not a host in \(file.path)")
-        }
         let wanted = file.inventory.hosts.filter { hosts.isEmpty || hosts.contains($0.name) }
         let evicted = try directory.evictedHosts()
-        guard let host = wanted.first(where: { evicted.contains($0.name) }) else { return wanted }
-        let refusal = Refusal(
-            "HOSTS", "\(host.name) was evicted, and its name cannot be used again",
-            "Give a reinstalled host a new name, or fetch the inventory that is in effect", .pull)
-        throw OperationError(refusal, file: file.path)
+        if let name = (hosts + wanted.map(\.name)).first(where: evicted.contains) { throw OperationError(.evicted(name), file: file.path) }
+        if let unknown = hosts.first(where: { name in !wanted.contains { $0.name == name } }) {
+            throw OperationError(.usage, text: "\(unknown) is not a host in \(file.path)")
+        }
+        return wanted
     }
 
     /// Enrolling a name revokes its previous agent, which must not happen to a working host because its inventory was copied.

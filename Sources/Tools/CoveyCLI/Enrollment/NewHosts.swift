@@ -9,7 +9,7 @@ import Rules
 
 extension ClusterCommand {
     /// Returns whether a dry run has to stop because hosts are missing. `adding` are the spares that become members.
-    func setUpNewHosts(adding: [String], removing: [String]) throws -> Bool {
+    func setUpNewHosts(adding: [String], removing: [String], isRecordFresh: Bool = false) throws -> Bool {
         // `covey up` enrolls its own hosts, and only the machine with the CA keys can enroll any.
         let isOperator = FileSystem.mayExist(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
         guard inventory.supervisor == .systemd, ClusterCAs.areOnThisMachine(directory) || !isOperator else { return false }
@@ -27,9 +27,14 @@ extension ClusterCommand {
             record?.membership?.member(named: host.name) == nil && (isNeeded(host) || !wasEnrolled(host))
         }
         let missing = zip(candidates, try candidates.mapOnThreads { $0.hasAgent() }.values()).filter { !$0.1 }.map(\.0)
+        // The file may still list a host that has been replaced or evicted since this machine last looked.
+        if !missing.isEmpty, !isRecordFresh, let reader = try ClusterObserver(file, directory).reader() {
+            _ = blockOn { await reader.observe(.hosts, policy: .probe) }
+            return try reloaded().setUpNewHosts(adding: adding, removing: removing, isRecordFresh: true)
+        }
         let required = missing.filter { isNeeded($0) && (!wasEnrolled($0) || record == nil) }.map(\.name)
         let optional = missing.map(\.name).filter { !required.contains($0) }
-        guard !flag("dry-run") else {
+        guard !isDryRun else {
             if !missing.isEmpty { TerminalOutput.data("Would install and enroll: \((required + optional).joined(separator: ", "))\n") }
             if !required.isEmpty { TerminalOutput.data("The plan needs their agents. To set up only those: \(Remedy.enroll(host: nil))\n") }
             return !required.isEmpty

@@ -92,7 +92,7 @@ struct RestoreIdentity {
         try blockOn { try await console.confirm(Impact(losses: [.newIdentity])) }
 
         let existing = try FileSystem.exists(clonePath) ? InventoryFile.read(clonePath).document : nil
-        var document = try command.file.document.withUID(existing?.inventory.uid ?? ClusterCommand.newUID())
+        var document = try command.source.withUID(existing?.inventory.uid ?? ClusterCommand.newUID())
         let taken = (targets + formerInventories.flatMap { $0.backup?.targets ?? [] }).map(\.location)
         if document.inventory.backup?.targets.contains(where: { taken.contains($0.location) }) == true {
             document = try document.withoutBackups

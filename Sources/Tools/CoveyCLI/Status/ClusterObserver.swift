@@ -32,6 +32,9 @@ struct ClusterObserver: Sendable {
 
     private var inventory: Inventory { file.inventory }
 
+    /// The voters' client URLs, according to the newest record on this machine. An observation reports a record that is unreadable.
+    var endpoints: [String] { ((try? directory.memberHosts(file)) ?? inventory.voters).map(\.clientURL) }
+
     private let probe = ClusterProbe()
     var localHost: LocalHost? { if case .host(let host) = vantagePoint { host } else { nil } }
     var isOnHost: Bool { localHost != nil }
@@ -112,12 +115,12 @@ struct ClusterObserver: Sendable {
             try checkClusterExists(view)
             memory.operation = view.operation
             // The commands in a host's report are for an operator's machine.
-            report = ClusterReport(inventory, view, file: isOnHost ? Remedy.defaultFile : file.path, now: Clock.wall(), isOnHost: isOnHost)
+            report = ClusterReport(
+                source: file.document, view, file: isOnHost ? Remedy.defaultFile : file.path, now: Clock.wall(), isOnHost: isOnHost)
             if view.record?.openOperation == nil { report.notes += unfinishedRotations() }
             if view.agents.isEmpty {
                 report.level = .unknown
-                let isRejected = view.unreachable.values.contains { $0.contains("certificate") }
-                var advice = isRejected && !isOnHost ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"
+                var advice = view.isCallerRejected && !isOnHost ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"
                 if FileSystem.isAccessible(directory.lock), bestEffort({ try StateDirectoryLock.holder(of: directory.lock) }) == "" {
                     report.symptoms = []
                     report.remedies = []

@@ -153,7 +153,7 @@ private final class KeyChangeCounter: Sendable {
     private let counts = Mutex(Counts())
 
     init(_ clusterObserver: ClusterObserver) throws(ClientError) {
-        var configuration = ClientConfiguration(endpoints: clusterObserver.file.inventory.voters.map(\.clientURL))
+        var configuration = ClientConfiguration(endpoints: clusterObserver.endpoints)
         configuration.tls = clusterObserver.credentials.tls
         client = try Client(configuration)
     }

@@ -41,7 +41,7 @@ struct ViewerQueries: Sendable {
     /// Each query has its own client, which uses the current certificate files.
     private func browse(_ body: (KeyBrowser) async throws -> JSONValue) async throws -> JSONValue {
         let credentials = observer.credentials
-        var configuration = ClientConfiguration(endpoints: observer.file.inventory.voters.map(\.clientURL))
+        var configuration = ClientConfiguration(endpoints: observer.endpoints)
         configuration.tls = credentials.tls
         configuration.credentials = login
         configuration.receiveBytesMax = KeyBrowser.responseBytesMax

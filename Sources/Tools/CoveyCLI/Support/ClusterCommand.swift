@@ -16,18 +16,26 @@ struct ClusterCommand: Sendable {
     /// The arguments without the inventory.
     let words: [String]
     let values: OptionValues
+    /// The inventory file as it is written, and as the newest record on this machine reads it.
+    let source: InventoryDocument
     let file: InventoryFile
     let directory: StateDirectory
 
     init(name: String, words: [String], values: OptionValues, file: InventoryFile) throws(OperationError) {
-        (self.name, self.words, self.values, self.file) = (name, words, values, file)
+        self.name = name
+        self.words = words
+        self.values = values
+        source = file.document
         directory = try StateDirectory(values.text("state-dir"), of: file.inventory)
+        self.file = try directory.resolving(file)
     }
 
     var inventory: Inventory { file.inventory }
 
     /// Whether the command has this boolean option, and it is set.
     func flag(_ name: String) -> Bool { values.option(name) != nil && values.bool(name) }
+
+    var isDryRun: Bool { flag("dry-run") || !text("save-plan").isEmpty }
 
     func overrides() throws(OperationError) -> SafetyCheckOverrides {
         guard values.option("override") != nil else { return SafetyCheckOverrides() }
@@ -118,8 +126,10 @@ extension Subcommand {
                 let words = takesInventory ? [] : typed.arguments
                 let command = try ClusterCommand(name: typed.name, words: words, values: typed.values, file: file)
                 let code = act(command)
-                let isCompleted = !TerminalOutput.hasReportedProblem && !command.flag("dry-run")
-                if isCompleted, commandsWithContext.contains(typed.name) { command.registerContext() }
+                let isCompleted = !TerminalOutput.hasReportedProblem && !command.isDryRun
+                // A pipeline's identity is prepared in a directory of its own, which must not replace the operator's.
+                let isForOthers = typed.name == "operator accept" && typed.values.isSet("state-dir")
+                if isCompleted, !isForOthers, commandsWithContext.contains(typed.name) { command.registerContext() }
                 return code
             } catch {
                 return CommandFailure.report(error, of: typed.name)

@@ -20,11 +20,13 @@ struct OperatorSession: Sendable {
         throws(OperationError)
     {
         let (uid, values) = (try command.uid, command.values)
+        // A saved plan has been reviewed with its losses, and no other one is executed.
+        let isConfirmed = command.flag("yes") || command.name == "apply" && !command.text("plan").isEmpty
         var (environment, identity, transport) = try Environment.ofOperator(
-            command.file, command.directory, interruption: interruption, confirmation: command.flag("yes") ? .assumeYes : .prompt)
+            command.file, command.directory, interruption: interruption, confirmation: isConfirmed ? .assumeYes : .prompt)
         if values.option("soak") != nil { environment.soak = .nanoseconds(values.duration("soak")) }
         if values.option("catch-up-timeout") != nil { environment.catchUpTimeout = .nanoseconds(values.duration("catch-up-timeout")) }
-        coordinator = try Coordinator(command.file.document, uid: uid, environment)
+        coordinator = try Coordinator(command.source, uid: uid, environment)
         (self.identity, self.transport, self.memberHTTP) = (identity, transport, memberHTTP(identity))
         (self.command, self.interruption) = (command, interruption)
         for event in identity.caSet?.events ?? [] { environment.console.log(event) }

@@ -1,0 +1,89 @@
+// The inventory file is intent, and the record is state (ADR 50). Commands and agents change only the record, so a file is read through it.
+
+import AgentProtocol
+import Inventory
+
+extension ClusterRecord {
+    /// A file that is older than all of these usually still resembles the first one most.
+    private static let appliedFilesMax = 32
+
+    /// The inventory that the file stands for: with the roles, evictions and engine that have been changed without it.
+    package func resolving(_ file: InventoryDocument) throws(InventoryDocument.Failure) -> InventoryDocument {
+        guard deviations != .init() else { return file }
+        #if PLANTED_DEFECTS
+            if PlantedDefect.fileUndoesReplacement.isPlanted { return file }
+        #endif
+        let listed = Set(file.inventory.hosts.map(\.name))
+        let standIns = inventory.inventory.voters.map(\.name).filter(deviations.roles.contains)
+        var resolved = try file.withoutAdoptedUnits(on: deviations.droppedUnits)
+        if deviations.engine {
+            resolved = try resolved.withEngine(inventory.inventory.engine.name).withoutAdoptedUnits(on: deviations.droppedUnits)
+        }
+        // A file without a host that stands in for a voter wants that voter back.
+        if listed.isSuperset(of: standIns) {
+            resolved = try resolved.withVoters(Set(file.inventory.voters.map(\.name)).subtracting(deviations.roles).union(standIns))
+        }
+        for host in deviations.evicted where listed.contains(host) { resolved = try resolved.withoutHost(host) }
+        return resolved
+    }
+
+    /// Whether the file resembles an earlier one more than the last one that was applied, as an old checkout does, even after an edit.
+    package func isUndone(by file: Inventory, resolved: Inventory) -> Bool {
+        guard activeMembership != nil, resolved.digest != inventory.inventory.digest, file.generation <= inventory.inventory.generation,
+            let last = appliedFiles.last
+        else { return false }
+        #if PLANTED_DEFECTS
+            if PlantedDefect.staleInventory.isPlanted { return false }
+        #endif
+        let (literal, effective) = (AgentPB.InventoryFingerprint(file), AgentPB.InventoryFingerprint(resolved))
+        func distance(to other: AgentPB.InventoryFingerprint) -> Int { min(literal.distance(to: other), effective.distance(to: other)) }
+        let current = min(distance(to: last), distance(to: .init(inventory.inventory)))
+        return appliedFiles.dropLast().contains { distance(to: $0) < current }
+    }
+
+    /// Changes whenever another file is applied.
+    package var fileVersion: String { InventoryHash.of("\(appliedFiles.map(\.settings))") }
+
+    package mutating func putTargetIntoEffect() {
+        if let source = operation?.options?.source, let fingerprint = source.fingerprint {
+            if appliedFiles.isEmpty { appliedFiles = [.init(inventory.inventory)] }
+            if appliedFiles.last != fingerprint { appliedFiles = appliedFiles.suffix(Self.appliedFilesMax - 1) + [fingerprint] }
+            deviations = source.deviations ?? .init()
+        }
+        if target.inventory.generation != inventory.inventory.generation { isGenerationAutomatic = false }
+        inventory = target
+    }
+}
+
+extension AgentPB.InventoryFingerprint {
+    package init(_ inventory: Inventory) {
+        func hash(_ text: String) -> UInt64 { UInt64(InventoryHash.of(text).prefix(4), radix: 16) ?? 0 }
+        self.init(settings: CanonicalInventory.settings(inventory.resolved).map { hash($0) << 16 | hash($1) }.sorted())
+    }
+
+    /// The number of settings that differ.
+    fileprivate func distance(to other: Self) -> Int { Set(Set(settings).symmetricDifference(other.settings).map { $0 >> 16 }).count }
+}
+
+extension AgentPB.InventoryDeviations {
+    package init(of target: Inventory, from file: Inventory) {
+        self.init(engine: target.engine.name != file.engine.name)
+        for listed in file.hosts.sorted(by: { $0.name < $1.name }) {
+            guard let host = target.hosts.first(where: { $0.name == listed.name }) else {
+                evicted.append(listed.name)
+                continue
+            }
+            if host.role != listed.role { roles.append(host.name) }
+            if host.unit != listed.unit { droppedUnits.append(host.name) }
+        }
+    }
+
+    /// Nil if there are none.
+    package func summary(of target: Inventory, file: String) -> String? {
+        var parts = roles.map { name in "\(name) is a \(target.voters.contains { $0.name == name } ? "voter" : "spare")" }
+        parts += evicted.map { "\($0) is evicted" } + droppedUnits.map { "\($0) uses Covey's own unit" }
+        if engine { parts.append("the engine is \(target.engine.name)") }
+        return parts.isEmpty
+            ? nil : "unlike in \(file), \(parts.joined(separator: ", ")). The cluster remembers this; the file needs no edit"
+    }
+}
