@@ -25,7 +25,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     case pause, unpause
 
     // Releases.
-    case upgrade, rollBack, finalize
+    case upgrade, upgradeToBinary, rollBack, finalize
     case migrate(engine: String)
     case signRelease
 
@@ -145,6 +145,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .pause: return covey("op pause")
         case .unpause: return covey("op unpause")
         case .upgrade: return covey("upgrade")
+        case .upgradeToBinary: return covey("upgrade --binary FILE")
         case .rollBack: return covey("release rollback")
         case .finalize: return covey("release finalize")
         case .migrate(let engine): return covey("migrate --to", engine)

@@ -35,8 +35,8 @@ package protocol Disk: Sendable {
     func linkTarget(_ path: String) throws(SystemError) -> String
     func names(in path: String) throws(SystemError) -> [String]
     func readWithMode(_ path: String, bytesMax: Int) throws(SystemError) -> FileSystem.Contents
-    /// At most this many bytes from the start of the file.
-    func readHead(_ path: String, bytes: Int) throws(SystemError) -> [UInt8]
+    /// The result is shorter if the file ends within the range.
+    func read(_ path: String, range: Range<Int>) throws(SystemError) -> [UInt8]
     func forEachChunk(of path: String, _ body: ([UInt8]) -> Void) throws(SystemError)
     /// Whether a process holds an exclusive `flock` on the file.
     func isLocked(_ path: String) throws(SystemError) -> Bool
@@ -175,8 +175,8 @@ package struct LinuxDisk: Disk {
         try FileSystem.readWithMode(path, bytesMax: bytesMax)
     }
 
-    package func readHead(_ path: String, bytes: Int) throws(SystemError) -> [UInt8] {
-        try DiskFile(opening: path, O_RDONLY).readAvailable(0..<bytes)
+    package func read(_ path: String, range: Range<Int>) throws(SystemError) -> [UInt8] {
+        try DiskFile(opening: path, O_RDONLY).readAvailable(range)
     }
 
     package func forEachChunk(of path: String, _ body: ([UInt8]) -> Void) throws(SystemError) {

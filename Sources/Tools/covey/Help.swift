@@ -30,7 +30,7 @@ enum Help {
           member        add, remove, replace and rebuild members
           host          enroll, check, drain, reboot and evict hosts
           restart       restart the members one by one
-          upgrade       upgrade the members one by one
+          upgrade       upgrade members and agents one by one
           release       sign releases, and roll back or finalize an upgrade
           op            list, resume, abort, pause and audit operations
           decommission  shut down the cluster for good

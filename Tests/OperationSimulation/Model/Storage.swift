@@ -140,7 +140,9 @@ final class Storage: Disk, @unchecked Sendable {
         return FileSystem.Contents(bytes: inode.bytes, mode: inode.mode | S_IFREG)
     }
 
-    func readHead(_ path: String, bytes: Int) throws(SystemError) -> [UInt8] { Array(try file(path).bytes.prefix(bytes)) }
+    func read(_ path: String, range: Range<Int>) throws(SystemError) -> [UInt8] {
+        Array(try file(path).bytes.dropFirst(range.lowerBound).prefix(range.count))
+    }
     func forEachChunk(of path: String, _ body: ([UInt8]) -> Void) throws(SystemError) { body(try file(path).bytes) }
     func isLocked(_ path: String) throws(SystemError) -> Bool { false }
     func volumeType(of path: String) throws(SystemError) -> UInt32 { 0xef53 }
@@ -306,7 +308,7 @@ struct ProcessDisk: Disk, @unchecked Sendable {
 
     func linkTarget(_ path: String) throws(SystemError) -> String { try reading.linkTarget(path) }
     func names(in path: String) throws(SystemError) -> [String] { try reading.names(in: path) }
-    func readHead(_ path: String, bytes: Int) throws(SystemError) -> [UInt8] { try reading.readHead(path, bytes: bytes) }
+    func read(_ path: String, range: Range<Int>) throws(SystemError) -> [UInt8] { try reading.read(path, range: range) }
     func forEachChunk(of path: String, _ body: ([UInt8]) -> Void) throws(SystemError) { try reading.forEachChunk(of: path, body) }
     func isLocked(_ path: String) throws(SystemError) -> Bool { try reading.isLocked(path) }
     func withLock(_ path: String, _ body: () throws(SystemError) -> Void) throws(SystemError) { try reading.withLock(path, body) }

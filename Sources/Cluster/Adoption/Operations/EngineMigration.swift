@@ -62,7 +62,8 @@ package struct EngineMigration: Procedure {
 
     package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
         try await migrating(among: Set(operation.voters), operation, mayRevert: true) + [
-            .unlisted { try await HostSteps(operation).publish() }
+            .unlisted { try await HostSteps(operation).publish() },
+            .unlisted { try await ReleaseDistributor(operation).record(under: operation.inventory) },
         ]
     }
 

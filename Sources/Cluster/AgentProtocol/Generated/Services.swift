@@ -139,6 +139,12 @@ extension RPC {
         package static let activateRelease = MethodDescriptor(
             "/coveyagentpb.Agent/ActivateRelease",
             AgentPB.ActivateReleaseRequest.descriptor, AgentPB.StepResponse.descriptor)
+        package static let readRelease = MethodDescriptor(
+            "/coveyagentpb.Agent/ReadRelease",
+            AgentPB.ReadReleaseRequest.descriptor, AgentPB.ReadReleaseResponse.descriptor)
+        package static let replaceAgent = MethodDescriptor(
+            "/coveyagentpb.Agent/ReplaceAgent",
+            AgentPB.ReplaceAgentRequest.descriptor, AgentPB.StepResponse.descriptor)
         package static let getRollbackTarget = MethodDescriptor(
             "/coveyagentpb.Agent/GetRollbackTarget",
             AgentPB.Empty.descriptor, AgentPB.GetRollbackTargetResponse.descriptor)
@@ -202,6 +208,8 @@ extension RPC {
         Agent.uploadRelease,
         Agent.installRelease,
         Agent.activateRelease,
+        Agent.readRelease,
+        Agent.replaceAgent,
         Agent.getRollbackTarget,
         Agent.setRollbackTarget,
         Enrollment.getCA,

@@ -272,6 +272,9 @@ package enum AgentPB {
         package var drained: [String] = []
         package var deviations: AgentPB.InventoryDeviations? = nil
         package var appliedFiles: [AgentPB.InventoryFingerprint] = []
+        package var release: Bytes = []
+        package var previousRelease: Bytes = []
+        package var releaseSettings: String = ""
 
         package init() {}
         package init(
@@ -281,7 +284,8 @@ package enum AgentPB {
             evicted: [String] = [], pauseReason: String = "", hasRecoveryKit: Bool = false, operation: AgentPB.Operation? = nil,
             origin: UInt64 = 0, revisionFloor: Int64 = 0, caHistory: [AgentPB.CertificateFile] = [], distrusted: [String] = [],
             joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = [], deviations: AgentPB.InventoryDeviations? = nil,
-            appliedFiles: [AgentPB.InventoryFingerprint] = []
+            appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
+            releaseSettings: String = ""
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -307,6 +311,9 @@ package enum AgentPB {
             self.drained = drained
             self.deviations = deviations
             self.appliedFiles = appliedFiles
+            self.release = release
+            self.previousRelease = previousRelease
+            self.releaseSettings = releaseSettings
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -336,12 +343,18 @@ package enum AgentPB {
                 case 22: try reader.read(&drained)
                 case 23: try reader.read(&deviations)
                 case 24: try reader.read(&appliedFiles)
+                case 25: try reader.read(&release)
+                case 26: try reader.read(&previousRelease)
+                case 27: try reader.read(&releaseSettings)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(27, releaseSettings)
+            writer.field(26, previousRelease)
+            writer.field(25, release)
             writer.field(24, appliedFiles)
             writer.field(23, deviations)
             writer.field(22, drained)
@@ -395,6 +408,9 @@ package enum AgentPB {
                 FieldDescriptor(22, "drained", .string, .repeated),
                 FieldDescriptor(23, "deviations", .message({ AgentPB.InventoryDeviations.descriptor }), .explicit),
                 FieldDescriptor(24, "applied_files", .message({ AgentPB.InventoryFingerprint.descriptor }), .repeated),
+                FieldDescriptor(25, "release", .bytes),
+                FieldDescriptor(26, "previous_release", .bytes),
+                FieldDescriptor(27, "release_settings", .string),
             ])
     }
 
@@ -735,13 +751,14 @@ package enum AgentPB {
         package var newCluster: AgentPB.ClusterRebuildSpec? = nil
         package var soakSeconds: Int64 = 0
         package var source: AgentPB.SourceFile? = nil
+        package var release: Bytes = []
 
         package init() {}
         package init(
             overriddenChecks: [String] = [], overrideReason: String = "", distrusted: [String] = [], rebuilds: [UInt64] = [],
             acceptsEvenCount: Bool = false, canarySeconds: Int64 = 0, rollbacks: [AgentPB.HostRelease] = [], bootId: String = "",
             rotation: AgentPB.CARotationOptions? = nil, newCluster: AgentPB.ClusterRebuildSpec? = nil, soakSeconds: Int64 = 0,
-            source: AgentPB.SourceFile? = nil
+            source: AgentPB.SourceFile? = nil, release: Bytes = []
         ) {
             self.overriddenChecks = overriddenChecks
             self.overrideReason = overrideReason
@@ -755,6 +772,7 @@ package enum AgentPB {
             self.newCluster = newCluster
             self.soakSeconds = soakSeconds
             self.source = source
+            self.release = release
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -772,12 +790,14 @@ package enum AgentPB {
                 case 11: try reader.read(&newCluster)
                 case 12: try reader.read(&soakSeconds)
                 case 13: try reader.read(&source)
+                case 14: try reader.read(&release)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(14, release)
             writer.field(13, source)
             writer.field(12, soakSeconds)
             writer.field(11, newCluster)
@@ -807,6 +827,7 @@ package enum AgentPB {
                 FieldDescriptor(11, "new_cluster", .message({ AgentPB.ClusterRebuildSpec.descriptor }), .explicit),
                 FieldDescriptor(12, "soak_seconds", .int64),
                 FieldDescriptor(13, "source", .message({ AgentPB.SourceFile.descriptor }), .explicit),
+                FieldDescriptor(14, "release", .bytes),
             ])
     }
 
@@ -2439,12 +2460,15 @@ package enum AgentPB {
         package var syncTime: UInt64 = 0
         package var engineVersion: String = ""
         package var isClockSynchronized: Bool = false
+        package var isUnpackaged: Bool = false
+        package var isAgentOutdated: Bool = false
 
         package init() {}
         package init(
             host: String = "", version: String = "", machineId: String = "", kernel: String = "", supervisor: String = "",
             wallClock: Int64 = 0, checks: [AgentPB.Check] = [], binaryDigest: String = "", diskFree: UInt64 = 0, diskSize: UInt64 = 0,
-            syncTime: UInt64 = 0, engineVersion: String = "", isClockSynchronized: Bool = false
+            syncTime: UInt64 = 0, engineVersion: String = "", isClockSynchronized: Bool = false, isUnpackaged: Bool = false,
+            isAgentOutdated: Bool = false
         ) {
             self.host = host
             self.version = version
@@ -2459,6 +2483,8 @@ package enum AgentPB {
             self.syncTime = syncTime
             self.engineVersion = engineVersion
             self.isClockSynchronized = isClockSynchronized
+            self.isUnpackaged = isUnpackaged
+            self.isAgentOutdated = isAgentOutdated
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2477,12 +2503,16 @@ package enum AgentPB {
                 case 11: try reader.read(&syncTime)
                 case 12: try reader.read(&engineVersion)
                 case 13: try reader.read(&isClockSynchronized)
+                case 14: try reader.read(&isUnpackaged)
+                case 15: try reader.read(&isAgentOutdated)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(15, isAgentOutdated)
+            writer.field(14, isUnpackaged)
             writer.field(13, isClockSynchronized)
             writer.field(12, engineVersion)
             writer.field(11, syncTime)
@@ -2514,6 +2544,8 @@ package enum AgentPB {
                 FieldDescriptor(11, "sync_time", .uint64),
                 FieldDescriptor(12, "engine_version", .string),
                 FieldDescriptor(13, "is_clock_synchronized", .bool),
+                FieldDescriptor(14, "is_unpackaged", .bool),
+                FieldDescriptor(15, "is_agent_outdated", .bool),
             ])
     }
 
@@ -2953,11 +2985,12 @@ package enum AgentPB {
         package var size: UInt64 = 0
         package var problem: String = ""
         package var isUsed: Bool = false
+        package var manifest: Bytes = []
 
         package init() {}
         package init(
             name: String = "", version: String = "", sha256: String = "", signer: String = "", size: UInt64 = 0, problem: String = "",
-            isUsed: Bool = false
+            isUsed: Bool = false, manifest: Bytes = []
         ) {
             self.name = name
             self.version = version
@@ -2966,6 +2999,7 @@ package enum AgentPB {
             self.size = size
             self.problem = problem
             self.isUsed = isUsed
+            self.manifest = manifest
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2978,12 +3012,14 @@ package enum AgentPB {
                 case 5: try reader.read(&size)
                 case 6: try reader.read(&problem)
                 case 7: try reader.read(&isUsed)
+                case 8: try reader.read(&manifest)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(8, manifest)
             writer.field(7, isUsed)
             writer.field(6, problem)
             writer.field(5, size)
@@ -3003,6 +3039,7 @@ package enum AgentPB {
                 FieldDescriptor(5, "size", .uint64),
                 FieldDescriptor(6, "problem", .string),
                 FieldDescriptor(7, "is_used", .bool),
+                FieldDescriptor(8, "manifest", .bytes),
             ])
     }
 
@@ -3758,6 +3795,101 @@ package enum AgentPB {
             [
                 FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit),
                 FieldDescriptor(2, "release", .string),
+            ])
+    }
+
+    package struct ReadReleaseRequest: WireMessage {
+        package var release: String = ""
+        package var offset: UInt64 = 0
+
+        package init() {}
+        package init(
+            release: String = "", offset: UInt64 = 0
+        ) {
+            self.release = release
+            self.offset = offset
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&release)
+                case 2: try reader.read(&offset)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, offset)
+            writer.field(1, release)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ReadReleaseRequest",
+            [
+                FieldDescriptor(1, "release", .string),
+                FieldDescriptor(2, "offset", .uint64),
+            ])
+    }
+
+    package struct ReadReleaseResponse: WireMessage {
+        package var data: Bytes = []
+
+        package init() {}
+        package init(
+            data: Bytes = []
+        ) {
+            self.data = data
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&data)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(1, data)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ReadReleaseResponse",
+            [
+                FieldDescriptor(1, "data", .bytes)
+            ])
+    }
+
+    package struct ReplaceAgentRequest: WireMessage {
+        package var header: AgentPB.StepHeader? = nil
+
+        package init() {}
+        package init(
+            header: AgentPB.StepHeader? = nil
+        ) {
+            self.header = header
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&header)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(1, header)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ReplaceAgentRequest",
+            [
+                FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit)
             ])
     }
 

@@ -10,7 +10,7 @@ extension WALMemberIdentity {
         for name in try disk.namesIfExists(in: directory).reversed() where WALSegmentName(name) != nil {
             // A running server may have purged the segment meanwhile.
             let head = try FileSystem.ifExists { () throws(SystemError) in
-                try disk.readHead(directory + "/" + name, bytes: 4096)
+                try disk.read(directory + "/" + name, range: 0..<4096)
             }
             guard let head, let owner = WALMemberIdentity(segment: head) else { continue }
             self = owner

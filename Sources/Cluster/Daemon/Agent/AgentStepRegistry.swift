@@ -8,6 +8,7 @@ enum AgentStepRegistry {
         UpdateTrustBundleStep.self,
         // The release.
         PrepareUploadStep.self, UploadChunkStep.self, InstallReleaseStep.self, ActivateReleaseStep.self, SetRollbackTargetStep.self,
+        ReplaceAgentStep.self,
         // The member.
         RenderFilesStep.self, ControlServerStep.self, QuarantineDataStep.self,
         // Backups.
@@ -26,6 +27,6 @@ enum AgentQueryRegistry {
         MemberProbeQuery.self, MemberHashQuery.self, MemberPageQuery.self, QuarantineQuery.self, AuditLogQuery.self,
         HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self, TrustedCAsQuery.self, RollbackTargetQuery.self,
         LogQuery.self, MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self,
-        BackupFileQuery.self,
+        BackupFileQuery.self, ReleaseChunkQuery.self,
     ]
 }

@@ -35,6 +35,8 @@ package struct AgentPaths: Sendable, Equatable {
     package var followedInventory: String { "\(configurations)/inventory\(instance.suffix).yaml" }
     /// kubeadm's configuration directory.
     package var kubernetes: String { root + "/etc/kubernetes" }
+    /// Only packages create this.
+    package var packageMarker: String { root + "/usr/lib/covey/bin/etcd" }
     var state: String { root + "/var/lib/covey-agent" }
     var configurations: String { root + "/etc/covey" }
     var versions: String { root + "/var/lib/covey/versions" + instance.suffix }

@@ -46,12 +46,17 @@ package protocol ServiceBackend: AnyObject {
     func recentLog(_ cluster: String, agent: String) throws -> [RedactedLogEntry]
     /// Reboots the host, unless it is already shutting down. Other programs may delay that.
     func reboot() throws(SupervisorError)
+    /// Begins to install a binary as the host's own. If its agent does not start, the other one is installed again.
+    func replaceAgent(with binary: String, orElse old: String) throws(SupervisorError)
     /// Called from time to time to restart children that have ended.
     func tick()
 }
 
 extension ServiceBackend {
     package func reboot() throws(SupervisorError) { throw SupervisorError(description: "only systemd can reboot the host") }
+    package func replaceAgent(with binary: String, orElse old: String) throws(SupervisorError) {
+        throw SupervisorError(description: "only systemd can replace the agent")
+    }
     package func missingParts() throws(SystemError) -> [String] { [] }
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}

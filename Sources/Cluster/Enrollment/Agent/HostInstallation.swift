@@ -14,8 +14,7 @@ enum HostInstallation {
     private typealias Refusal = JoinCommand.Refusal
 
     private static let binary = "/usr/bin/covey"
-    /// Only packages create this.
-    private static let packageMarker = "/usr/lib/covey/bin/etcd"
+    private static let packageMarker = AgentPaths(root: "").packageMarker
 
     private static var supportFiles: [RenderedFile] {
         UnitFiles.all.map {
@@ -64,7 +63,9 @@ enum HostInstallation {
             if isFirst { for file in files { FileSystem.removeBestEffort(file.path) } }
             throw error
         }
-        if !isFirst { try run("systemctl", "try-restart", "covey-agent.service", "covey-agent@*.service") }
+        if isFirst { return }
+        try run("systemctl", "try-restart", "covey-agent.service", "covey-agent@*.service")
+        try run("systemctl", "try-restart", "--no-block", "covey-backup@*.service")
     }
 
     /// Also for a host that has the package.

@@ -229,5 +229,16 @@ package final class SystemdBackend: ServiceBackend {
         try withBus { bus throws(DBusError) in if try !bus.isPreparingForShutdown() { try bus.reboot() } }
     }
 
+    /// A transient unit outlives the agent, and is outside its sandbox.
+    package func replaceAgent(with binary: String, orElse old: String) throws(SupervisorError) {
+        let unit = ["systemd-run", "--quiet", "--collect", "--unit=covey-agent-upgrade", "--setenv=NEW=\(binary)", "--setenv=OLD=\(old)"]
+        let script = #""$NEW" agent install || "$OLD" agent install"#
+        let result: PipedProcess.Result
+        do { result = try PipedProcess.run(unit + ["--", "/bin/sh", "-c", script], input: [], within: 10_000_000_000) } catch {
+            throw SupervisorError(description: "\(error)")
+        }
+        guard result.outcome == .exited(0) else { throw SupervisorError(description: "systemd-run has failed: \(result.outcome)") }
+    }
+
     package func tick() {}
 }

@@ -90,15 +90,20 @@ extension ClusterView {
         }
         if agent.isRenewalFailing, ledger?.member(named: host) == nil { return "it cannot obtain certificates" }
         if inventory.adoptedUnit(of: host) != nil { return "its adopted unit cannot be configured" }
-        if inventory.artifact.file != nil, !hasCurrentRelease(host) { return "only an operator can upload spec.server.artifact.file" }
+        if inventory.artifact.file != nil, record?.content.release(for: inventory) == nil, !hasCurrentRelease(host) {
+            return "only an operator can upload spec.server.artifact.file"
+        }
         let held = agent.intermediates.filter(\.problem.isEmpty).map(\.name)
         guard !CARole.issuedByCovey(inventory).allSatisfy({ held.contains($0.rawValue) && inventory.renewsOnHosts }) else { return nil }
         return inventory.renewsOnHosts ? "it lacks intermediate CAs (\(Remedy.distributeCAs))" : "spec.tls.renewal is operator"
     }
 
-    /// Whether the host would start the release that another member runs.
+    /// Whether the host would start the cluster's release, or without one, that of another member.
     package func hasCurrentRelease(_ host: String) -> Bool {
         guard let release = agents[host]?.activeRelease, !release.isEmpty else { return false }
+        if let record, let recorded = record.content.release(for: record.inventory.inventory) {
+            return release == recorded.directoryName && agents[host]?.canStartActiveRelease == true
+        }
         return agents.contains { members[$0.key]?.isHealthy == true && $0.value.runningRelease == release }
     }
 }

@@ -21,6 +21,8 @@ package struct PreflightChecks {
             supervisor: machine.backend.name, wallClock: Int64(clamping: machine.runtime.wall))
         if !request.binary.isEmpty { response.engineVersion = engineVersion(request.binary) }
         response.binaryDigest = machine.packageDigest
+        response.isUnpackaged = try !machine.perform { try machine.disk.entryExists(machine.paths.packageMarker) }
+        response.isAgentOutdated = bestEffort { try machine.disk.linkTarget("/proc/self/exe") }?.hasSuffix(" (deleted)") == true
         response.isClockSynchronized = isClockSynchronized
         guard !request.cluster.isEmpty else { return response }
         let parent = parentOfData(request)

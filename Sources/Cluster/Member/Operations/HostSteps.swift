@@ -134,13 +134,20 @@ package struct HostSteps: Sendable {
             .stopped, text: "the data on \(host) has authentication enabled. \(MemberView.loginAdvice(operation.inventory.name))")
     }
 
-    /// Sends a file in chunks, from where an earlier attempt stopped.
-    func upload(_ path: String, sha256: String, size: UInt64, from start: UInt64, to host: String) async throws(OperationError) {
+    /// Sends a file in chunks, from where an earlier attempt stopped. With `holder`, it is the release of that name on that host.
+    func upload(_ path: String, of holder: String? = nil, sha256: String, size: UInt64, from start: UInt64, to host: String)
+        async throws(OperationError)
+    {
+        func read(at offset: UInt64) async throws(OperationError) -> [UInt8] {
+            guard let holder else { return try operation.environment.files.readChunk(path, at: offset) }
+            let request = AgentPB.ReadReleaseRequest(release: path, offset: offset)
+            return (try await operation.agents.call(holder, RPC.Agent.readRelease, request) as AgentPB.ReadReleaseResponse).data
+        }
         var (offset, reporter) = (start, WaitReporter(since: operation.runtime.monotonic))
-        // One attempt for each chunk, and more for those that are lost.
-        for _ in 0..<4 * (size >> 20 + 2) where offset < size {
+        // One attempt for each of the smallest chunks, and more for those that are lost.
+        for _ in 0..<4 * (size >> 17 + 2) where offset < size {
             try operation.runtime.checkInterruption(before: "completing the upload of \(path) to \(host)")
-            let (at, data) = (offset, try operation.environment.files.readChunk(path, at: offset))
+            let (at, data) = (offset, try await read(at: offset))
             offset = try await operation.step(
                 "upload", on: host, RPC.Agent.uploadRelease, returning: AgentPB.UploadReleaseResponse.self, seconds: 30, changesHost: false
             ) { AgentPB.UploadReleaseRequest(header: $0, sha256: sha256, offset: at, data: data) }.received

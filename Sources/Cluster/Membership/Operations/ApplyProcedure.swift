@@ -162,7 +162,7 @@ package final class ApplyProcedure: Procedure {
             desired.endsDeviations = record.deviations != .init(of: target.inventory, from: coordinator.source.inventory)
         }
         // Agents cannot upload a release, so members keep theirs.
-        if coordinator.environment.signatures.principal.isOperator, let release = try coordinator.release(of: target.inventory) {
+        if coordinator.environment.signatures.principal.isOperator, let release = try coordinator.pendingArtifact(of: target.inventory) {
             desired.release = .init(
                 name: release.manifest.directoryName, sha256: release.manifest.sha256, isUnsigned: release.signature.isEmpty)
         }
@@ -196,7 +196,7 @@ package final class ApplyProcedure: Procedure {
         }
         // An unreachable host that will have no member would only cost timeouts.
         coordinator.agents.exclude(view.unreachable.keys.filter { name in !target.inventory.voters.contains { $0.name == name } })
-        if plan.kind != .nothing, let release = try coordinator.release(of: target.inventory), release.signature.isEmpty {
+        if plan.kind != .nothing, let release = try coordinator.pendingArtifact(of: target.inventory), release.signature.isEmpty {
             coordinator.console.show(
                 "! \(release.manifest.directoryName) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
         }
@@ -229,18 +229,25 @@ package final class ApplyProcedure: Procedure {
         }
         // A release that a host rejects must leave everything unchanged, so it is installed first.
         var phases = plan.rolling.isEmpty ? [] : [Phase.unlisted { try await ReleaseDistributor(operation).stage(plan.rolling) }]
+        let isOperator = operation.environment.signatures.principal.isOperator
+        if isOperator, plan.kind == .change, plan.rolling.isEmpty { try await ReleaseDistributor(operation).recordIfUnknown() }
         for (index, step) in plan.steps.enumerated() {
             phases += Self.phases(step, plan, operation, mayRollBack: plan.steps[..<index].allSatisfy(\.losses.isEmpty))
         }
-        if operation.environment.signatures.principal.isOperator {
-            phases.append(.unlisted { try await Self.resumeSelfHealing(operation) })
-        }
+        if isOperator, plan.kind != .repair { phases.append(.unlisted { try await Self.recordRelease(operation, after: plan) }) }
+        if isOperator { phases.append(.unlisted { try await Self.resumeSelfHealing(operation) }) }
         guard plan.kind == .repair, operation.isResumed else { return phases }
         return phases + [
             .unlisted {
                 throw OperationError(.stopped, text: "the stopped members were started, and the remaining steps can now be planned")
             }
         ]
+    }
+
+    private static func recordRelease(_ operation: OpenOperation, after plan: ChangePlan) async throws(OperationError) {
+        guard operation.record.release(for: operation.inventory) == nil, operation.record.activeMembership?.isMigrating == false else { return }
+        try await ReleaseDistributor(operation).record(under: operation.inventory)
+        if !plan.rolling.isEmpty { try await AgentReplacer(operation).replaceAll() }
     }
 
     /// Ends the drain of members that are back, and gives the spares what they need to join without an operator.
@@ -278,6 +285,7 @@ package final class ApplyProcedure: Procedure {
             return phase {
                 let reference = operation.voters.first { !plan.leaving.contains($0) && !plan.leftOut.contains($0) }
                 try await SafetyChecker(operation).compareHosts([name] + (reference.map { [$0] } ?? []), operation.inventory)
+                if let reference { try await AgentReplacer(operation).align(name, with: reference) }
                 try await certificates.provision([name])
                 try await ReleaseDistributor(operation).stageAndActivate([name])
             }

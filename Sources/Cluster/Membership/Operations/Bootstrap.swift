@@ -32,7 +32,10 @@ struct Bootstrap: Sendable {
             },
             Phase("release", "release installed on each host") { try await ReleaseDistributor(operation).stage(names) },
             Phase("record", "pending on \(names.count) hosts, token \(token)") {
-                try await operation.commit { $0.membership = $0.membership ?? .pending(inventory, token: token) }
+                try await operation.commit { record in
+                    record.membership = record.membership ?? .pending(inventory, token: token)
+                    record.setRelease(nil, under: inventory, isRollback: false)
+                }
             },
             Phase("certificates", certificates) { try await CertificateProvisioner(operation).provision(names) },
             Phase("configuration", "a new cluster of \(names.joined(separator: ", "))") {

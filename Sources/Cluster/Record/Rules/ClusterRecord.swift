@@ -24,6 +24,11 @@ package struct ClusterRecord: Sendable, Equatable {
     package var deviations = AgentPB.InventoryDeviations()
     /// The last few inventory files that operators have applied, the oldest first.
     package var appliedFiles: [AgentPB.InventoryFingerprint] = []
+    /// What members run, and what a rollback returns to. They are nil until an operator's operation has seen the members run one.
+    package var release: ArtifactManifest?
+    package var previousRelease: ArtifactManifest?
+    /// What the inventory said about the release when it was recorded.
+    package var releaseSettings = ""
     /// The current timeline and its members; nil before the bootstrap and after decommissioning.
     package var membership: Ledger?
     /// A host stops a server that belongs to one of these timelines.
@@ -226,7 +231,8 @@ package struct ClusterRecord: Sendable, Equatable {
             removedMembers: removedMembers, issued: issued, revoked: revoked, evicted: evicted, pauseReason: pauseReason,
             hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin, revisionFloor: revisionFloor,
             caHistory: caHistory, distrusted: distrustedCAs, joining: joining, lastReplacement: lastReplacement, drained: drained,
-            deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles
+            deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
+            previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings
         ).encoded()
     }
 
@@ -242,6 +248,9 @@ package struct ClusterRecord: Sendable, Equatable {
             (joining, lastReplacement, drained) = (wire.joining, wire.lastReplacement, wire.drained)
             deviations = wire.deviations ?? .init()
             appliedFiles = wire.appliedFiles
+            release = ArtifactManifest(wire.release)
+            previousRelease = ArtifactManifest(wire.previousRelease)
+            releaseSettings = wire.releaseSettings
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)

@@ -61,6 +61,8 @@
         case copyEndsOriginal
         /// An unchanged inventory file takes a replacement back.
         case fileUndoesReplacement
+        /// A new member runs whatever its host has installed.
+        case joinOnOwnPackage
 
         private static let planted = Mutex<PlantedDefect?>(nil)
 

@@ -147,7 +147,8 @@ package struct DisasterRecovery: EmergencyProcedure {
         if !isSwitched {
             if spec.backup != nil, !operation.isResumed { try checkBackupIsReadable(operation) }
             // A host that rejects the release must do so while the old members still run.
-            if view.agents[spec.host]?.canStartActiveRelease != true || operation.inventory.artifact.file != nil {
+            let isNamed = operation.record.release(for: operation.inventory) != nil || operation.inventory.artifact.file != nil
+            if view.agents[spec.host]?.canStartActiveRelease != true || isNamed {
                 phases.append(.unlisted { try await ReleaseDistributor(operation).stage([spec.host]) })
             }
             let created = "\(spec.host) created member \(spec.identity.member) of cluster \(spec.identity.cluster) from \(source)"
@@ -186,6 +187,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             Phase("members", "reachable members have rejoined") { try await addOthers(operation) },
             Phase("open", "open to clients") {
                 try await hosts.publish()
+                try await ReleaseDistributor(operation).record(under: operation.inventory)
                 await logOutcome(operation)
             },
         ]

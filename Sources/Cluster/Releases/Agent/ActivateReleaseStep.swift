@@ -24,7 +24,7 @@ struct ActivateReleaseStep: SynchronousStep {
         (self.request, self.host) = (request, host)
     }
 
-    /// Allows only what the inventory file names.
+    /// Allows only what the record or the inventory file names.
     static func check(
         _ request: AgentPB.ActivateReleaseRequest, ofAgentApplying inventory: Inventory, _ host: ManagedHost
     ) throws(AgentError) {
@@ -32,7 +32,9 @@ struct ActivateReleaseStep: SynchronousStep {
         let release = try machine.perform { try host.memberRelease.releases.release(request.release) }
         let sha256 = release?.manifest.sha256
         let isNamed =
-            if inventory.installedBinary != nil {
+            if let recorded = try machine.record()?.release(for: inventory) {
+                sha256 == recorded.sha256
+            } else if inventory.installedBinary != nil {
                 request.release.isEmpty
             } else if inventory.artifact.file == nil {
                 sha256 != nil && sha256 == machine.packageDigest

@@ -24,7 +24,7 @@ struct InstallReleaseStep: SynchronousStep {
     static func check(
         _ request: AgentPB.InstallReleaseRequest, ofAgentApplying inventory: Inventory, _ host: ManagedHost
     ) throws(AgentError) {
-        guard request.sha256.isEmpty else { throw host.machine.denied("only operators may upload binaries") }
+        if !request.sha256.isEmpty { try host.memberRelease.checkIsRecorded(sha256: request.sha256) }
     }
 
     mutating func act() throws(AgentError) -> String {

@@ -3,6 +3,7 @@
 import AgentProtocol
 import Host
 import IO
+import Inventory
 import Protobuf
 import Rules
 
@@ -10,6 +11,7 @@ extension AgentPB.PrepareUploadRequest: StepRequest {}
 
 struct PrepareUploadStep: SynchronousStep {
     static let method = RPC.Agent.prepareUpload
+    static let allowsAgents = true
     static func name(_ request: AgentPB.PrepareUploadRequest) -> String { "offer" }
 
     private let request: AuthorizedRequest<AgentPB.PrepareUploadRequest>
@@ -18,6 +20,11 @@ struct PrepareUploadStep: SynchronousStep {
     private var response = AgentPB.PrepareUploadResponse()
 
     init(_ request: AuthorizedRequest<AgentPB.PrepareUploadRequest>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
+
+    static func check(_ request: AgentPB.PrepareUploadRequest, ofAgentApplying inventory: Inventory, _ host: ManagedHost) throws(AgentError)
+    {
+        try host.memberRelease.checkIsRecorded(sha256: ArtifactManifest(request.manifest)?.sha256)
+    }
 
     mutating func alreadyDone() throws(AgentError) -> String? {
         let found = try host.memberRelease.verifyManifest(request.manifest, request.signature, request.inventory)
@@ -31,6 +38,10 @@ struct PrepareUploadStep: SynchronousStep {
 
     mutating func act() throws(AgentError) -> String {
         guard let (manifest, signer) = admitted else { throw AgentError(.refused, "no release manifest has been accepted") }
+        if manifest.sha256 == machine.packageDigest, request.signature.isEmpty, !signer.isEmpty {
+            response.release = try host.memberRelease.installPackage().name
+            return "\(response.release), from the package"
+        }
         response.received = try machine.perform { () throws(ReleaseError) in
             try host.memberRelease.releases.begin(manifest, request.signature)
         }

@@ -4,6 +4,7 @@
 import AgentProtocol
 import Host
 import IO
+import Inventory
 import Protobuf
 import Rules
 
@@ -12,6 +13,7 @@ extension AgentPB.UploadReleaseRequest: StepRequest {}
 struct UploadChunkStep: SynchronousStep {
     static let method = RPC.Agent.uploadRelease
     static let isRecorded = false
+    static let allowsAgents = true
     static func name(_ request: AgentPB.UploadReleaseRequest) -> String { "upload" }
 
     private let request: AuthorizedRequest<AgentPB.UploadReleaseRequest>
@@ -19,6 +21,11 @@ struct UploadChunkStep: SynchronousStep {
     private var received: UInt64 = 0
 
     init(_ request: AuthorizedRequest<AgentPB.UploadReleaseRequest>, _ host: ManagedHost) { (self.request, self.host) = (request, host) }
+
+    static func check(_ request: AgentPB.UploadReleaseRequest, ofAgentApplying inventory: Inventory, _ host: ManagedHost) throws(AgentError)
+    {
+        try host.memberRelease.checkIsRecorded(sha256: request.sha256)
+    }
 
     mutating func act() throws(AgentError) -> String {
         if let size = try machine.appendBackupChunk(request.request) {

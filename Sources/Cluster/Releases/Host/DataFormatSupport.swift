@@ -16,7 +16,7 @@ package struct DataFormatSupport: Sendable {
     private let store: ReleaseStore
     private let environment: HostEnvironment
     private let formatFile: String
-    /// The active release and the rollback target.
+    /// The active release, then the rollback target and the record's releases.
     private let selected: [String?]
 
     package init(_ machine: Machine) {
@@ -25,7 +25,7 @@ package struct DataFormatSupport: Sendable {
         store = selector.releases
         environment = machine.environment
         formatFile = machine.paths.data(machine.inventory) + "/member/covey.json"
-        selected = [selector.activeRelease(), selector.previousRelease()]
+        selected = [selector.activeRelease(), selector.previousRelease()] + (machine.knownRecord?.releases.map(\.directoryName) ?? [])
     }
 
     /// Nil if the member's data is missing, damaged or etcd's.

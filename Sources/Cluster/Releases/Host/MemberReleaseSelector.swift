@@ -65,14 +65,16 @@ package struct MemberReleaseSelector {
             let problem = digest == release.manifest.sha256 ? release.problem : "its binary was modified, or cannot be read"
             return AgentPB.ReleaseState(
                 name: release.name, version: release.manifest.version, sha256: release.manifest.sha256, signer: release.signer,
-                size: release.manifest.size, problem: problem, isUsed: used.contains(release.name))
+                size: release.manifest.size, problem: problem, isUsed: used.contains(release.name),
+                manifest: release.name == seen.activeRelease ? release.manifest.bytes : [])
         }
     }
 
     /// The releases that run, that start next, and that a rollback would return to.
     package func releasesInUse() throws(AgentError) -> Set<String> {
         let targets = try machine.perform { try [machine.paths.binaryLink, machine.paths.previousBinaryLink].map(machine.disk.linkTarget) }
-        return Set((targets.map(releaseName) + [runningRelease(try machine.unit())]).compactMap(\.self))
+        let recorded = machine.knownRecord?.releases.map(\.directoryName) ?? []
+        return Set((targets.map(releaseName) + [runningRelease(try machine.unit())]).compactMap(\.self) + recorded)
     }
 
     private func refused(_ release: String, _ why: String) -> AgentError {
@@ -87,6 +89,11 @@ package struct MemberReleaseSelector {
             throw refused("the release to upload", "its manifest is not valid (\(ArtifactManifest.first))")
         }
 
+        // After a rollback, the inventory may still ask for the rejected release.
+        let record = try machine.record()
+        if signature.isEmpty, record?.releases.contains(manifest) == true, manifest.platform == BinaryInfo.platform {
+            return (manifest, "the cluster record")
+        }
         if let wanted = inventory.artifact.sha256, wanted != manifest.sha256 {
             throw refused(
                 manifest.directoryName,
@@ -103,6 +110,8 @@ package struct MemberReleaseSelector {
             throw refused(manifest.directoryName, "the binary is for \(manifest.platform), but this host is \(BinaryInfo.platform)")
         }
         let keys = ReleaseKeys(inventory.artifact, directory: machine.paths.releaseKeys, on: machine.disk)
+        // Without release keys, an operator's word is as good as it is for an enrollment.
+        if keys.keys.isEmpty, keys.problems.isEmpty, record?.openOperation?.options?.release == bytes { return (manifest, "an operator") }
         do throws(ReleaseKeys.Refusal) {
             return (manifest, try keys.verifySignature(bytes, signature, inventory.artifact))
         } catch { throw refused(manifest.directoryName, error.text) }
@@ -124,7 +133,7 @@ package struct MemberReleaseSelector {
     }
 
     /// Under systemd the package's binary must belong to root.
-    package func installPackage(_ inventory: Inventory) throws(AgentError) -> InstalledRelease {
+    package func installPackage() throws(AgentError) -> InstalledRelease {
         let path = machine.packagedBinary
 
         if machine.backend.name == "systemd" {
@@ -133,9 +142,14 @@ package struct MemberReleaseSelector {
                 throw refused(path, "the binary is not owned by root, or is writable by other users; install the package")
             }
         }
-        let release = try machine.perform { () throws(ReleaseError) in
+        return try machine.perform { () throws(ReleaseError) in
             try releases.install(package: path, now: machine.now) { machine.crashPoint($0) }
         }
+    }
+
+    /// Also checks that the inventory asks for no other release.
+    package func installPackage(_ inventory: Inventory) throws(AgentError) -> InstalledRelease {
+        let release = try installPackage()
         if let wanted = inventory.artifact.sha256, wanted != release.manifest.sha256 {
             throw refused(
                 release.name, "spec.server.artifact.sha256 is \(wanted.prefix(12)), but the installed package has a different hash")
@@ -157,6 +171,13 @@ package struct MemberReleaseSelector {
                 releases.path(release), configuration: bytes, copiedTo: machine.paths.versions)
         }
         if let reason { throw refused(release.name, "the binary does not start with the existing configuration: \(reason)") }
+    }
+
+    /// Agents may pass on only the release that an operator has recorded.
+    package func checkIsRecorded(sha256: String?) throws(AgentError) {
+        guard let sha256, try machine.record()?.release?.sha256 == sha256 else {
+            throw machine.denied("only operators may upload binaries")
+        }
     }
 
     /// Called before a start: refuses a binary that was changed or was not installed here.

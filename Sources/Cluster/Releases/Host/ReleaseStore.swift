@@ -97,6 +97,16 @@ package struct ReleaseStore: Sendable {
         }
     }
 
+    package func chunk(of name: String, at offset: UInt64) throws(ReleaseError) -> [UInt8] {
+        guard let release = try release(name), offset < release.manifest.size else {
+            throw ReleaseError("release \(name.reported) is not installed, or has no byte \(offset)")
+        }
+        return try onDisk { try disk.read(path(release), range: Int(offset)..<Int(offset) + Self.chunkBytes) }
+    }
+
+    /// Small enough for a request from one agent to another.
+    private static let chunkBytes = 192 << 10
+
     // MARK: From elsewhere
 
     /// Returns the number of bytes already received.

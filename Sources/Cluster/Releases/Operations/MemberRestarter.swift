@@ -11,7 +11,7 @@ package struct MemberRestarter: Sendable {
     package enum Target: Sendable {
         /// The release that each member would start with anyway.
         case unchanged
-        /// The inventory's release, or each host's packaged binary.
+        /// The cluster's release. Without one, the inventory's or each host's packaged binary.
         case inventory
         /// Installed releases, by host. The first member that changes is observed for `canary`.
         case staged([String: String], canary: Duration)
@@ -133,10 +133,13 @@ package struct MemberRestarter: Sendable {
         let isRecovering = operation.record.membership?.isClosed == true
         if isRecovering || report.certificates.isEmpty { try await CertificateProvisioner(operation).provision([name]) }
         // An interrupted migration may have left a release of Covey active on a host that recovers with etcd.
-        let mayHaveWrongRelease = report.activeRelease.isEmpty || operation.inventory.engine.binary != nil
+        // A former member has missed the upgrades and rollbacks since.
+        let recorded = operation.record.release(for: operation.inventory)?.directoryName ?? report.activeRelease
+        let mayHaveWrongRelease =
+            report.activeRelease.isEmpty || operation.inventory.engine.binary != nil || report.activeRelease != recorded
         if operation.inventory.installedBinary == nil && !report.canStartActiveRelease || isRecovering && mayHaveWrongRelease {
             let release = try await releases.stage([name])[name]
-            if let release, !report.activeRelease.isEmpty, release != report.activeRelease {
+            if let release, !report.activeRelease.isEmpty, release != report.activeRelease, release != recorded {
                 operation.console.log(name, "! it cannot start \(report.activeRelease), and gets \(release) without a canary period")
             }
             try await releases.activate(release, on: name)

@@ -11,34 +11,85 @@ package struct ReleaseDistributor: Sendable {
 
     package init(_ operation: OpenOperation) { self.operation = operation }
 
-    /// Installs the inventory's release, or each host's packaged binary, and returns its name by host. An etcd binary that the hosts
-    /// already have is not installed.
+    /// Installs the cluster's release, and returns its name by host. Without one, it is the inventory's or each host's packaged binary.
     @discardableResult
     package func stage(_ hosts: [String]) async throws(OperationError) -> [String: String] {
+        if let release = operation.record.release(for: operation.inventory) {
+            if try await copy(release, to: hosts) { return Dictionary(hosts.map { ($0, release.directoryName) }) { first, _ in first } }
+            operation.console.log("! no reachable host has the cluster's release, \(release.directoryName), so another may be installed")
+        }
+        return try await install(try operation.coordinator.artifact(of: operation.inventory), on: hosts)
+    }
+
+    /// Nil installs each host's packaged binary. An etcd binary that the hosts already have is not installed.
+    func install(_ release: LocalRelease?, on hosts: [String]) async throws(OperationError) -> [String: String] {
         guard operation.inventory.installedBinary == nil else { return [:] }
-        let release = try operation.coordinator.release(of: operation.inventory)
-        if let release, release.signature.isEmpty {
+        if let release, release.signature.isEmpty, operation.inventory.artifact.file != nil {
             operation.console.log("! \(release.manifest.directoryName) is not signed; the inventory allows this")
         }
         let names = try await hosts.concurrently { host in
-            if let release { try await upload(release, to: host) }
-            return try await operation.step(
-                "install", on: host, RPC.Agent.installRelease, returning: AgentPB.InstallReleaseResponse.self, seconds: 30,
-                changesHost: false
-            ) { AgentPB.InstallReleaseRequest(header: $0, sha256: release?.manifest.sha256 ?? "") }.release.reported
+            if let release, let offset = try await offer(release.manifestText, release.signature, to: host) {
+                try await HostSteps(operation).upload(
+                    release.path, sha256: release.manifest.sha256, size: release.manifest.size, from: offset, to: host)
+            }
+            return try await finishInstallation(of: release?.manifest, on: host)
         }
         return Dictionary(zip(hosts, names)) { first, _ in first }
     }
 
-    private func upload(_ release: LocalRelease, to host: String) async throws(OperationError) {
-        let offer = try await operation.step(
-            "offer", on: host, RPC.Agent.prepareUpload, returning: AgentPB.PrepareUploadResponse.self, changesHost: false
-        ) {
-            AgentPB.PrepareUploadRequest(header: $0, manifest: release.manifestText, signature: release.signature)
+    /// Gives the hosts a release that the record names. Returns false if one lacks it, and no reachable host has it.
+    func copy(_ release: ArtifactManifest, to hosts: [String]) async throws(OperationError) -> Bool {
+        let holders = await operation.observe(.hosts).hosts(with: release)
+        return try await hosts.filter { !holders.contains($0) }.concurrently { try await copy(release, from: holders, to: $0) }
+            .allSatisfy(\.self)
+    }
+
+    private func copy(_ release: ArtifactManifest, from holders: [String], to host: String) async throws(OperationError) -> Bool {
+        guard let offset = try await offer(release.bytes, [], to: host) else { return true }
+        guard let holder = holders.first else { return false }
+        do throws(OperationError) {
+            try await HostSteps(operation).upload(
+                release.directoryName, of: holder, sha256: release.sha256, size: release.size, from: offset, to: host)
+            _ = try await finishInstallation(of: release, on: host)
+            return true
+        } catch {
+            guard holders.count > 1, !operation.runtime.isInterrupted else { throw error }
+            operation.console.log(host, "! the release could not be copied from \(holder): \(error.text)")
+            return try await copy(release, from: Array(holders.dropFirst()), to: host)
         }
-        guard offer.release.isEmpty else { return }
-        try await HostSteps(operation).upload(
-            release.path, sha256: release.manifest.sha256, size: release.manifest.size, from: offer.received, to: host)
+    }
+
+    /// Returns where the upload has to begin; nil if the host has the release.
+    private func offer(_ manifest: [UInt8], _ signature: [UInt8], to host: String) async throws(OperationError) -> UInt64? {
+        let response = try await operation.step(
+            "offer", on: host, RPC.Agent.prepareUpload, returning: AgentPB.PrepareUploadResponse.self, seconds: 30, changesHost: false
+        ) { AgentPB.PrepareUploadRequest(header: $0, manifest: manifest, signature: signature) }
+        return response.release.isEmpty ? response.received : nil
+    }
+
+    private func finishInstallation(of release: ArtifactManifest?, on host: String) async throws(OperationError) -> String {
+        try await operation.step(
+            "install", on: host, RPC.Agent.installRelease, returning: AgentPB.InstallReleaseResponse.self, seconds: 30, changesHost: false
+        ) { AgentPB.InstallReleaseRequest(header: $0, sha256: release?.sha256 ?? "") }.release.reported
+    }
+
+    /// Commits what the members run now as the cluster's release, which stands until `inventory` names another.
+    func record(under inventory: Inventory, isRollback: Bool = false) async throws(OperationError) {
+        let view = await operation.observe(.hosts)
+        let release = view.releaseOfMostVoters
+        if release == nil, let silent = operation.voters.first(where: { view.agents[$0] == nil }), inventory.installedBinary == nil {
+            throw OperationError(text: "the release cannot be recorded, because \(silent) is unreachable", cause: .unreachable)
+        }
+        try await operation.commit { $0.setRelease(release, under: inventory, isRollback: isRollback) }
+    }
+
+    /// For a cluster that an earlier release or the agents have created.
+    func recordIfUnknown() async throws(OperationError) {
+        let inventory = operation.record.inventory.inventory
+        guard operation.record.release == nil, operation.record.activeMembership != nil, inventory.installedBinary == nil,
+            let release = await operation.observe(.hosts).releaseOfMostVoters
+        else { return }
+        try await operation.commit { $0.setRelease(release, under: inventory, isRollback: false) }
     }
 
     /// Selects the release that the member runs from its next start on; nil for the host's own etcd binary.
@@ -70,7 +121,7 @@ package struct StorageFormat: Sendable, Equatable {
 
 extension Coordinator {
     /// The release that `wanted` names. Its binary may be run on this machine, so this machine's own file must name the same one.
-    func release(of wanted: Inventory) throws(OperationError) -> LocalRelease? {
+    func artifact(of wanted: Inventory) throws(OperationError) -> LocalRelease? {
         guard let path = wanted.artifact.file else { return nil }
         guard path == inventory.artifact.file else {
             throw OperationError(
@@ -81,6 +132,11 @@ extension Coordinator {
             )
         }
         return try environment.files.release(wanted)
+    }
+
+    /// Nil once it has been rolled out, so that a rollback lasts, and other operators need no copy of the file.
+    func pendingArtifact(of wanted: Inventory) throws(OperationError) -> LocalRelease? {
+        reader.record?.content.release(for: wanted) == nil ? try artifact(of: wanted) : nil
     }
 }
 

@@ -1,4 +1,4 @@
-// `covey upgrade`, `covey release rollback` and `covey release finalize`: give every member another release. The old one can be restored
+// `covey upgrade`, `covey release rollback` and `covey release finalize`: give the cluster another release. The old one can be restored
 // until the upgrade is finalized, which lets the members write their data in the newest format.
 
 import Advice
@@ -9,11 +9,14 @@ import Rules
 package struct UpgradeProcedure: Procedure {
     package static let kind = "upgrade"
     package private(set) var options: OperationOptions
+    private var binary: LocalRelease?
 
-    /// `canary` is how long the first member is observed, in seconds.
-    package init(canary: Int64, _ overrides: SafetyCheckOverrides) {
+    /// `canary` is how long the first member is observed, in seconds. Without `binary`, the inventory or the hosts' packages decide.
+    package init(to binary: LocalRelease? = nil, canary: Int64, _ overrides: SafetyCheckOverrides) {
+        self.binary = binary
         options = OperationOptions(overrides)
         options.canarySeconds = canary
+        options.release = binary?.manifestText ?? []
     }
 
     package init(_ arguments: [String], _ options: OperationOptions) { self.options = options }
@@ -31,7 +34,8 @@ package struct UpgradeProcedure: Procedure {
     }
 
     package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
-        let releases = try await ReleaseDistributor(operation).stage(operation.voters)
+        if !operation.isResumed { try await ReleaseDistributor(operation).recordIfUnknown() }
+        let releases = try await install(operation)
         let agents = await operation.observe(.hosts).agents
         let behind = Set(operation.voters.filter { agents[$0]?.runningRelease != releases[$0] ?? "" })
         let changed = operation.hosts(past: "activate").filter { !behind.contains($0) }
@@ -47,10 +51,29 @@ package struct UpgradeProcedure: Procedure {
                     return operation.console.log("every member already runs \(names.joined(separator: ", "))\(advice)")
                 }
                 try await restarter.roll(behind, into: .staged(releases, canary: changed.isEmpty ? canary : soak))
+            },
+            .unlisted {
+                try await ReleaseDistributor(operation).record(under: operation.inventory)
+                try await publishIfOnlyReleaseChanged(operation)
+                try await AgentReplacer(operation).replaceAll()
+                if behind.isEmpty, changed.isEmpty { return }
                 operation.console.log("to revert: \(Remedy.rollBack). To make the upgrade permanent: \(Remedy.finalize)")
             },
-            .unlisted { try await publishIfOnlyReleaseChanged(operation) },
         ]
+    }
+
+    /// Returns the name of the release by host.
+    private func install(_ operation: OpenOperation) async throws(OperationError) -> [String: String] {
+        let distributor = ReleaseDistributor(operation)
+        if let binary { return try await distributor.install(binary, on: operation.voters) }
+        guard let chosen = ArtifactManifest(options.release) else {
+            return try await distributor.install(try operation.coordinator.artifact(of: operation.inventory), on: operation.voters)
+        }
+        guard try await distributor.copy(chosen, to: operation.voters) else {
+            throw OperationError(
+                text: "no host has received \(chosen.directoryName), so the upgrade has to start again", cause: .stepFailed)
+        }
+        return Dictionary(uniqueKeysWithValues: operation.voters.map { ($0, chosen.directoryName) })
     }
 
     /// Other changes are left to `covey apply`, which shows them first.
@@ -79,18 +102,26 @@ package struct RollbackProcedure: Procedure {
     package let options: OperationOptions
     package var arguments: [String] { options.rollbacks.map(\.host) }
 
+    private static let noTarget = OperationError(
+        .refused, text: "there is nothing to roll back to: the cluster has no previous release, or \(Remedy.finalize) has removed it")
+
     package init(planningWith coordinator: Coordinator) async throws(OperationError) {
         let view = await coordinator.reader.observe(.hosts)
         let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
+        if let target = view.rollbackTarget {
+            options = OperationOptions(rollbacks: members.map { .init(host: $0, release: target.directoryName) }, release: target.bytes)
+            return
+        }
+        guard view.record?.release == nil || Set(members.compactMap { view.agents[$0]?.activeRelease }).count > 1 else {
+            throw Self.noTarget
+        }
+        // Agents of release 0.1 do not tell enough for a release to be recorded, but each knows its member's previous one.
         let previous = try await coordinator.agents.previousReleases(members)
         // An unfinished upgrade has left some members as they were. Their previous release is that of an earlier upgrade.
         let upgraded = previous.filter { _, release in members.contains { view.agents[$0]?.activeRelease == release } }
         let reverted = upgraded.isEmpty ? previous : upgraded
         let former = reverted.sorted { $0.key < $1.key }.map { AgentPB.HostRelease(host: $0.key, release: $0.value) }
-        guard !former.isEmpty else {
-            throw OperationError(
-                .refused, text: "there is nothing to roll back to: no member has a previous release, or \(Remedy.finalize) has removed it")
-        }
+        guard !former.isEmpty else { throw Self.noTarget }
         let results = Set(members.compactMap { reverted[$0] ?? view.agents[$0]?.activeRelease }).subtracting([""])
         guard results.count == 1 else {
             throw OperationError(
@@ -110,7 +141,13 @@ package struct RollbackProcedure: Procedure {
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
         let former = Dictionary(options.rollbacks.map { ($0.host, $0.release) }) { first, _ in first }
-        return [.unlisted { try await Self.rollBack(former, operation) }]
+        let copying = Phase.unlisted {
+            // Members that have joined since the upgrade never had it.
+            guard let target = ArtifactManifest(options.release), try await !ReleaseDistributor(operation).copy(target, to: arguments)
+            else { return }
+            throw OperationError(.refused, text: "no reachable host has \(target.directoryName). Name its file: \(Remedy.upgradeToBinary)")
+        }
+        return [copying, .unlisted { try await Self.rollBack(former, operation) }]
     }
 
     /// Afterwards these members have no previous release.
@@ -123,6 +160,9 @@ package struct RollbackProcedure: Procedure {
             if !behind.contains(name) { try await ReleaseDistributor(operation).activate(release, on: name) }
             try await ReleaseDistributor(operation).setRollbackTarget(nil, on: name)
         }
+        guard !former.isEmpty else { return }
+        try await ReleaseDistributor(operation).record(under: operation.record.inventory.inventory, isRollback: true)
+        try await AgentReplacer(operation).replaceAll()
     }
 }
 
@@ -139,6 +179,7 @@ package struct UpgradeFinalization: Procedure {
         let newest = formats.contains(nil) ? nil : formats.compactMap { $0?.newest }.min()
         // Rollback is disabled first, because an older release would refuse data in the new format.
         let disabling = Phase("disable rollback", "rollback targets removed") {
+            try await operation.commit { $0.previousRelease = nil }
             for name in voters { try await ReleaseDistributor(operation).setRollbackTarget(nil, on: name) }
         }
         guard let newest else { return [disabling] }

@@ -34,6 +34,15 @@ package struct ArtifactManifest: Sendable, Equatable {
         "\(Self.first)\nengine \(engine)\nversion \(version)\nplatform \(platform)\nsize \(size)\nsha256 \(sha256)\n"
     }
 
+    package var bytes: [UInt8] { Array(text.utf8) }
+
+    package func isOlder(than other: ArtifactManifest) -> Bool {
+        func numbers(_ version: String) -> [Int] {
+            version.prefix { $0.isNumber || $0 == "." }.split(separator: ".").compactMap { Int($0) }
+        }
+        return numbers(version).lexicographicallyPrecedes(numbers(other.version))
+    }
+
     /// Parses a manifest; nil if it is invalid. Only the canonical form is accepted, so that two parsers cannot interpret it differently.
     package init?(_ bytes: [UInt8]) {
         guard bytes.count < 1024 else { return nil }

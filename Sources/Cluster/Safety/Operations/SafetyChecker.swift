@@ -28,6 +28,7 @@ package struct SafetyChecker: Sendable {
     ) async throws(OperationError) -> SafetyCheckReport {
         try coordinator.checking { try view.checkMembersAcceptAgents() }
         var context = context
+        context.allowsMixedAgents = view.record?.content.release(for: context.inventory) != nil
         if isRecheck { context.checks.removeAll { $0 == .disk } }
         var facts = await facts(context, view, isRecheck: isRecheck)
         if !facts.cutOff.isEmpty {
@@ -205,6 +206,8 @@ package struct SafetyChecker: Sendable {
                 text:
                     "CLOCK: the clock of \(name) differs by \(clock.difference(from: median) / 1_000_000) ms: \(remedy.command(file: ""))")
         }
+        // The members then run the same release, whatever their hosts have installed.
+        if coordinator.reader.record?.content.release(for: inventory) != nil { return }
         if let versions = list({ $0.version + ($0.engineVersion.isEmpty ? "" : ", etcd \($0.engineVersion)") }) {
             let advice = list({ $0.version }) == nil ? "Install the same etcd on all hosts." : sameBinaryAdvice
             throw OperationError(.refused, text: "VERSION: the hosts have different versions: \(versions).\n\(advice)")

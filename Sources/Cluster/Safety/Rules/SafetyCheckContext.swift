@@ -23,6 +23,8 @@ package struct SafetyCheckContext: Sendable, Equatable {
     package var ignoresFullStore = false
     /// The running servers may have different versions, because an upgrade or a migration is unfinished.
     package var allowsMixedServers = false
+    /// The record names the release, so a member does not get that of its agent.
+    package var allowsMixedAgents = false
     /// The Raft term at an earlier observation. A higher term means that there was an election after the plan was made.
     package var termBefore: UInt64?
 
@@ -331,11 +333,12 @@ package struct SafetyCheckContext: Sendable, Equatable {
         }
         let servers = facts.voters.filter(\.value.isHealthy).mapValues(\.version)
         let complaints =
-            differs(facts.hosts.mapValues(\.agentVersion), "agents") + (allowsMixedServers ? [] : differs(servers, "servers"))
+            (allowsMixedAgents ? [] : differs(facts.hosts.mapValues(\.agentVersion), "agents"))
+            + (allowsMixedServers ? [] : differs(servers, "servers"))
             + differs(facts.hosts.mapValues(\.engineVersion), "etcd binaries")
         return verdict(
             .version, complaints, good: servers.values.first { !$0.isEmpty } ?? "not known",
-            "Install the same version on all hosts, then run \(Remedy.restart(host: nil)).")
+            "Install the same version on all hosts, then run \(Remedy.upgrade).")
     }
 }
 

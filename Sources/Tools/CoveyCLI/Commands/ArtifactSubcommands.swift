@@ -149,6 +149,7 @@ private enum ArtifactSubcommands {
                 if release.name == agent.activeRelease && release.name != agent.runningRelease {
                     state.append("active after the next restart")
                 }
+                if state.isEmpty, release.sha256 == session.reader.record?.release?.sha256 { state.append("the cluster's release") }
                 if state.isEmpty { state.append(release.isUsed ? "rollback target" : "kept") }
                 if !release.problem.isEmpty { state.append(release.problem) }
                 list.add(

@@ -2,8 +2,11 @@
 // do the work.
 
 import Advice
+import AgentProtocol
 import CLI
 import IO
+import Inventory
+import Linux
 import Operations
 import Rules
 
@@ -11,38 +14,41 @@ extension Subcommand {
     static let upgrade = Subcommand.onCluster(
         Command(
             "upgrade", CommonOptions.inventory,
-            "perform a rolling upgrade to the binary that the inventory specifies, or to each host's packaged binary",
+            "upgrade members, spares and agents, one by one",
             description: """
+                The new release is spec.server.artifact if that is set, the hosts' package if they have one, and otherwise this binary.
                 First the binary is installed on every host and must accept the current configuration. Then one follower is upgraded
                 as a canary: its latency, error rate and data are compared with the other members'. The rest follow, the leader last.
                 A member that crashes twice, whose data differs, or that is 50% slower for five minutes is rolled back, and the
-                upgrade stops.
+                upgrade stops. Then the agents are replaced, unless a package manager owns them.
                 Exit codes: 0 done, 1 failed and rolled back, 3 refused and nothing changed, 4 stopped midway, 5 locked by another
                 operation.
                 """,
             options: CommonOptions.standard + CommonOptions.overrides + [
+                Option("binary", .text, "The covey binary to upgrade to."),
                 Option("canary", .duration, default: "10m0s", "How long to observe the first upgraded member."),
                 Option("soak", .duration, default: "30s", "How long to observe each of the other members."),
                 CommonOptions.yes,
             ])
     ) { command, session throws(OperationError) in
         let canary = command.values.duration("canary") / GoDuration.second
-        try await session.coordinator.run(UpgradeProcedure(canary: canary, try command.overrides()))
+        let view = await session.reader.observe(.full)
+        let binary = try await session.binaryToUpgradeTo(named: command.values.isSet("binary") ? command.text("binary") : nil, view)
+        try await session.coordinator.run(UpgradeProcedure(to: binary, canary: canary, try command.overrides()), view: view)
         return 0
     }
 
     static let rollback = Subcommand.onCluster(
         Command(
-            "rollback", CommonOptions.inventory, "roll every member back to the release it ran before `covey upgrade`",
+            "rollback", CommonOptions.inventory, "return members, spares and agents to the release before `covey upgrade`",
             description:
-                "Possible until `covey release finalize`. The inventory is not changed: if it specifies the new binary, "
-                + "change it back yourself.",
+                "Possible until `covey release finalize`. New members and restores then get that release, too.",
             options: CommonOptions.standard + [CommonOptions.soak, CommonOptions.yes])
     ) { command, session throws(OperationError) in
         try await session.coordinator.run(RollbackProcedure(planningWith: session.coordinator))
         if session.inventory.artifact.file != nil {
             session.console.log(
-                "\(command.file.path) still specifies the release that was rolled back: the next apply would install it again")
+                "\(command.file.path) still specifies the release that was rolled back: only \(Remedy.upgrade) would install it again")
         }
         return 0
     }
@@ -71,6 +77,7 @@ extension Subcommand {
         for member in members { formats[member.name] = await session.agents.storageFormat(of: member.name) }
         let newest = formats.count == members.count ? formats.values.map(\.newest).min() : nil
         let former = Set(try await session.agents.previousReleases(members.map(\.name)).values)
+            .union([view.record?.previousRelease?.directoryName].compactMap(\.self))
         var list = TableOutput(["WHAT", "NOW", "THEN"])
         for host in members {
             guard let format = formats[host.name], let newest, format.current != newest else { continue }
@@ -90,5 +97,43 @@ extension Subcommand {
         TerminalOutput.data(list.text)
         if !command.values.bool("dry-run") { try await session.coordinator.run(UpgradeFinalization()) }
         return 0
+    }
+}
+
+extension OperatorSession {
+    /// Nil if the inventory or the hosts' packages decide.
+    fileprivate func binaryToUpgradeTo(named path: String?, _ view: ClusterView) async throws(OperationError) -> LocalRelease? {
+        guard inventory.artifact.file == nil, inventory.engine == .covey else {
+            if path == nil { return nil }
+            throw OperationError(.usage, text: "--binary cannot be used, because spec.server in \(coordinator.file) names the binary")
+        }
+        let release: LocalRelease
+        do { release = try ReleaseArtifact(path ?? FileSystem.linkTarget("/proc/self/exe")).release } catch {
+            throw OperationError(.refused, text: "ARTIFACT: \(path ?? "this binary"): \(error)")
+        }
+        if path != nil { return release }
+
+        let own = release.manifest
+        let hosts = try await membership(view).voters.map(\.name).filter { view.agents[$0] != nil }.concurrently {
+            try await agents.describe($0, binary: nil, runtime).facts
+        }
+        let current = view.record?.release ?? view.releaseOfMostVoters
+        let known = [own.sha256, view.record?.previousRelease?.sha256]
+        // Configuration management may have installed a new binary on all hosts.
+        let areHostsAhead = own == current && hosts.allSatisfy { $0.supervisor == "systemd" && !known.contains($0.binaryDigest) }
+        guard hosts.allSatisfy(\.isUnpackaged), !areHostsAhead else {
+            if hosts.contains(where: { $0.binaryDigest != own.sha256 }) {
+                console.log(
+                    "! using the hosts' packages, which differ from this binary (\(own.directoryName)). To get it, install its package")
+            }
+            return nil
+        }
+        if let current, own.isOlder(than: current) {
+            throw OperationError(
+                .refused,
+                text: "this binary is \(own.version), but the cluster runs \(current.version). To downgrade: \(Remedy.upgradeToBinary)")
+        }
+        console.log("upgrading to this binary, \(own.directoryName)")
+        return release
     }
 }

@@ -1,0 +1,54 @@
+// Which release a cluster runs (ADR 50).
+
+import AgentProtocol
+import Inventory
+
+extension ClusterRecord {
+    /// The release that members get. Nil if that is up to the inventory or the hosts' packages, as it is when the inventory has been
+    /// changed to name another one.
+    package func release(for inventory: Inventory) -> ArtifactManifest? {
+        #if PLANTED_DEFECTS
+            if PlantedDefect.joinOnOwnPackage.isPlanted, openOperation?.kind == "apply" { return nil }
+        #endif
+        guard activeMembership != nil, inventory.installedBinary == nil, release?.engine == inventory.engine.name,
+            inventory.releaseSettings.isEmpty || inventory.releaseSettings == releaseSettings
+        else { return nil }
+        return release
+    }
+
+    package var releases: [ArtifactManifest] { [release, previousRelease].compactMap(\.self) }
+
+    /// No rollback returns to a release that was rolled back, or to another engine.
+    package mutating func setRelease(_ new: ArtifactManifest?, under inventory: Inventory, isRollback: Bool) {
+        if new != release { previousRelease = isRollback || new?.engine != release?.engine ? nil : release }
+        release = new
+        releaseSettings = new == nil ? "" : inventory.releaseSettings
+    }
+}
+
+extension Inventory {
+    fileprivate var releaseSettings: String { [artifact.file, artifact.sha256, version].compactMap(\.self).joined(separator: " ") }
+}
+
+extension ClusterView {
+    /// The release that most voters are started with. One host's word is not enough, because the others would run what it names.
+    package var releaseOfMostVoters: ArtifactManifest? {
+        let reported = (ledger?.voters ?? []).map { voter in
+            agents[voter.name].flatMap { agent in agent.releases.first { $0.name == agent.activeRelease } }
+                .flatMap { ArtifactManifest($0.manifest) }
+        }
+        return reported.compactMap(\.self).first { one in reported.isMajority { $0 == one } }
+    }
+
+    /// Nil if there is nothing to return to. An unfinished upgrade is undone, and an unfinished rollback is completed.
+    package var rollbackTarget: ArtifactManifest? {
+        guard let record = record?.content else { return nil }
+        let known = record.releases.map(\.directoryName) + [""]
+        let isUpgrading = ledger?.members.contains { !known.contains(agents[$0.name]?.activeRelease ?? "") } == true
+        return isUpgrading ? record.release : record.previousRelease
+    }
+
+    package func hosts(with release: ArtifactManifest) -> [String] {
+        agents.filter { $0.value.releases.contains { $0.sha256 == release.sha256 && $0.problem.isEmpty } }.keys.sorted()
+    }
+}
