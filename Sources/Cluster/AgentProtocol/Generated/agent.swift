@@ -275,6 +275,8 @@ package enum AgentPB {
         package var release: Bytes = []
         package var previousRelease: Bytes = []
         package var releaseSettings: String = ""
+        package var sharedCas: Bytes = []
+        package var exposedRecipients: [String] = []
 
         package init() {}
         package init(
@@ -285,7 +287,7 @@ package enum AgentPB {
             origin: UInt64 = 0, revisionFloor: Int64 = 0, caHistory: [AgentPB.CertificateFile] = [], distrusted: [String] = [],
             joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = [], deviations: AgentPB.InventoryDeviations? = nil,
             appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
-            releaseSettings: String = ""
+            releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -314,6 +316,8 @@ package enum AgentPB {
             self.release = release
             self.previousRelease = previousRelease
             self.releaseSettings = releaseSettings
+            self.sharedCas = sharedCas
+            self.exposedRecipients = exposedRecipients
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -346,12 +350,16 @@ package enum AgentPB {
                 case 25: try reader.read(&release)
                 case 26: try reader.read(&previousRelease)
                 case 27: try reader.read(&releaseSettings)
+                case 28: try reader.read(&sharedCas)
+                case 29: try reader.read(&exposedRecipients)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(29, exposedRecipients)
+            writer.field(28, sharedCas)
             writer.field(27, releaseSettings)
             writer.field(26, previousRelease)
             writer.field(25, release)
@@ -411,6 +419,8 @@ package enum AgentPB {
                 FieldDescriptor(25, "release", .bytes),
                 FieldDescriptor(26, "previous_release", .bytes),
                 FieldDescriptor(27, "release_settings", .string),
+                FieldDescriptor(28, "shared_cas", .bytes),
+                FieldDescriptor(29, "exposed_recipients", .string, .repeated),
             ])
     }
 

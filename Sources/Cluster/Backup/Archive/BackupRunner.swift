@@ -178,7 +178,7 @@ package final class BackupRunner: Sendable {
     private func work(_ group: inout DiscardingTaskGroup) async {
         reportFile.phase("idle")
         let tasks = targets.flatMap { place in
-            [Task { await record(place) }, Task { await maintain(place) }, Task { await watchBase(place) }]
+            [Task { await record(place) }, Task { await maintain(place) }, Task { await watchBase(place) }, Task { await shareCAs(place) }]
         }
         defer {
             for task in tasks { task.cancel() }
@@ -251,6 +251,27 @@ package final class BackupRunner: Sendable {
             }
             // Cancellation ends the loop through its condition.
             try? await Task.sleep(nanoseconds: 500_000_000)
+        }
+    }
+
+    private func shareCAs(_ place: TargetState) async {
+        let name = BackupObjectName.sharedCAs(of: settings.cluster, uid: settings.uid)
+        var uploaded: [UInt8] = []
+        while !Task.isCancelled {
+            var pause = Duration.seconds(1)
+            do {
+                if place.chain.withLock({ $0 != nil }), case let current = try settings.sharedCAs(), current != uploaded {
+                    try await place.changes.run { target throws(ArchiveError) in
+                        try onTarget { () throws(TargetError) in try target.writeAll(name, current) }
+                    }
+                    uploaded = current
+                }
+            } catch {
+                log("\(place.name): cannot store the rotated CAs: \(error)")
+                pause = .seconds(60)
+            }
+            // Cancellation ends the loop through its condition.
+            try? await Task.sleep(for: pause)
         }
     }
 

@@ -6,6 +6,7 @@
 //     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.pin                  keeps it from being pruned
 //     main/4f1c9a0b7d2e6c35/changes/0000000000000918205-0000000000000918777-20261218T140005Z-9c41e07b-0-0.changes
 //     main/4f1c9a0b7d2e6c35/changes/known.json                                              heartbeat of an idle cluster
+//     main/cas-UID.age                                                                      rotated CAs, for older recovery kits
 //
 // The second path component is the cluster ID. Each bootstrap and each restore generates a new ID, so revisions of different timelines are
 // never mixed.
@@ -140,7 +141,10 @@ package enum BackupObjectName: Equatable, Sendable {
     case changes(ChangeFileName)
     case heartbeat(BackupTimeline)
 
-    /// Nil if Covey did not write the file; such files are left alone.
+    /// This file belongs to no timeline, and is never pruned.
+    package static func sharedCAs(of cluster: String, uid: String) -> String { "\(cluster)/cas-\(uid).age" }
+
+    /// Nil if the file is no part of a backup; such files are left alone.
     package init?(_ name: String) {
         let parts = name.split(separator: "/", omittingEmptySubsequences: false)
         guard parts.count == 4, !parts[0].isEmpty, let id = ClusterIDText.id(parts[1]) else { return nil }

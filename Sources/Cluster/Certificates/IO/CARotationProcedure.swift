@@ -25,6 +25,8 @@ package struct CARotationProcedure: Procedure {
     let waived: Set<String>
     /// The old key may have been stolen, so it does not cross-sign the new CA, and no client is waited for.
     let isCompromised: Bool
+    /// Otherwise they count as stolen together with a compromised CA, because they can decrypt it.
+    package var areBackupKeysSafe = false
     package var overrides = SafetyCheckOverrides()
 
     /// Continues the rotation that is under way, or begins one. After a theft it does both, because every existing key is suspect.
@@ -106,6 +108,10 @@ package struct CARotationProcedure: Procedure {
         if !isCompromised, try dropsUnknownClientCA(coordinator, view) { impact.losses.append(.distrustUnknownCA) }
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised
+        if isCompromised, !areBackupKeysSafe, !isResuming {
+            let exposed = (inventory.backup?.caRecipients ?? []).map { $0.lowercased() }
+            proposal.change = { $0.exposedRecipients = Set($0.exposedRecipients + exposed).sorted() }
+        }
         return proposal
     }
 
@@ -192,6 +198,7 @@ private struct CARotationSteps: Sendable {
         var previous: CARotation.Step?
         while true {
             var store = try store()
+            try await share()
             if let role = CARole(rawValue: role.rawValue) { try await CertificateProvisioner(operation).recordRotation(role) }
             if role == .agent, store.previous != nil { try await recordBackupCAs(store) }
             let hosts = try await trustedCAs()
@@ -230,9 +237,17 @@ private struct CARotationSteps: Sendable {
 
     // MARK: This machine
 
+    private func share() async throws {
+        let shared = SharedCAs(issuer.cas.directory)
+        guard let update = try shared.update(replacing: operation.record.sharedCAs) else { return }
+        try await operation.commit { $0.sharedCAs = update }
+        try shared.adopt(update)
+    }
+
     private func createCA(_ store: inout CAStore) async throws {
         operation.noteChange()
         try await operation.commit { $0.hasRecoveryKit = false }
+        if rotation.isCompromised { try SharedCAs(issuer.cas.directory).replaceKey() }
         let lifetime = CARole(rawValue: role.rawValue).map { $0.settings(inventory).lifetime / GoDuration.second } ?? 10 * 365 * 86_400
         try store.createNext(now: operation.runtime.now, seconds: lifetime)
         try reloadCredentials()

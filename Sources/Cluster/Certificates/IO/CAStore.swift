@@ -189,12 +189,19 @@ package struct CAStore: Sendable {
         try reload()
     }
 
+    func archiveCopyOfCurrent() throws(PKIError) { try copyToArchive(current, from: "") }
+
     /// Copies the certificate to retired/, and moves its key there.
     private func archive(_ ca: Certificate, from place: String) throws(PKIError) {
+        try copyToArchive(ca, from: place)
+        try files.remove(path(place, "key"))
+    }
+
+    private func copyToArchive(_ ca: Certificate, from place: String) throws(PKIError) {
         try files.makeDirectories("\(directory)/retired")
         let kept = "\(directory)/retired/\(name)-\(Hexadecimal.encode(ca.serial).prefix(16))"
         try files.write(ca.pem, to: kept + ".crt", mode: 0o644)
-        if try files.exists(path(place, "key")) { try files.rename(path(place, "key"), to: kept + ".key") }
+        if let key = try files.readIfExists(path(place, "key")) { try files.write(key, to: kept + ".key", mode: 0o600) }
     }
 
     // MARK: Crash recovery

@@ -58,6 +58,7 @@ package struct ClusterCAs: Sendable {
             try directory.create()
             try files.makeDirectories(directory.pki)
         }
+        try SharedCAs(directory).finishUpdate()
         var issuing: [CAKind: CertificateAuthority] = [:]
         var current: [CAKind: Certificate] = [:]
         var bundles: [CAKind: [UInt8]] = [:]
@@ -115,7 +116,8 @@ package struct ClusterCAs: Sendable {
 
     /// For a machine whose certificates the agents reject.
     package static func outdatedAdvice(_ path: String) -> String {
-        "the CAs may have been rotated. Get a new grant (\(Remedy.requestGrant(name: nil))), or move \(path) aside and run: "
+        "the CAs may have been rotated. If this machine has CA keys, fetch the new ones: \(Remedy.pull). "
+            + "Otherwise get a new grant (\(Remedy.requestGrant(name: nil))), or move \(path) aside and run: "
             + "\(Remedy.enroll(host: nil, .reclaiming))"
     }
 

@@ -95,6 +95,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
     package func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole] {
         var retired: [CARole] = []
         do {
+            if try SharedCAs(cas.directory).adopt(record.sharedCAs) == .installed { try reload() }
             // A kit that was written during a rotation still has the previous CA, which would end up in the bundles of new hosts.
             var agents = try CAStore(cas.directory.pki, .agent, on: cas.directory.disk)
             var hasChanged = try agents.distrust(record.distrustedCAs)

@@ -152,7 +152,7 @@ final class AgentDaemon {
         guard let address = try SocketAddress.listening(at: wanted) else {
             throw AgentError(.failed, "--metrics \(wanted): expected HOST:PORT or off")
         }
-        let endpoint = MetricsEndpoint(loop, metricsServer, metrics, webhookReceipts)
+        let endpoint = MetricsEndpoint(loop, metricsServer, metrics, webhookReceipts, recordFile: paths.recordCopy)
         metricsServer.router.http = { request, call, _ in endpoint.handle(call, method: request.method, target: request.target) }
         metricsListener = try Listener(
             address, loop: loop, freeDescriptor: { [metricsServer] in HTTPServer.evictConnections(in: [metricsServer], for: $0) }

@@ -1,4 +1,5 @@
-// The pages of the agent's unauthenticated port: its own metrics followed by its member's, and the webhook's receipts (ADR 34).
+// The pages of the agent's unauthenticated port: its own metrics followed by its member's, the webhook's receipts (ADR 34), and the
+// encrypted CAs (ADR 50).
 
 import HTTP1
 import IO
@@ -10,13 +11,15 @@ final class MetricsEndpoint {
     private let server: HTTPServer
     private let metrics: AgentMetrics
     private let receipts: WebhookReceiptPage
+    private let recordFile: String
     private let http: MemberHTTPClient
     private let mailbox: EventLoopMailbox
     /// These calls share one request to the member, so that callers cannot multiply its load.
     private var waiting: [ServerCall] = []
     private static let waitingMax = 32
 
-    init(_ loop: EventLoop, _ server: HTTPServer, _ metrics: AgentMetrics, _ receipts: WebhookReceiptPage) {
+    init(_ loop: EventLoop, _ server: HTTPServer, _ metrics: AgentMetrics, _ receipts: WebhookReceiptPage, recordFile: String) {
+        self.recordFile = recordFile
         (self.server, self.metrics, self.receipts) = (server, metrics, receipts)
         (http, mailbox) = (MemberHTTPClient(lazilyOn: loop, .none), loop.mailbox)
     }
@@ -25,7 +28,14 @@ final class MetricsEndpoint {
         switch (method, target) {
         case ("GET", _) where target.prefix { $0 != "?" } == "/metrics": scrape(call)
         case ("GET", WebhookReceiptPage.path): respond(call, Array(receipts.text.utf8), type: "application/json")
+        case ("GET", SharedCAs.httpPath): sendSharedCAs(call)
         default: respond(call, Array("see /metrics\n".utf8), status: 404)
+        }
+    }
+
+    private func sendSharedCAs(_ call: ServerCall) {
+        do { respond(call, try SharedCAs.published(inRecordAt: recordFile), type: "application/octet-stream") } catch {
+            respond(call, Array("the cluster record cannot be read\n".utf8), status: 503)
         }
     }
 

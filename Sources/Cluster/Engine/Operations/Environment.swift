@@ -162,7 +162,7 @@ package protocol CertificateIssuer: Sendable {
     func evictedHosts() throws(OperationError) -> [String]
     /// Whether this machine was set up from a recovery kit or a backup.
     func isInherited() throws(OperationError) -> Bool
-    /// Retires the CAs that the record lists as replaced, as those of an old recovery kit are, and returns their roles.
+    /// Installs the record's CAs if this machine can decrypt them. Then retires those that it lists as replaced, and returns their roles.
     func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole]
     /// Every unexpired certificate that this machine has issued.
     func issued() throws(OperationError) -> [AgentPB.IssuedCertificate]

@@ -36,7 +36,9 @@ enum BackupHealthCheck: HostHealthCheck {
         let stored = try machine.disk.readIfExists(machine.paths.encryptedCAsVersion).map { String(decoding: $0, as: UTF8.self) }
         let storedAt = try machine.disk.statusIfExists(machine.paths.encryptedCAsVersion)?.modified ?? .max
         let areCurrent = stored == machine.knownRecord?.caVersion && report.verified?.taken.seconds ?? 0 >= storedAt
-        return HealthFinding(problem: .backupsAreGood, evidence: healthySummary(report, last, areCAKeysCurrent: areCurrent))
+        let needsNewKey = machine.knownRecord.map { $0.caRecipients(of: $0.inventory.inventory).isEmpty } == true
+        return HealthFinding(
+            problem: .backupsAreGood, evidence: healthySummary(report, last, areCAKeysCurrent: areCurrent, needsNewKey: needsNewKey))
     }
 
     /// A target that hangs reports nothing, so it counts as failed after this long.
@@ -50,7 +52,7 @@ enum BackupHealthCheck: HostHealthCheck {
     }
 
     /// `the last verified backup was taken at ..., revision 918204; changes are sent up to ...; NOT ENCRYPTED`
-    private static func healthySummary(_ report: BackupReport, _ last: String, areCAKeysCurrent: Bool) -> String {
+    private static func healthySummary(_ report: BackupReport, _ last: String, areCAKeysCurrent: Bool, needsNewKey: Bool) -> String {
         var text = last + (report.verified.map { ", revision \($0.revision)" } ?? "")
         // Only the state of the target that is furthest behind can be relied on.
         if let until = report.targets.compactMap(\.changesMoment).min() {
@@ -58,7 +60,8 @@ enum BackupHealthCheck: HostHealthCheck {
         }
         if report.isEncrypted, report.verified != nil {
             let hasKeys = areCAKeysCurrent && report.targets.allSatisfy(\.hasCAKeys)
-            text += hasKeys ? "; with the CA keys" : "; WITHOUT the current CA keys (\(Remedy.backUpNow) adds them)"
+            let condition = needsNewKey ? ", once spec.backup has keys that were not exposed" : ""
+            text += hasKeys ? "; with the CA keys" : "; WITHOUT the current CA keys (\(Remedy.backUpNow) adds them\(condition))"
         }
         if !report.isEncrypted { text += "; NOT ENCRYPTED" }
         for target in report.targets where target.unauthenticatedFiles > 0 {

@@ -299,7 +299,7 @@ extension ClusterReport {
             if let reason = view.invalidRecords[name], view.agents.count > 1, view.invalidRecords.count == view.agents.count {
                 worsen(
                     .invalidRecord, on: name, .degraded,
-                    "\(name) has a record that cannot be verified (\(reason)); this machine's agent CA may be out of date")
+                    "\(name) has a record that cannot be verified (\(reason)); this machine's agent CA may be out of date", .pull)
             } else if let reason = view.invalidRecords[name] {
                 worsen(
                     .invalidRecord, on: name, .degraded, "\(name) reports an invalid cluster record (\(reason)); if it was tampered with",

@@ -45,9 +45,10 @@ package struct ClusterView: Sendable {
     package func checkRecordIsKnown() throws(Refusal) {
         if agents.isEmpty {
             let (host, reason) = unreachable.min { $0.key < $1.key } ?? ("", "")
+            let rotation = reason.contains("certificate") ? "If the agent CA was rotated, a full operator runs \(Remedy.pull). " : ""
             throw Refusal(
                 "AGENTS", "no agent is reachable, so the cluster's state is unknown (\(host): \(reason))",
-                "Check this machine's network. Enroll the hosts, or start their agents", .enroll(host: host),
+                rotation + "Check this machine's network. Enroll the hosts, or start their agents", .enroll(host: host),
                 .startAgent(host: host, unit: instance.unit))
         }
         if record == nil, let (host, agent) = agents.filter({ !$0.value.recordProblem.isEmpty }).min(by: { $0.key < $1.key }) {
@@ -56,7 +57,8 @@ package struct ClusterView: Sendable {
         guard record == nil, let (host, reason) = invalidRecords.min(by: { $0.key < $1.key }) else { return }
         throw Refusal(
             "RECORD", "\(host) has a record that cannot be verified: \(reason)",
-            "If the cluster's CAs were lost and replaced, take the cluster over: \(Remedy.enroll(host: nil, .reclaiming))")
+            "If the agent CA was rotated, a full operator runs \(Remedy.pull). "
+                + "If the cluster's CAs were lost and replaced, take the cluster over: \(Remedy.enroll(host: nil, .reclaiming))")
     }
 
     /// Throws if the host's agent is enrolled at another address.

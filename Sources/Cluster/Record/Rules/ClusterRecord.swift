@@ -45,6 +45,10 @@ package struct ClusterRecord: Sendable, Equatable {
     package var caHistory: [AgentPB.CertificateFile] = []
     /// The fingerprints of the CAs, of any role, that a rotation has removed from the hosts' bundles.
     package var distrustedCAs: [String] = []
+    /// The CAs with their keys, encrypted as `SharedCAs` describes; empty until the first rotation.
+    package var sharedCAs: [UInt8] = []
+    /// The backup keys that could decrypt CAs which were then rotated for a compromise. They get no later ones.
+    package var exposedRecipients: [String] = []
     /// The names of hosts that are no longer trusted.
     package var evicted: [String] = []
     /// Why operations are refused; empty if they are allowed.
@@ -149,6 +153,11 @@ package struct ClusterRecord: Sendable, Equatable {
         caHistory = caHistory.filter { !entries.contains($0) } + entries
     }
 
+    /// The keys to which kits and backups may encrypt the CAs.
+    package func caRecipients(of inventory: Inventory) -> [String] {
+        (inventory.backup?.caRecipients ?? []).filter { !exposedRecipients.contains($0.lowercased()) }
+    }
+
     /// Changes with each CA rotation, and with the recipients to which backups encrypt the CA keys.
     package var caVersion: String {
         "\(caHistory.count).\(distrustedCAs.count) " + (inventory.inventory.backup?.caRecipients ?? []).sorted().joined(separator: " ")
@@ -232,7 +241,7 @@ package struct ClusterRecord: Sendable, Equatable {
             hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin, revisionFloor: revisionFloor,
             caHistory: caHistory, distrusted: distrustedCAs, joining: joining, lastReplacement: lastReplacement, drained: drained,
             deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
-            previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings
+            previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs, exposedRecipients: exposedRecipients
         ).encoded()
     }
 
@@ -251,6 +260,8 @@ package struct ClusterRecord: Sendable, Equatable {
             release = ArtifactManifest(wire.release)
             previousRelease = ArtifactManifest(wire.previousRelease)
             releaseSettings = wire.releaseSettings
+            sharedCAs = wire.sharedCas
+            exposedRecipients = wire.exposedRecipients
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)

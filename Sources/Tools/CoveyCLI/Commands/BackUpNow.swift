@@ -42,11 +42,12 @@ extension OperatorSession {
         let view = await reader.observe(.health)
         _ = try membership(view)
         agents.exclude(view.unreachable.keys)
+        try coordinator.retireReplacedCAs(view.record?.content)
         let (taker, before) = try await workingBackupHost(view)
         let requested = view.agents[taker]?.wallClock ?? 0
         try await coordinator.run(
             BackupRequest(
-                host: taker, archive: try RecoveryKit.archiveForBackups(of: command.directory, command.inventory),
+                host: taker, archive: try RecoveryKit.archiveForBackups(command),
                 pins: command.flag("pin"),
                 number: requested), view: view)
         console.log(taker, "taking a backup")
@@ -69,11 +70,12 @@ extension OperatorSession {
 
 extension RecoveryKit {
     /// The recovery kit, encrypted to the backup recipients, for inclusion in every later backup. Nil without CA keys or recipients.
-    fileprivate static func archiveForBackups(of directory: StateDirectory, _ inventory: Inventory) throws(OperationError) -> [UInt8]? {
-        let recipients = (inventory.backup?.caRecipients ?? []).compactMap { AgeRecipient($0) }
-        guard !recipients.isEmpty, ClusterCAs.areOnThisMachine(directory) else { return nil }
+    fileprivate static func archiveForBackups(_ command: ClusterCommand) throws(OperationError) -> [UInt8]? {
+        guard ClusterCAs.areOnThisMachine(command.directory), case let recipients = try usualRecipients(command), !recipients.isEmpty else {
+            return nil
+        }
         do {
-            return encrypted(try files(of: directory), to: recipients)
+            return encrypted(try files(of: command.directory), to: recipients)
         } catch { throw OperationError(text: "\(error)") }
     }
 }

@@ -37,7 +37,9 @@ extension ClusterCommand {
             TerminalOutput.data(EvictionChecklist(session).text(name, rotated: rotated, skipped: Array(roles.dropFirst(rotated.count))))
         }
         for role in roles {
-            let rotation = try CARotationProcedure(CAKind(role), in: directory, quietPeriod: 0, waived: [], isCompromised: true)
+            var rotation = try CARotationProcedure(CAKind(role), in: directory, quietPeriod: 0, waived: [], isCompromised: true)
+            // No host has them.
+            rotation.areBackupKeysSafe = true
             try await session.coordinator.run(rotation)
             rotated.append(role)
         }

@@ -34,7 +34,7 @@ extension Subcommand {
             "import", "FILE", "restore the CAs, and the inventory if it is missing, from a recovery kit",
             description: """
                 Also reads the ca-keys.tar.age file of a backup. Existing CAs and inventories are never overwritten, and hooks are
-                not restored. Afterwards, use the CAs on only one machine.
+                not restored. CAs that were rotated since are fetched from the hosts, unless that was for a compromise.
                 """,
             options: CommonOptions.standard + [
                 Option("identity", .text, shorthand: "i", "Identity file that decrypts it, as written by `age-keygen`.", required: true)
@@ -43,7 +43,7 @@ extension Subcommand {
         do {
             try KitImport(values: typed.values).run(typed.arguments)
             let file = try InventoryFile.read(typed.values.text("file"))
-            return try KitImport.finishAgentRotation(ClusterCommand(name: typed.name, words: [], values: typed.values, file: file))
+            return try KitImport.catchUpWithRotations(ClusterCommand(name: typed.name, words: [], values: typed.values, file: file))
         } catch {
             return CommandFailure.report(error, of: typed.name)
         }
@@ -67,6 +67,7 @@ extension ClusterCommand {
             if await session.reader.observe(.hosts).agents.isEmpty {
                 session.console.log("! no agent is reachable, so the kit lists only the evictions that this machine has seen")
             }
+            try session.coordinator.retireReplacedCAs(session.reader.record?.content)
             let path = command.values.text("output-file")
             command.announce(try RecoveryKit.export(command.reloaded(), to: path.isEmpty ? nil : path, recipients: recipients))
             do throws(OperationError) { return try await Self.recordKit(session) } catch {
@@ -149,10 +150,11 @@ private struct KitImport {
         }
     }
 
-    /// A kit from the middle of a rotation has the previous agent CA too. Enrollment, which reads no record, would pass it on to hosts.
-    static func finishAgentRotation(_ command: ClusterCommand) throws -> Int32 {
-        guard try CAStore(command.directory.pki, .agent).previous != nil else { return 0 }
-        return command.run { command, session throws(OperationError) in
+    /// The kit may be older than a rotation, or from the middle of one. Enrollment, which reads no record, would pass its CAs on to hosts.
+    static func catchUpWithRotations(_ command: ClusterCommand) -> Int32 {
+        command.run { command, first throws(OperationError) in
+            let session = try await first.withRotatedCAs()
+            guard try CARotationProcedure.store(.agent, in: command.directory).previous != nil else { return 0 }
             let record = await session.reader.observe(.hosts, policy: .probe).record
             try session.coordinator.retireReplacedCAs(record?.content)
             let pull = Remedy.pull.command(file: command.file.path)

@@ -11,11 +11,12 @@ extension Subcommand {
     static let pull = Subcommand.onCluster(
         Command(
             "pull", CommonOptions.inventory, "replace the inventory file with the inventory that is in effect",
-            description: "Shows the difference, and keeps the old file as FILE.bak. Hooks are not fetched, because they run locally.",
+            description: "Shows the difference, and keeps the old file as FILE.bak. Hooks are not fetched, because they run locally. "
+                + "A machine with CA keys also gets those that have been rotated since.",
             options: CommonOptions.standard)
     ) { command, session throws(OperationError) in
         let (path, old) = (command.file.path, command.source)
-        let pulled = try await session.pull()
+        let pulled = try await session.withRotatedCAs().pull()
         let difference = pulled.map { lineDifference(from: old.text, to: $0.text) } ?? []
         if command.values.asJSON {
             TerminalOutput.json([

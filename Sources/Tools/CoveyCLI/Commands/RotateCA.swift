@@ -29,8 +29,11 @@ extension Subcommand {
                     "Clients, by name or address, that may lose access if they still use the old CA. Recorded in the audit log."),
                 Option(
                     "compromised", .bool,
-                    "The old key may have been stolen: do not wait for clients, and do not cross-sign the new CA with the old one."),
-            ])
+                    "The old key may have been stolen: do not wait for clients, and do not cross-sign the new CA with the old one. "
+                        + "Existing kits, other full operators and the current backup keys do not get the new one."),
+                CommonOptions.keepBackupKeys,
+            ]),
+        unusedOptions: [.requires("compromised", "keep-backup-keys")]
     ) { command, session throws(OperationError) in
         guard let role = command.words.first.flatMap({ CAKind(rawValue: $0) }), command.words.count == 1 else {
             throw OperationError(.usage, text: "specify a CA: peer, client or agent")
@@ -54,16 +57,23 @@ extension ClusterCommand {
     fileprivate func rotate(_ role: CAKind, _ session: OperatorSession) async throws(OperationError) -> Int32 {
         guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         if let obstacle = CARotationProcedure.obstacle(role, inventory) { throw OperationError(.refused, text: obstacle) }
+        let view = await session.reader.observe(.full)
+        try session.coordinator.retireReplacedCAs(view.record?.content)
         var rotation = try CARotationProcedure(
             role, in: directory, quietPeriod: values.duration("quiet-period") / GoDuration.second, waived: Set(values.list("waive")),
             isCompromised: values.bool("compromised"))
         rotation.overrides = try overrides()
-        try await session.coordinator.run(rotation)
+        rotation.areBackupKeysSafe = flag("keep-backup-keys")
+        try await session.coordinator.run(rotation, view: view)
         let names = try CARotationProcedure.store(role, in: directory).names
         guard names.previous != nil else {
             TerminalOutput.data("\(names.current) has replaced \(rotation.from).\n")
+            if flag("compromised"), !flag("keep-backup-keys"), inventory.backup?.caRecipients.isEmpty == false {
+                TerminalOutput.error("The backup keys could decrypt the old CA. After the last rotation, replace them in spec.backup.\n")
+            }
+            let kits = flag("compromised") ? "lack the new CA" : "get the new CA only from a host or a backup target"
             TerminalOutput.error(
-                "Earlier recovery kits lack the new CA. Store a new one: \(Remedy.exportRecoveryKit.command(file: file.path))\n")
+                "Earlier recovery kits \(kits). Store a new one: \(Remedy.exportRecoveryKit.command(file: file.path))\n")
             if inventory.backup != nil { TerminalOutput.error("Add it to the backups: \(Remedy.backUpNow)\n") }
             return 0
         }

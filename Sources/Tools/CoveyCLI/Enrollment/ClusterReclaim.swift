@@ -163,7 +163,11 @@ struct ClusterReclaim: Sendable {
             try await session.reader.trustMajority(of: inventory)
             view = await session.reader.observe(.hosts)
         }
-        try await coordinator.run(RecordUpdate(["reclaim"], isEmergency: true) { $0.hasRecoveryKit = false }, view: view)
+        try await coordinator.run(
+            RecordUpdate(["reclaim"], isEmergency: true) { record in
+                record.hasRecoveryKit = false
+                record.sharedCAs = []
+            }, view: view)
     }
 
     private func printAdvice(_ session: OperatorSession, missing: [String]) {

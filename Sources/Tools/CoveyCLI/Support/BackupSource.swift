@@ -25,6 +25,8 @@ struct BackupSource: Sendable {
     /// The cluster's timeline, according to the last record that this machine has seen.
     private var currentTimeline: BackupTimeline?
     private let trust: BackupTrust
+    /// Nil unless this machine has the CA keys.
+    private var caDirectory: StateDirectory?
     /// Nil unless this is an operator's machine and the targets are the inventory's.
     private let agents: AgentPool?
 
@@ -62,8 +64,8 @@ struct BackupSource: Sendable {
             distrusted += try directory.evictedHosts()
             currentTimeline = record?.activeMembership.map { BackupTimeline(cluster: $0.cluster, id: $0.timeline.clusterId) }
             if ClusterCAs.areOnThisMachine(directory) {
-                let store = try CAStore(directory.pki, .agent)
-                cas = try Certificate.chain(pem: store.bundle) + store.backupCAs()
+                caDirectory = directory
+                cas = try Self.agentCAs(in: directory)
             } else if FileSystem.mayExist(own.trustedCA) {
                 cas = try Certificate.load(own.trustedCA)
             } else if FileSystem.isAccessible(onHost) {
@@ -99,12 +101,41 @@ struct BackupSource: Sendable {
         return try names.map { try StateDirectory(base, cluster: $0, uid: nil) }.first { $0.uid == uid }
     }
 
+    private static func agentCAs(in directory: StateDirectory) throws -> [Certificate] {
+        let store = try CAStore(directory.pki, .agent)
+        return try Certificate.chain(pem: store.bundle) + store.backupCAs()
+    }
+
+    /// First installs the CAs that have been rotated since this machine got its own.
+    private func trust(for target: any BackupTarget) throws -> BackupTrust {
+        guard let caDirectory, let cluster, let uid, !(target is HostDirectoryTarget) else { return trust }
+        var encrypted: [UInt8] = []
+        do throws(TargetError) {
+            encrypted = try target.read(BackupObjectName.sharedCAs(of: cluster, uid: uid), at: 0, count: SharedCAs.bytesMax)
+        } catch {
+            // The listing explains any other failure of the target better.
+            if error.kind == .unreachable { throw error }
+        }
+        switch try SharedCAs(caDirectory).adopt(encrypted) {
+        case .installed: TerminalOutput.error("Installed the rotated CAs from \(target.title).\n")
+        case .unreadable where !encrypted.isEmpty:
+            TerminalOutput.error(
+                "! \(target.title) has CAs that this machine cannot decrypt. If they were rotated after a compromise, all later data seems "
+                    + "missing here: use a newer recovery kit\n")
+        case .unreadable, .notNewer: break
+        }
+        return BackupTrust(
+            cas: try trust.cas + Self.agentCAs(in: caDirectory), distrustedHosts: trust.distrustedHosts,
+            acceptsUnsigned: trust.acceptsUnsigned)
+    }
+
     /// Lists all targets. A directory that has no backups on this machine is looked for on each host.
     func catalog() throws -> BackupCatalog {
         let catalog = BackupCatalog()
         func add(_ name: String, _ open: () throws -> any BackupTarget) {
             do {
-                let archive = BackupArchive(try open(), trust)
+                let target = try open()
+                let archive = BackupArchive(target, try trust(for: target))
                 catalog.sources.append(.init(name: name, archive, try archive.listing(of: cluster, uid: uid)))
             } catch { catalog.failures.append("\(error)") }
         }

@@ -13,10 +13,14 @@ struct OperatorSession: Sendable {
     let transport: GRPCAgentTransport
     /// For the members' metrics pages.
     let memberHTTP: MemberHTTPClient
+    fileprivate let anonymousHTTP: MemberHTTPClient
     private let command: ClusterCommand
     private let interruption: InterruptHandler
 
-    fileprivate init(_ command: ClusterCommand, _ interruption: InterruptHandler, memberHTTP: (CallerIdentity) -> MemberHTTPClient)
+    fileprivate init(
+        _ command: ClusterCommand, _ interruption: InterruptHandler, anonymousHTTP: MemberHTTPClient,
+        memberHTTP: (CallerIdentity) -> MemberHTTPClient
+    )
         throws(OperationError)
     {
         let (uid, values) = (try command.uid, command.values)
@@ -29,6 +33,7 @@ struct OperatorSession: Sendable {
         coordinator = try Coordinator(command.source, uid: uid, environment)
         (self.identity, self.transport, self.memberHTTP) = (identity, transport, memberHTTP(identity))
         (self.command, self.interruption) = (command, interruption)
+        self.anonymousHTTP = anonymousHTTP
         for event in identity.caSet?.events ?? [] { environment.console.log(event) }
     }
 
@@ -92,9 +97,27 @@ struct OperatorSession: Sendable {
         }
     }
 
+    /// After a rotation of the agent CA, the agents let this machine in only once it has the new CA, which they therefore give to anybody.
+    func withRotatedCAs() async throws(OperationError) -> OperatorSession {
+        guard identity.caSet != nil else { return self }
+        let port = inventory.instance.metricsPort
+        let responses = await agents.hosts.compactMap(agents.address).concurrentMap {
+            await anonymousHTTP.send($0, port, SharedCAs.httpPath, isTLS: false)
+        }
+        var isChanged = false
+        for case .success(let response) in responses where response.status == 200 {
+            do { if try SharedCAs(command.directory).adopt(response.body) == .installed { isChanged = true } } catch {
+                throw OperationError(error)
+            }
+        }
+        guard isChanged else { return self }
+        console.log("installed the CAs that have been rotated since")
+        return try reloaded()
+    }
+
     /// A session with the inventory file, the CAs and the operator's certificates as they are now.
     func reloaded() throws(OperationError) -> OperatorSession {
-        try OperatorSession(try command.reloaded(), interruption) { _ in memberHTTP }
+        try OperatorSession(try command.reloaded(), interruption, anonymousHTTP: anonymousHTTP) { _ in memberHTTP }
     }
 }
 
@@ -104,7 +127,9 @@ extension ClusterCommand {
         do {
             let (loop, interruption, log) = (try EventLoop(), InterruptHandler(), ProgressLog(inventory))
             let signals = try interruption.watch(loop, log)
-            let session = try OperatorSession(self, interruption) { MemberHTTPClient(lazilyOn: loop, $0.toMembers) }
+            let session = try OperatorSession(self, interruption, anonymousHTTP: MemberHTTPClient(lazilyOn: loop, .none)) {
+                MemberHTTPClient(lazilyOn: loop, $0.toMembers)
+            }
             let waits = Task { await session.transport.pendingRequests.reportPeriodically(log) }
             let (result, mailbox) = (Outcome(loop), loop.mailbox)
             Task {
@@ -119,6 +144,7 @@ extension ClusterCommand {
             withExtendedLifetime(signals) {}
             waits.cancel()
             session.memberHTTP.stop()
+            session.anonymousHTTP.stop()
             return result.code
         } catch {
             return report(OperationError(error))

@@ -34,16 +34,22 @@ struct RecoveryKit {
     }
 
     private static func isIncluded(_ name: String) -> Bool {
-        ["issued", "revoked", "reclaimed"].contains(name) || [".crt", ".key", ".operators"].contains(where: name.hasSuffix)
+        ["issued", "revoked", "reclaimed", SharedCAs.versionFile].contains(name)
+            || [".crt", ".key", ".operators"].contains(where: name.hasSuffix)
     }
 
     static func encrypted(_ files: [OperatorBundleFile], to recipients: [AgeRecipient]) -> [UInt8] {
-        let archive = OperatorBundleFile.write(files, at: BackupTimestamp(nanoseconds: Int64(Clock.wall())))
-        let encryptor = AgeEncryptor(to: recipients)
-        var ciphertext: [UInt8] = []
-        encryptor.encrypt(archive.rawSpan, into: &ciphertext)
-        encryptor.finish(into: &ciphertext)
-        return ciphertext
+        AgeEncryptor.encrypt(OperatorBundleFile.write(files, at: BackupTimestamp(nanoseconds: Int64(Clock.wall()))), to: recipients)
+    }
+
+    /// The backup keys, without those that a compromise has exposed.
+    static func usualRecipients(_ command: ClusterCommand) throws(OperationError) -> [AgeRecipient] {
+        let listed = command.inventory.backup?.caRecipients ?? []
+        let trusted = try command.directory.knownRecord()?.content.caRecipients(of: command.inventory) ?? listed
+        for key in listed where !trusted.contains(key) {
+            TerminalOutput.error("! \(key) gets no CA keys, because it could decrypt the compromised ones. Replace it in spec.backup.\n")
+        }
+        return trusted.compactMap { AgeRecipient($0) }
     }
 
     /// A kit that was written to a file.
@@ -77,7 +83,7 @@ struct RecoveryKit {
             guard !exists || path == nil else {
                 throw OperationError(.refused, text: "\(export.path) already exists and will not be overwritten")
             }
-            if recipients.isEmpty { export.recipients = (command.inventory.backup?.caRecipients ?? []).compactMap { AgeRecipient($0) } }
+            if recipients.isEmpty { export.recipients = try usualRecipients(command) }
             if export.recipients.isEmpty {
                 let identity = AgeIdentity.generate()
                 (export.identity, export.recipients) = (identity, [identity.recipient])
@@ -119,12 +125,10 @@ struct RecoveryKit {
     // MARK: Reading
 
     init(encrypted ciphertext: [UInt8], _ identities: [AgeIdentity], source: String) throws(PKIError) {
-        var archive: [UInt8] = []
-        do throws(AgeError) {
-            let decryptor = AgeDecryptor(identities)
-            try decryptor.decrypt(ciphertext.rawSpan, into: &archive)
-            try decryptor.finish(into: &archive)
-        } catch { throw .library(what: source, reason: error.description) }
+        let archive: [UInt8]
+        do throws(AgeError) { archive = try AgeDecryptor.decrypt(ciphertext, with: identities) } catch {
+            throw .library(what: source, reason: error.description)
+        }
         guard let files = OperatorBundleFile.read(archive), let kit = RecoveryKit(files) else {
             throw .library(what: source, reason: "is not a recovery kit")
         }
