@@ -48,7 +48,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     case requestGrant(name: String?)
     case grantOperator(request: String?)
     case acceptGrant(String?)
-    case revokeOperator(String)
+    case revokeOperator(String, rotatingCAs: Bool = false)
 
     // This machine.
     case writeInventory
@@ -171,7 +171,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .requestGrant(let name): return covey("operator request", name)
         case .grantOperator(let request): return covey("operator add", request)
         case .acceptGrant(let grant): return covey("operator accept", grant)
-        case .revokeOperator(let name): return covey("operator revoke", name)
+        case .revokeOperator(let name, let rotatingCAs): return covey("operator revoke", name, rotatingCAs ? "--rotate-cas" : nil)
         case .writeInventory: return "covey init ADDRESS... > \(Self.defaultFile)"
         case .useContext(let name): return "covey context use \(name)"
         case .removeContext(let name): return "covey context rm \(name)"

@@ -26,8 +26,8 @@ package enum OperatorCommands {
         .group(
             "operator", "grant other people access to manage the cluster from their own machines",
             description: """
-                The CA keys are never copied. A colleague runs `covey operator request` and sends you its output, which is not
-                secret. You run `covey operator add` and send its output back, and they install it with `covey operator accept`.
+                A colleague runs `covey operator request` and sends you its output, which is not secret.
+                You run `covey operator add` and send its output back, and they install it with `covey operator accept`.
                 """,
             [.requestOperator, .addOperator, .acceptOperator, .listOperators, .revokeOperator]),
         .group(

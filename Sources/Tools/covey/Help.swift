@@ -150,6 +150,7 @@ enum Help {
         certs distribute-cas
         operator request alice > alice.request
         operator add alice.request > alice.grant
+        operator add --full bob.request > bob.grant
         operator accept alice.grant
         operator ls
         operator revoke alice

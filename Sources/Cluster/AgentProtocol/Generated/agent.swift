@@ -2858,16 +2858,18 @@ package enum AgentPB {
         package var owner: String = ""
         package var notAfter: Int64 = 0
         package var revoked: Int64 = 0
+        package var hasCaKeys: Bool = false
 
         package init() {}
         package init(
-            ca: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0
+            ca: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0, hasCaKeys: Bool = false
         ) {
             self.ca = ca
             self.serial = serial
             self.owner = owner
             self.notAfter = notAfter
             self.revoked = revoked
+            self.hasCaKeys = hasCaKeys
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2878,12 +2880,14 @@ package enum AgentPB {
                 case 3: try reader.read(&owner)
                 case 4: try reader.read(&notAfter)
                 case 5: try reader.read(&revoked)
+                case 6: try reader.read(&hasCaKeys)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(6, hasCaKeys)
             writer.field(5, revoked)
             writer.field(4, notAfter)
             writer.field(3, owner)
@@ -2899,6 +2903,7 @@ package enum AgentPB {
                 FieldDescriptor(3, "owner", .string),
                 FieldDescriptor(4, "not_after", .int64),
                 FieldDescriptor(5, "revoked", .int64),
+                FieldDescriptor(6, "has_ca_keys", .bool),
             ])
     }
 

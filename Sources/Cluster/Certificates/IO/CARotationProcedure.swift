@@ -222,6 +222,7 @@ private struct CARotationSteps: Sendable {
             case .reissue(let names): try await reissue(names)
             case .wait(let clients): return show(clients, needing: store.names.previous ?? "")
             case .retire:
+                if role == .agent { try await revokeGrants(ofPrevious: store) }
                 let old = try operation.record.replacedCAs(role) + store.inherited + [store.previous].compactMap(\.self)
                 let fingerprints = Set(old.map { Hexadecimal.encode($0.fingerprint) })
                 try await operation.commit { $0.distrustedCAs += fingerprints.subtracting($0.distrustedCAs).sorted() }
@@ -362,10 +363,10 @@ private struct CARotationSteps: Sendable {
     private func dependentClients(_ store: CAStore) async throws -> [CARotation.Client] {
         guard let previous = store.names.previous, role != .peer else { return [] }
         if role == .agent {
+            // Full operators fetch the new CA themselves.
             let (valid, old) = (try operatorCertificates(), try store.previousOperatorSerials())
-            let late = Set(valid.filter { old.contains($0.serial) }.map(\.owner)).subtracting(
-                valid.filter { !old.contains($0.serial) }.map(\.owner))
-            let names = late.sorted().map { String($0.dropFirst(OperatorCertificateGrant.ownerPrefix.count)) }
+            let ready = valid.filter { $0.isOfFullOperator || !old.contains($0.serial) }
+            let names = Set(valid.compactMap(\.operatorName)).subtracting(ready.compactMap(\.operatorName)).sorted()
             return names.filter { !rotation.waived.contains($0) }.map { CARotation.Client(name: $0, address: "", age: 0) }
         }
         var clients: [CARotation.Client] = []
@@ -384,9 +385,19 @@ private struct CARotationSteps: Sendable {
     private func operatorCertificates() throws(PKIError) -> [AgentPB.IssuedCertificate] {
         let cas = issuer.cas
         let revoked = Set(operation.record.revoked.map(\.serial))
-        return try cas.issuedIndex.all(now: cas.now).filter {
-            $0.ca == role.rawValue && $0.owner.hasPrefix(OperatorCertificateGrant.ownerPrefix) && !revoked.contains($0.serial)
+        return try (cas.issuedIndex.all(now: cas.now) + operation.record.issued).filter {
+            $0.ca == role.rawValue && $0.operatorName != nil && $0.notAfter > cas.now && !revoked.contains($0.serial)
         }
+    }
+
+    /// So that the record does not list operators whom the rotation has shut out.
+    private func revokeGrants(ofPrevious store: CAStore) async throws {
+        let old = try store.previousOperatorSerials()
+        let own = ClusterCAs.grantedName(issuer.cas.directory) ?? OperatorCertificateGrant.root
+        let ended = operation.record.issued.filter {
+            old.contains($0.serial) && $0.operatorName != own && (rotation.isCompromised || !$0.isOfFullOperator)
+        }
+        if !ended.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(ended, now: now) } }
     }
 
     private func show(_ clients: [CARotation.Client], needing ca: String) {
@@ -410,7 +421,7 @@ extension OperatorCertificateGrant {
     package static let missingCAKeysFailure = OperationError(
         .refused,
         text:
-            "this command needs the CA keys; run it on the machine where `covey host enroll` was first run, "
+            "this command needs the CA keys; ask a full operator (\(Remedy.show(.operators))), "
             + "or restore them here: \(Remedy.importRecoveryKit())"
     )
 }

@@ -4,7 +4,7 @@
 //     .covey/main/operator/     agent.crt, agent.key, ca.crt: for calling agents
 //     .covey/main/client/       client.crt, client.key, ca.crt: for calling members
 //
-// Operators whom another operator admitted (`covey operator`) have only the last two.
+// Operators whom another operator admitted (`covey operator`) have only the last two, unless they are full operators.
 
 import Advice
 import Crypto
@@ -36,6 +36,14 @@ package struct ClusterCAs: Sendable {
 
     /// Whether this machine has the CA keys.
     package static func areOnThisMachine(_ directory: StateDirectory) -> Bool { directory.disk.mayExist(directory.pki + "/agent-ca.key") }
+
+    /// The name in this machine's grant. Nil if it has none, or its certificate is unreadable and is going to be replaced.
+    package static func grantedName(_ directory: StateDirectory) -> String? {
+        guard let leaf = try? directory.disk.pki.certificates(operatorDirectory(directory) + "/agent.crt")[0],
+            case .operator(let name)? = Principal(commonName: leaf.commonName), !name.isEmpty
+        else { return nil }
+        return name
+    }
 
     /// Creates missing CAs. Only enrollment may do this, because existing hosts would not trust a new CA.
     package static func creatingIfMissing(_ directory: StateDirectory, _ inventory: Inventory, now: Int64 = wallSeconds) throws(PKIError)
@@ -134,9 +142,10 @@ package struct ClusterCAs: Sendable {
     /// Any command renews the operator's certificates once two thirds of their lifetime have passed.
     private mutating func renewOperatorCertificates() throws(PKIError) {
         let files = directory.disk.pki
+        let granted = Self.grantedName(directory)
         // With authentication on, the common name of the client certificate is the user.
         let identities: [(kind: CAKind, directory: String, name: String, seconds: Int64)] = [
-            (.agent, Self.operatorDirectory(directory), Principal.operator("").description, Self.year),
+            (.agent, Self.operatorDirectory(directory), Principal.operator(granted ?? "").description, Self.year),
             (.client, directory.client, OperatorCertificateGrant.root, inventory.leafLifetime / Self.second),
         ]
         for (kind, place, name, seconds) in identities where current[kind] != nil {
@@ -159,7 +168,8 @@ package struct ClusterCAs: Sendable {
             profile.setUnits(uid: inventory.uid)
             profile.backdate(for: kind)
             let leaf = try ca.issue(profile, for: key)
-            try recordIssued(leaf, kind, OperatorCertificateGrant.owner(OperatorCertificateGrant.root))
+            try recordIssued(
+                leaf, kind, OperatorCertificateGrant.owner(granted ?? OperatorCertificateGrant.root), hasCAKeys: kind == .agent)
             try files.write(key.pem, to: path + ".key", mode: 0o600)
             try files.write(leaf.pem, to: path + ".crt", mode: 0o644)
             events.append("issued the operator's \(kind.rawValue) certificate")
@@ -204,8 +214,8 @@ package struct ClusterCAs: Sendable {
     // MARK: Issuing. Only the key is taken from a request; names and addresses come from the inventory.
 
     /// Adds a certificate to the index, so that it can be revoked without its owner's help.
-    package func recordIssued(_ certificate: Certificate, _ ca: CAKind, _ owner: String) throws(PKIError) {
-        try issuedIndex.add([.init(certificate, by: ca, owner: owner)], now: now)
+    package func recordIssued(_ certificate: Certificate, _ ca: CAKind, _ owner: String, hasCAKeys: Bool = false) throws(PKIError) {
+        try issuedIndex.add([.init(certificate, by: ca, owner: owner, hasCAKeys: hasCAKeys)], now: now)
     }
 
     /// Issues a member's certificate. `inventory` replaces the one that the CAs were loaded with.

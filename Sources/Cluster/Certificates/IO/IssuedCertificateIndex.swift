@@ -62,24 +62,27 @@ package struct IssuedCertificateIndex: Sendable {
 }
 
 extension AgentPB.IssuedCertificate {
-    package init(_ certificate: Certificate, by ca: CAKind, owner: String) {
+    package init(_ certificate: Certificate, by ca: CAKind, owner: String, hasCAKeys: Bool = false) {
         self.init(
             ca: ca.rawValue, serial: Hexadecimal.encode(certificate.serial), owner: owner,
-            notAfter: certificate.notAfter)
+            notAfter: certificate.notAfter, hasCaKeys: hasCAKeys)
     }
 
     package init?(_ json: JSONValue) {
         guard let ca = json["ca"]?.string, let serial = json["serial"]?.string, let owner = json["owner"]?.string,
             let notAfter = json["notAfter"]?.int64
         else { return nil }
-        self.init(ca: ca, serial: serial, owner: owner, notAfter: notAfter, revoked: json["revoked"]?.int64 ?? 0)
+        self.init(
+            ca: ca, serial: serial, owner: owner, notAfter: notAfter, revoked: json["revoked"]?.int64 ?? 0,
+            hasCaKeys: json["hasCAKeys"]?.bool ?? false)
     }
 
     package var json: JSONValue {
-        .object([
-            .init("ca", .string(ca)), .init("serial", .string(serial)), .init("owner", .string(owner)),
-            .init("notAfter", .number(notAfter)), .init("revoked", .number(revoked)),
-        ])
+        .object(
+            [
+                .init("ca", .string(ca)), .init("serial", .string(serial)), .init("owner", .string(owner)),
+                .init("notAfter", .number(notAfter)), .init("revoked", .number(revoked)),
+            ] + (hasCaKeys ? [.init("hasCAKeys", .bool(true))] : []))
     }
 
     package func revoked(at time: Int64) -> AgentPB.IssuedCertificate {

@@ -1,13 +1,14 @@
-// How a colleague becomes an operator without a copy of the CAs:
+// How a colleague becomes an operator:
 //
 //     their machine    covey operator request alice > alice.request      the keys are generated there, and never leave
-//     the CA machine   covey operator add alice.request > alice.grant    two certificates
+//     the CA machine   covey operator add alice.request > alice.grant    two certificates, and with --full the CAs
 //     their machine    covey operator accept alice.grant
 //
 // Neither file is secret. Agents and audit logs know this operator as `operator:alice`. Members know every operator as the user root, but
 // each has their own certificate, which is revoked with them.
 
 import Advice
+import AgentProtocol
 import Crypto
 import Inventory
 import JSON
@@ -21,8 +22,11 @@ package struct OperatorCSR: Equatable {
     package var cluster: String
     package var agent: String
     package var client: String
+    /// The public key to which the CAs are encrypted, if they are granted.
+    package var recipient: String
 
-    package init(name: String, cluster: String, agent: String, client: String) {
+    package init(name: String, cluster: String, agent: String, client: String, recipient: String = "") {
+        self.recipient = recipient
         (self.name, self.cluster, self.agent, self.client) = (name, cluster, agent, client)
     }
 
@@ -30,13 +34,13 @@ package struct OperatorCSR: Equatable {
         guard let name = json["operator"]?.string, let cluster = json["cluster"]?.string, let agent = json["agentRequest"]?.string,
             let client = json["clientRequest"]?.string, isPlainName(name)
         else { return nil }
-        self.init(name: name, cluster: cluster, agent: agent, client: client)
+        self.init(name: name, cluster: cluster, agent: agent, client: client, recipient: json["recipient"]?.string ?? "")
     }
 
     package var json: JSONValue {
         .object([
             .init("operator", .string(name)), .init("cluster", .string(cluster)), .init("agentRequest", .string(agent)),
-            .init("clientRequest", .string(client)),
+            .init("clientRequest", .string(client)), .init("recipient", .string(recipient)),
         ])
     }
 }
@@ -49,6 +53,8 @@ package struct OperatorCertificateGrant: Equatable {
     package var agentCA: String
     package var client: String
     package var clientCA: String
+    /// For a full operator: a recovery kit that is encrypted to the request's key, in base64.
+    package var kit = ""
 
     package init?(_ json: JSONValue) {
         guard let name = json["operator"]?.string, let cluster = json["cluster"]?.string, let agent = json["agent"]?.string,
@@ -57,22 +63,22 @@ package struct OperatorCertificateGrant: Equatable {
         else { return nil }
         (self.name, self.cluster, self.agent, self.agentCA) = (name, cluster, agent, agentCA)
         (self.client, self.clientCA) = (client, clientCA)
+        kit = json["kit"]?.string ?? ""
     }
 
     package var json: JSONValue {
         .object([
             .init("operator", .string(name)), .init("cluster", .string(cluster)), .init("agent", .string(agent)),
             .init("agentCA", .string(agentCA)), .init("client", .string(client)),
-            .init("clientCA", .string(clientCA)),
+            .init("clientCA", .string(clientCA)), .init("kit", .string(kit)),
         ])
     }
 
     // MARK: Names
 
     /// The owner's name in the certificate index.
-    package static func owner(_ name: String) -> String { ownerPrefix + name }
-    package static let ownerPrefix = "operator "
-    /// The name of the operator who holds the CA keys, and of etcd's superuser.
+    package static func owner(_ name: String) -> String { AgentPB.IssuedCertificate.operatorPrefix + name }
+    /// The name of the operator who has created the CAs or imported a kit, and of etcd's superuser.
     package static let root = "root"
 
     package static func commonName(_ name: String) -> String { "operator:\(name)" }
@@ -85,7 +91,7 @@ package struct OperatorCertificateGrant: Equatable {
     // MARK: Issuing
 
     /// Only the keys are taken from the request.
-    package init(_ request: OperatorCSR, by caSet: ClusterCAs, seconds: Int64) throws(PKIError) {
+    package init(_ request: OperatorCSR, by caSet: ClusterCAs, seconds: Int64, isFull: Bool = false) throws(PKIError) {
         let cluster = caSet.inventory.name
         func issue(_ role: CAKind, _ commonName: String, _ pem: String) throws(PKIError) -> String {
             guard caSet.currentCA(role) != nil else { return "" }
@@ -99,7 +105,7 @@ package struct OperatorCertificateGrant: Equatable {
             profile.setUnits(uid: caSet.inventory.uid)
             profile.backdate(for: role)
             let leaf = try ca.issue(profile, for: csr)
-            try caSet.recordIssued(leaf, role, Self.owner(request.name))
+            try caSet.recordIssued(leaf, role, Self.owner(request.name), hasCAKeys: isFull && role == .agent)
             return String(decoding: leaf.pem, as: UTF8.self)
         }
         (name, self.cluster) = (request.name, cluster)
@@ -128,8 +134,12 @@ package struct OperatorCertificateGrant: Equatable {
             requests.append(
                 String(decoding: try CertificateSigningRequest.create(key: key, commonName: commonName(name)).pem, as: UTF8.self))
         }
-        return OperatorCSR(name: name, cluster: cluster, agent: requests[0], client: requests[1])
+        let identity = AgeIdentity.generate()
+        try PKIFileSystem.local.write(Array(identity.secretText.utf8), to: kitKeyPath(directory), mode: 0o600)
+        return OperatorCSR(name: name, cluster: cluster, agent: requests[0], client: requests[1], recipient: identity.recipient.description)
     }
+
+    package static func kitKeyPath(_ directory: StateDirectory) -> String { ClusterCAs.operatorDirectory(directory) + "/kit.key.pending" }
 
     package func accept(_ directory: StateDirectory) throws(PKIError) {
         let files = [(agent, agentCA), (client, clientCA)]

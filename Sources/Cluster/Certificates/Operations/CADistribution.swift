@@ -1,6 +1,5 @@
 // `covey certs distribute-cas`: gives every host of the inventory, including the spares, its intermediate CAs, so that agents can
-// bootstrap the
-// cluster and add members without an operator.
+// bootstrap the cluster and add members without an operator.
 
 import AgentProtocol
 import Inventory
@@ -22,10 +21,12 @@ package struct CADistribution: Procedure {
     }
 
     package func phases(_ operation: OpenOperation) async -> [Phase] {
-        // A host that has died and was replaced stays in the inventory as a spare.
+        // A dead member must not keep its replacement from being prepared.
         let view = await operation.observe(.hosts)
-        let skipped = operation.inventory.hosts.filter { $0.role == .spare && view.agents[$0.name] == nil }
-        for host in skipped { operation.console.log(host.name, "! this spare is unreachable, and gets no intermediate CAs") }
+        let skipped = operation.inventory.hosts.filter {
+            ($0.role == .spare || operation.record.activeMembership != nil) && view.agents[$0.name] == nil
+        }
+        for host in skipped { operation.console.log(host.name, "! this host is unreachable, and gets no intermediate CAs") }
         return operation.inventory.hosts.filter { !skipped.contains($0) }.map { host in
             Phase("intermediate CAs of \(host.name)", "constrained to its own names") {
                 try await CertificateProvisioner(operation).installIntermediates([host.name])

@@ -114,6 +114,19 @@ package struct CertificateProvisioner: Sendable {
         return Set(missing.map(\.host))
     }
 
+    /// Gives the spares their intermediate CAs, if agents or operators without the CA keys may have to put members on them.
+    package func prepareSpares() async {
+        let record = operation.record
+        let hasOtherOperators = record.issued.contains { $0.ca == CAKind.agent.rawValue && $0.operatorName != nil && !$0.isOfFullOperator }
+        guard record.activeMembership != nil, inventory.maintenance.replacesMembers || hasOtherOperators else { return }
+        // A host that an operator has removed is trusted again only by `covey certs distribute-cas`.
+        for host in inventory.hosts where host.role == .spare && !record.revoked.contains(where: { $0.owner == host.name }) {
+            do throws(OperationError) { try await installIntermediates([host.name]) } catch {
+                operation.console.log(host.name, "! it cannot replace a member yet: \(error.text). Later, run: \(Remedy.distributeCAs)")
+            }
+        }
+    }
+
     /// Replaces the spares' intermediate CAs that have outdated constraints, so that no automatic replacement brings one into use.
     func updateIntermediatesOfSpares() async throws(OperationError) {
         guard operation.environment.certificates != nil else { return }
@@ -196,8 +209,8 @@ package struct CertificateProvisioner: Sendable {
             throw OperationError(
                 .refused,
                 text:
-                    "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Run the command on the machine "
-                    + "that has them, or restore them here: \(Remedy.importRecoveryKit())")
+                    "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Ask a full operator "
+                    + "(\(Remedy.show(.operators))), or restore them here: \(Remedy.importRecoveryKit())")
         }
         try checkOwnClock(view, environment)
         // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.

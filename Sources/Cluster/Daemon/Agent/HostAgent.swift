@@ -148,6 +148,7 @@ extension ManagedHost {
     /// The checks that every request passes before it is decoded.
     func admit(_ envelope: AgentPB.Envelope, from caller: Principal, _ access: RequestAccess) throws(AgentError) {
         try acceptor.checkAddressee(uid: envelope.clusterUid, host: envelope.host)
+        if access != .anyAgent { try acceptor.checkIsListed(caller) }
         switch access {
         case .operators where !caller.isOperator:
             throw AgentError(.denied, "\"\(caller)\" is not authorized to make this request to an agent")

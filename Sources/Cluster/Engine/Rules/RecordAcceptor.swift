@@ -91,6 +91,13 @@ package final class RecordAcceptor {
         guard name == host.name else { throw AgentError(.denied, "this host is \(host.name), and the request is for \(name.reported)") }
     }
 
+    /// A host without a record knows of no grant, and lets in whoever may bring it one.
+    package func checkIsListed(_ caller: Principal) throws(AgentError) {
+        load()
+        guard stored?.content.lists(caller) == false else { return }
+        throw AgentError(.denied, "\(host.name): the cluster record does not list \(caller), who needs a new grant")
+    }
+
     /// A certificate proves who an agent is, but not that its host still belongs to the cluster.
     package func authorize(_ caller: Principal) throws(AgentError) {
         guard case .agent(let name) = caller, let record = try record() else { return }

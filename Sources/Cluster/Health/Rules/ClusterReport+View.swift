@@ -198,7 +198,9 @@ extension ClusterReport {
         let voters = view.ledger?.voters ?? []
         let working = view.workingGroup(among: voters.map(\.memberID))
         let unused = inventory.hosts.filter { view.ledger?.member(named: $0.name) == nil && view.agents[$0.name] != nil }
-        let spare = (unused.first { $0.role != .voter } ?? unused.first)?.name
+        // An operator without the CA keys can use only a spare that has its intermediate CAs.
+        let spares = unused.filter { $0.role != .voter }
+        let spare = (spares.first { view.canJoin($0.name) } ?? spares.first ?? unused.first)?.name
         for member in view.ledger?.members ?? [] where member.wasStarted || view.raftVoters.contains(member.memberID) {
             let (name, health) = (member.name, view.members[member.name])
             if view.record?.evicted.contains(name) == true {

@@ -256,14 +256,7 @@ package final class ApplyProcedure: Procedure {
             let members = await operation.probeMembers().members
             try await operation.commit { $0.drained.removeAll { members[$0]?.isHealthy != false } }
         }
-        guard operation.inventory.maintenance.replacesMembers else { return }
-        // A host that an operator has removed is trusted again only by `covey certs distribute-cas`.
-        for host in operation.inventory.hosts
-        where host.role == .spare && !operation.record.revoked.contains(where: { $0.owner == host.name }) {
-            do throws(OperationError) { try await CertificateProvisioner(operation).installIntermediates([host.name]) } catch {
-                operation.console.log(host.name, "! it cannot replace a member yet: \(error.text). Later, run: \(Remedy.distributeCAs)")
-            }
-        }
+        await CertificateProvisioner(operation).prepareSpares()
     }
 
     private static func phases(_ step: ChangePlan.Step, _ plan: ChangePlan, _ operation: OpenOperation, mayRollBack: Bool) -> [Phase] {

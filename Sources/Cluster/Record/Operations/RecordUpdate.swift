@@ -9,6 +9,8 @@ package struct RecordUpdate: Procedure {
     package let arguments: [String]
     private let change: @Sendable (inout ClusterRecord) -> Void
     private let isEmergency: Bool
+    /// Optional work that needs the same lock. It is not resumed.
+    package var followUp: (@Sendable (OpenOperation) async -> Void)?
 
     /// `words` describe the change in the audit log. An emergency update ends an open operation instead of being refused.
     package init(_ words: [String], isEmergency: Bool = false, _ change: @escaping @Sendable (inout ClusterRecord) -> Void) {
@@ -27,5 +29,5 @@ package struct RecordUpdate: Procedure {
         return proposal
     }
 
-    package func phases(_ operation: OpenOperation) -> [Phase] { [] }
+    package func phases(_ operation: OpenOperation) -> [Phase] { [.unlisted { await followUp?(operation) }] }
 }

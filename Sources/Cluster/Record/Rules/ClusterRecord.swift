@@ -22,7 +22,7 @@ package struct ClusterRecord: Sendable, Equatable {
     /// A command of release 0.1 set the inventory's generation, so the user may edit the file without raising it.
     package var isGenerationAutomatic = false
     package var deviations = AgentPB.InventoryDeviations()
-    /// The last few inventory files that operators have applied, the oldest first.
+    /// The last inventory files that operators have applied, the oldest first.
     package var appliedFiles: [AgentPB.InventoryFingerprint] = []
     /// What members run, and what a rollback returns to. They are nil until an operator's operation has seen the members run one.
     package var release: ArtifactManifest?
@@ -133,7 +133,7 @@ package struct ClusterRecord: Sendable, Equatable {
         }
         let serials = Set(revoked.map(\.serial))
         let horizon = now - 365 * 86_400
-        issued.removeAll { serials.contains($0.serial) || $0.notAfter < horizon }
+        issued.removeAll { serials.contains($0.serial) || $0.notAfter < horizon && !$0.hasCaKeys }
         revoked.removeAll { $0.notAfter < horizon }
     }
 
@@ -145,6 +145,15 @@ package struct ClusterRecord: Sendable, Equatable {
         #endif
         let listed = Set((inventory.hosts + memberHosts).map(\.name))
         return issued.filter { $0.belongsToHost && CARole(rawValue: $0.ca) != nil && !listed.contains($0.owner) }
+    }
+
+    /// False for a named operator whose grant this record does not know. The unnamed one has the agent CA's key.
+    package func lists(_ principal: Principal) -> Bool {
+        #if PLANTED_DEFECTS
+            if PlantedDefect.unlistedOperators.isPlanted { return true }
+        #endif
+        guard case .operator(let name) = principal, !name.isEmpty, ballot.coordinator != principal.description else { return true }
+        return issued.contains { $0.operatorName == name }
     }
 
     /// Records that the CA `new` issues certificates in place of `old`. Both are in PEM form.
@@ -241,7 +250,8 @@ package struct ClusterRecord: Sendable, Equatable {
             hasRecoveryKit: hasRecoveryKit, operation: operation, origin: origin, revisionFloor: revisionFloor,
             caHistory: caHistory, distrusted: distrustedCAs, joining: joining, lastReplacement: lastReplacement, drained: drained,
             deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
-            previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs, exposedRecipients: exposedRecipients
+            previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs,
+            exposedRecipients: exposedRecipients
         ).encoded()
     }
 
@@ -280,4 +290,9 @@ package struct ClusterRecord: Sendable, Equatable {
 extension AgentPB.IssuedCertificate {
     /// Other owners are named with their kind, such as "operator alice".
     package var belongsToHost: Bool { !owner.contains(" ") }
+
+    package static let operatorPrefix = "operator "
+    package var operatorName: String? { owner.hasPrefix(Self.operatorPrefix) ? String(owner.dropFirst(Self.operatorPrefix.count)) : nil }
+    /// Release 0.1 did not mark the first operator's certificates.
+    package var isOfFullOperator: Bool { hasCaKeys || operatorName == "root" }
 }

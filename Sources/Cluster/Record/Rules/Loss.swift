@@ -24,6 +24,8 @@ package enum Loss: Sendable, Hashable {
     case leaveEtcd34
     /// A backup is restored into a clone.
     case newIdentity
+    /// Somebody who had the CA keys has left.
+    case allCAs
 
     /// The form in which a record lists the loss.
     package var key: String {
@@ -37,6 +39,7 @@ package enum Loss: Sendable, Hashable {
         case .replaceCA(let role): "replace \(role.rawValue) CA"
         case .distrustUnknownCA: "distrust unknown CA"
         case .newIdentity: "new identity"
+        case .allCAs: "all CAs"
         case .leaveEtcd34: "leave 3.4"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
         }
@@ -54,6 +57,7 @@ package enum Loss: Sendable, Hashable {
             "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"
                 + (role == .client ? ". Clients must then trust it" : "")
         case .newIdentity: "creates a CLONE with a new UID and new CAs. To replace a dead cluster instead, add: --successor"
+        case .allCAs: "ROTATES all CAs: other operators and existing kits lose access, and applications will need new certificates"
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
         case .distrustUnknownCA: "DISTRUSTS an older client CA without waiting for its clients: their certificates stop working"
         case .bypassHosts(let hosts):

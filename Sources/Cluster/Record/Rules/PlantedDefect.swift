@@ -63,6 +63,8 @@
         case fileUndoesReplacement
         /// A new member runs whatever its host has installed.
         case joinOnOwnPackage
+        /// A grant works although the record does not list it.
+        case unlistedOperators
 
         private static let planted = Mutex<PlantedDefect?>(nil)
 

@@ -148,8 +148,10 @@ extension RecordVerifier {
 
         // The known voters may all have been replaced since.
         let isOnMostHosts = held.keys.isMajority(holders.contains) && (holders.count > 1 || known == nil)
-        guard signer.hasExpired, !isOnMostHosts, known?.acceptors.isMajority(holders.contains) != true else { return nil }
-        return "it is signed with the expired certificate of \(signer.principal), and most hosts do not have it"
+        let isUnlisted = known?.content.lists(signer.principal) == false
+        guard signer.hasExpired || isUnlisted, !isOnMostHosts, known?.acceptors.isMajority(holders.contains) != true else { return nil }
+        let flaw = signer.hasExpired ? "expired" : "unlisted"
+        return "it is signed with the \(flaw) certificate of \(signer.principal), and most hosts do not have it"
     }
 
     /// Whether the ballot's signer is no longer trusted, according to this machine's clock or to `record`.
@@ -157,7 +159,8 @@ extension RecordVerifier {
         guard let ballot = signed.ballot, let signature = signed.signature,
             let signer = scheme.signer(of: signature, over: ballot.message(uid))
         else { return true }
-        return signer.hasExpired || record?.revoked.contains { $0.serial == signer.serial } == true
+        return signer.hasExpired || record?.content.lists(signer.principal) == false
+            || record?.revoked.contains { $0.serial == signer.serial } == true
     }
 }
 

@@ -34,9 +34,10 @@ extension Subcommand {
             options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
         let name = try command.applicationName()
-        return try await CertificateOwners(session: session).revoke(
-            name, owner: CertificateOwners.applicationPrefix + name, unknown: "no certificate was issued to \(name)",
-            commandName: command.name)
+        let (owners, view) = (CertificateOwners(session: session), await session.reader.observe(.full))
+        let theirs = try owners.certificates(
+            of: CertificateOwners.applicationPrefix + name, unknown: "no certificate was issued to \(name)", view)
+        return try await owners.revoke(theirs, of: name, commandName: command.name, view)
     }
 }
 
@@ -54,9 +55,11 @@ extension ClusterCommand {
         guard try flag("overwrite") || !FileSystem.exists(output + "/client.key") else {
             throw OperationError(.refused, text: "\(output)/client.key exists. Choose another --output-dir, or add --overwrite")
         }
-        guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
+        guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let view = await session.reader.observe(.full)
         _ = try session.membership(view)
+        try session.coordinator.retireReplacedCAs(view.record?.content)
+        let caSet = try ClusterCAs(directory, inventory)
         let key = try PrivateKey.generate()
         var template = CertificateTemplate(
             commonName: name, organizations: [inventory.name], usages: [.client], now: caSet.now, validitySeconds: seconds)

@@ -19,12 +19,21 @@ extension Subcommand {
         "specify your name: \(Remedy.requestGrant(name: "NAME"))"
     ) { command, name in try command.request(name) }
 
-    static let addOperator = withOneArgument(
+    static let addOperator = Subcommand.onCluster(
         Command(
-            "add", "FILE", "on the machine with the CAs: sign a new operator's request and print their certificates",
-            options: CommonOptions.standard + [CommonOptions.lifetime]),
-        "specify one file"
-    ) { command, path in try command.add(path, try CommonOptions.lifetimeSeconds(command.values.text("lifetime"))) }
+            "add", "FILE", "on a machine with the CAs: sign a new operator's request and print their certificates",
+            options: CommonOptions.standard + [
+                CommonOptions.lifetime,
+                Option("full", .bool, "Include the CA keys, which some repairs need. Revoking a full operator rotates all CAs."),
+            ]),
+        unusedOptions: [.conflicts("full", "lifetime")]
+    ) { command, session throws(OperationError) in
+        guard let path = command.words.first, command.words.count == 1 else { throw OperationError(.usage, text: "specify one file") }
+        do { try await command.add(path, session) } catch {
+            throw error as? OperationError ?? OperationError(error is OperatorUsageError ? .usage : .refused, text: "\(error)")
+        }
+        return 0
+    }
 
     static let acceptOperator = withOneArgument(
         Command(
@@ -56,9 +65,10 @@ extension ClusterCommand {
         guard isPlainName(name), name != OperatorCertificateGrant.root else {
             throw OperatorUsageError(description: "\"\(name)\" is not a valid name: use letters, digits and dashes, and not root")
         }
-        guard !ClusterCAs.areOnThisMachine(directory) else {
+        guard !ClusterCAs.areOnThisMachine(directory) || ClusterCAs.grantedName(directory) != nil else {
             throw OperatorUsageError(
-                description: "this machine has the CAs of \(inventory.name) (\(directory.pki)), so it already has access")
+                description: "this machine has the CAs of \(inventory.name) (\(directory.pki)), so it already has access. "
+                    + "If they no longer work, move that directory aside")
         }
         let request = try OperatorCertificateGrant.request(name, inventory.name, directory)
         TerminalOutput.document(request.json)
@@ -71,42 +81,41 @@ extension ClusterCommand {
                 + "\(name).grant\n")
     }
 
-    fileprivate func add(_ path: String, _ seconds: Int64) throws {
-        guard let request = OperatorCSR(try JSONValue(reading: path)), request.cluster == inventory.name else {
-            throw OperatorUsageError(description: "\(path) is not an operator request for cluster \(inventory.name)")
+    fileprivate func add(_ path: String, _ session: OperatorSession) async throws {
+        let (seconds, isFull) = (try CommonOptions.lifetimeSeconds(values.text("lifetime")), flag("full"))
+        guard let request = OperatorCSR(try JSONValue(reading: path)), request.cluster == inventory.name,
+            let recipient = AgeRecipient(request.recipient)
+        else { throw OperatorUsageError(description: "\(path) is not an operator request of this release for cluster \(inventory.name)") }
+        guard request.name != OperatorCertificateGrant.root else {
+            throw OperatorUsageError(description: "the operator's name must not be root")
         }
-        guard request.name != OperatorCertificateGrant.root, seconds > 0 else {
-            throw OperatorUsageError(description: "the operator's name must not be root, and the lifetime must be positive")
-        }
-        _ = try uid
+        guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
+
+        let view = await session.reader.observe(.hosts, policy: .probe)
+        try session.coordinator.retireReplacedCAs(view.record?.content)
         let caSet = try ClusterCAs(directory, inventory)
-        let grant = try OperatorCertificateGrant(request, by: caSet, seconds: seconds)
-        recordGrant(of: request.name)
+        var grant = try OperatorCertificateGrant(request, by: caSet, seconds: seconds, isFull: isFull)
+        if isFull { grant.kit = Base64.encode(RecoveryKit.encrypted(try RecoveryKit.files(of: directory), to: [recipient])) }
+        // Every operation adds this machine's new certificates to the record, as the first one of a new cluster will.
+        if view.record != nil {
+            var update = RecordUpdate(["operator", "add", request.name]) { _ in }
+            update.followUp = { await CertificateProvisioner($0).prepareSpares() }
+            try await session.coordinator.run(update, view: view)
+        } else {
+            TerminalOutput.error("! The grant is not in the cluster record yet. The next operation from this machine adds it.\n")
+        }
+
         TerminalOutput.document(grant.json)
+        let access =
+            isFull
+            ? "is a full operator of \(inventory.name), with its CA keys"
+            : "can manage \(inventory.name) until \(UTCTime.text(caSet.now + seconds)), without the CA keys (see --full)"
         TerminalOutput.error(
             """
-            \(request.name) (\(request.fingerprint)) has full access to \(inventory.name) until \
-            \(UTCTime.text(caSet.now + seconds)), except for enrolling hosts and adding operators.
+            \(request.name) (\(request.fingerprint)) \(access).
             Send this output back to them. To revoke access: \(Remedy.revokeOperator(request.name))
 
             """)
-    }
-
-    /// Every operation adds new certificates to the cluster record, so that they can be revoked after this machine is lost. A failure does
-    /// not withhold the grant, because a second operator may be needed just when the cluster is down.
-    private func recordGrant(of name: String) {
-        let isRecorded = AtomicFlag()
-        _ = run { _, session throws(OperationError) in
-            let view = await session.reader.observe(.hosts, policy: .probe)
-            guard view.record != nil else { return 0 }
-            do throws(OperationError) {
-                try await session.coordinator.run(RecordUpdate(["operator", "add", name]) { _ in }, view: view)
-                isRecorded.set()
-            } catch { session.console.log(error.text) }
-            return 0
-        }
-        guard !isRecorded.isSet else { return }
-        TerminalOutput.error("! The grant is not in the cluster record yet. The next operation from this machine adds it.\n")
     }
 
     fileprivate func accept(_ path: String) throws {
@@ -117,9 +126,22 @@ extension ClusterCommand {
             throw OperatorUsageError(description: "the certificate in \(path) names no cluster UID")
         }
         // This refuses the inventory of another cluster with the same name.
-        let pinned = try withUID(uid).directory
-        try pinned.create()
-        try grant.accept(pinned)
+        let pinned = try withUID(uid)
+        let directory = pinned.directory
+        var kit: RecoveryKit?
+        if !grant.kit.isEmpty {
+            let identities = try AgeIdentity.load(OperatorCertificateGrant.kitKeyPath(directory))
+            kit = try RecoveryKit(encrypted: Base64.decode(grant.kit.utf8) ?? [], identities, source: path)
+        }
+        try directory.create()
+        try grant.accept(directory)
+        // Outdated CAs would replace the new certificates with their own.
+        if try FileSystem.exists(directory.pki) {
+            let aside = "\(directory.pki).old-\(Hexadecimal.encode(SecureRandom.bytes(4)))"
+            try PKIFileSystem.local.rename(directory.pki, to: aside)
+            TerminalOutput.error("The CAs that this machine had are now in \(aside).\n")
+        }
+        try kit?.install(in: directory, of: pinned.inventory)
         TerminalOutput.error(
             "You are now \(OperatorCertificateGrant.commonName(grant.name)) of \(inventory.name). To begin: \(Remedy.show(.status))\n")
     }
@@ -127,7 +149,9 @@ extension ClusterCommand {
 
 extension OperatorCSR {
     /// A short fingerprint that two people can compare.
-    fileprivate var fingerprint: String { String(Hexadecimal.encode(SHA256Digest.hash(Array((agent + client).utf8))).prefix(16)) }
+    fileprivate var fingerprint: String {
+        String(Hexadecimal.encode(SHA256Digest.hash(Array((agent + client + recipient).utf8))).prefix(16))
+    }
 }
 
 extension JSONValue {

@@ -1,4 +1,4 @@
-// `covey operator ls` and `revoke`: list the operators who were granted access, and revoke their access.
+// `covey operator revoke`: ends a person's access, and rotates or names whatever else they could hold.
 
 import Advice
 import AgentProtocol
@@ -12,26 +12,104 @@ import Protobuf
 import Rules
 
 extension Subcommand {
-    static let listOperators = Subcommand.onCluster(
-        Command("ls", "", "list operators and the expiry dates of their certificates", options: CommonOptions.standard)
-    ) {
-        command, session throws(OperationError) in
-        try await CertificateOwners(session: session).listOperators(asJSON: command.values.asJSON)
-    }
-
     static let revokeOperator = Subcommand.onCluster(
         Command(
-            "revoke", "NAME", "revoke an operator's access to agents and members", options: CommonOptions.standard + [CommonOptions.yes])
+            "revoke", "NAME", "end an operator's access, and list what else they could hold",
+            description: """
+                For a full operator, this also rotates the agent and peer CAs, and begins to rotate the client CA.
+                Exit codes: 0 done, 1 a host has not learned of it yet, 4 a CA that they have is still trusted.
+                """,
+            options: CommonOptions.standard + [
+                CommonOptions.yes, Option("rotate-cas", .bool, "Rotate the CAs anyway, for somebody who could decrypt a kit or a backup."),
+                CommonOptions.keepBackupKeys,
+            ])
     ) { command, session throws(OperationError) in
         guard let name = command.words.first, command.words.count == 1 else {
             throw OperationError(.usage, text: "specify an operator; see: \(Remedy.show(.operators))")
         }
-        guard name != OperatorCertificateGrant.root else {
-            throw OperationError(.usage, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
+        guard name != ClusterCAs.grantedName(command.directory) ?? OperatorCertificateGrant.root else {
+            throw OperationError(.usage, text: "\(name) is the operator on this machine, and cannot be revoked from here")
         }
+        return try await Departure(name: name, command: command, session: session).run()
+    }
+}
+
+private struct Departure {
+    let name: String
+    let command: ClusterCommand
+    let session: OperatorSession
+    private var file: String { command.file.path }
+    private var inventory: Inventory { session.reader.record?.inventory.inventory ?? session.inventory }
+
+    func run() async throws(OperationError) -> Int32 {
+        let (owners, view) = (CertificateOwners(session: session), await session.reader.observe(.full))
         let unknown = "there is no operator called \(name): \(Remedy.show(.operators))"
-        return try await CertificateOwners(session: session).revoke(
-            name, owner: OperatorCertificateGrant.owner(name), unknown: unknown, commandName: command.name)
+        let theirs = try owners.certificates(of: OperatorCertificateGrant.owner(name), unknown: unknown, view)
+        let hadCAs = command.flag("rotate-cas") || theirs.contains(where: \.isOfFullOperator)
+        if hadCAs {
+            guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
+            session.console.show(Impact(losses: [.allCAs]).text)
+            try await session.console.confirm(Impact(losses: [.allCAs]))
+        }
+        let code = try await owners.revoke(theirs, of: name, commandName: command.name, view)
+        guard hadCAs else {
+            let again = Remedy.revokeOperator(name, rotatingCAs: true).command(file: file)
+            show(["If \(name) could decrypt a recovery kit or a backup, they have the CA keys: \(again)"], hadCAs: false)
+            return code
+        }
+
+        let others = Set(session.reader.record?.issued.compactMap(\.operatorName) ?? [])
+            .subtracting([ClusterCAs.grantedName(command.directory) ?? OperatorCertificateGrant.root])
+        var unfinished: [String] = []
+        // The agent CA comes first, because whoever has it could read or undo the other rotations.
+        for role in [CAKind.agent, .peer, .client] {
+            do throws(OperationError) { if let rest = try await rotate(role) { unfinished.append(rest) } } catch {
+                let again = Remedy.revokeOperator(name, rotatingCAs: true).command(file: file)
+                throw OperationError(.stopped, text: "\(error.text)\n\(name) STILL HAS the \(role.rawValue) CA. Afterwards, run: \(again)")
+            }
+        }
+        let grants = "New grants for \(others.sorted().joined(separator: ", ")). Each begins with: \(Remedy.requestGrant(name: "NAME"))"
+        show(unfinished + (others.isEmpty ? [] : [grants]), hadCAs: true)
+        return unfinished.isEmpty ? 0 : CommandFailure.exitCode(.stopped)
+    }
+
+    /// Returns what is left to do. The client CA is not dropped at once, because that would stop the applications.
+    private func rotate(_ role: CAKind) async throws(OperationError) -> String? {
+        if CARole(rawValue: role.rawValue)?.settings(inventory).isNone == true {
+            return "The \(role.rawValue) ports have no TLS, so only a firewall can keep \(name) out."
+        }
+        if let obstacle = CARotationProcedure.obstacle(role, inventory) { return obstacle }
+        let finish = Remedy.rotateCA(role: role.rawValue).command(file: file)
+        let before = try CARotationProcedure.store(role, in: command.directory).names
+        if role == .client, before.previous != nil || before.next != nil {
+            return "\(name) may have both client CAs of the rotation that is under way. Finish it, and then rotate again: \(finish)"
+        }
+        var rotation = try CARotationProcedure(role, in: command.directory, quietPeriod: 86_400, waived: [], isCompromised: role != .client)
+        rotation.areBackupKeysSafe = command.flag("keep-backup-keys")
+        try await session.coordinator.run(rotation)
+        guard try CARotationProcedure.store(role, in: command.directory).names.previous != nil else { return nil }
+        return "\(name) can reach the data through the old client CA. Give the applications new certificates, then: \(finish)"
+    }
+
+    private func show(_ first: [String], hadCAs: Bool) {
+        var items = first
+        if let backup = inventory.backup {
+            items.append("Replace the credentials of the backup targets: \(backup.targets.map(\.name).joined(separator: ", ")).")
+            if !backup.caRecipients.isEmpty, !command.flag("keep-backup-keys") {
+                let keys = Set(backup.recipients + backup.caRecipients).sorted().joined(separator: ", ")
+                items.append(
+                    "Replace the backup keys\(hadCAs ? "" : " that \(name) had") (\(keys)), apply that, and run: "
+                        + "\(Remedy.backUpNow.command(file: file)). Earlier backups stay readable with the old keys.")
+            }
+        }
+        if hadCAs { items.append("Store a new recovery kit: \(Remedy.exportRecoveryKit.command(file: file))") }
+        items += [
+            "Remove their SSH keys from the hosts, and their access to the inventory's repository and to the pipeline's secrets.",
+            "Replace the certificates of applications and pipelines that they have handled: \(Remedy.show(.operators).command(file: file))",
+            "Review etcd's users and roles, set new passwords, and rotate the secrets that the cluster stores.",
+            "Replace any webhook URL, issuer credentials and release signing key that they knew.",
+        ]
+        TerminalOutput.data("What Covey cannot do for you:\n" + items.map { "  [ ] \($0)\n" }.joined())
     }
 }
 
@@ -41,53 +119,28 @@ struct CertificateOwners {
 
     let session: OperatorSession
 
-    /// The unexpired certificates that the cluster record or this machine knows of. A machine set up from a recovery kit knows few.
-    private func issued(by caSet: ClusterCAs, _ record: VerifiedRecord?) throws(OperationError) -> [AgentPB.IssuedCertificate] {
-        let local: [AgentPB.IssuedCertificate]
-        do throws(PKIError) { local = try caSet.issuedIndex.all(now: caSet.now) } catch { throw OperationError(text: "\(error)") }
+    /// The certificates that the cluster record or this machine knows of.
+    func all(_ record: VerifiedRecord?) throws(OperationError) -> [AgentPB.IssuedCertificate] {
         let recorded = (record?.issued ?? []) + (record?.revoked ?? [])
-        return local + recorded.filter { entry in entry.notAfter > caSet.now && !local.contains { $0.serial == entry.serial } }
+        let serials = Set(recorded.map(\.serial))
+        return recorded + (try session.coordinator.environment.certificates?.issued() ?? []).filter { !serials.contains($0.serial) }
     }
 
-    fileprivate func listOperators(asJSON: Bool) async throws(OperationError) -> Int32 {
-        guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
-        let view = await session.reader.observe(.hosts)
-        if view.agents.isEmpty { session.console.log("! no agent is reachable, so this list may be incomplete or out of date") }
-        let record = view.record
-        let revoked = Dictionary((record?.revoked ?? []).map { ($0.serial, $0.revoked) }, uniquingKeysWith: { first, _ in first })
-        let all = try issued(by: caSet, record).filter {
-            $0.owner.hasPrefix(OperatorCertificateGrant.ownerPrefix) && $0.ca == CAKind.agent.rawValue
-        }
-        var list = TableOutput(["OPERATOR", "UNTIL", "SERIAL", "STATE"])
-        for one in all {
-            let name = String(one.owner.dropFirst(OperatorCertificateGrant.ownerPrefix.utf8.count))
-            let ended = revoked[one.serial]
-            list.add(
-                [
-                    name, UTCTime.text(one.notAfter), String(one.serial.prefix(16)),
-                    ended.map { "revoked \(UTCTime.text($0))" } ?? "active",
-                ],
-                [
-                    "name": .string(name), "notAfter": .number(one.notAfter), "serial": .string(one.serial),
-                    "revoked": ended.map { .number($0) } ?? .null,
-                ])
-        }
-        if asJSON { TerminalOutput.json(["operators": list.json]) } else { TerminalOutput.data(list.text) }
-        return 0
+    /// `unknown` is the error if there are none.
+    func certificates(of owner: String, unknown: String, _ view: ClusterView) throws(OperationError) -> [AgentPB.IssuedCertificate] {
+        let theirs = try all(view.record).filter { $0.owner == owner }
+        guard theirs.isEmpty else { return theirs }
+        try session.coordinator.checking { try view.checkRecordIsKnown() }
+        throw OperationError(.usage, text: unknown)
     }
 
-    /// Revokes all certificates of `owner`. `unknown` is the error if there are none.
-    func revoke(_ name: String, owner: String, unknown: String, commandName: String) async throws(OperationError) -> Int32 {
-        guard let caSet = session.identity.caSet else { throw OperatorCertificateGrant.missingCAKeysFailure }
-        let view = await session.reader.observe(.full)
-        let theirs = try issued(by: caSet, view.record).filter { $0.owner == owner }
-        guard !theirs.isEmpty else {
-            try session.coordinator.checking { try view.checkRecordIsKnown() }
-            throw OperationError(.usage, text: unknown)
-        }
+    /// Returns the exit code.
+    func revoke(_ theirs: [AgentPB.IssuedCertificate], of name: String, commandName: String, _ view: ClusterView)
+        async throws(OperationError) -> Int32
+    {
         // If the update below fails, the next operation from this machine commits the revocation.
-        let now = caSet.now
-        do { try caSet.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch { throw OperationError(error) }
+        let now = session.runtime.now
+        do { try session.identity.caSet?.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch { throw OperationError(error) }
         // The operator must not be able to prevent the revocation by keeping an operation open.
         let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: true) {
             $0.revoke(theirs, now: now)
@@ -97,9 +150,7 @@ struct CertificateOwners {
             session.console.log("! this ended the open operation \(open.id) of \(open.owner); check the cluster: \(Remedy.show(.status))")
         }
         let after = await session.reader.observe(.hosts)
-        let missing = session.agents.hosts.filter { host in
-            !theirs.allSatisfy { one in after.records[host]?.revoked.contains { $0.serial == one.serial } == true }
-        }
+        let missing = session.agents.hosts.filter { after.records[$0] == nil || after.lacksRevocations($0) }
         for host in missing {
             let reason = after.unreachable[host] ?? "it has an older cluster record"
             session.console.log(host, "still accepts \(name): \(reason); it learns of the revocation from the other agents when it is back")

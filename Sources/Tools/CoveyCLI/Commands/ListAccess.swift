@@ -1,0 +1,107 @@
+// `covey operator ls`: everybody and everything with access to the cluster, according to its record.
+
+import Advice
+import AgentProtocol
+import CLI
+import IO
+import Inventory
+import JSON
+import Operations
+import Rules
+
+extension Subcommand {
+    static let listOperators = Subcommand.onCluster(
+        Command("ls", "", "list who has access: operators, applications, hosts and backup keys", options: CommonOptions.standard)
+    ) { command, session throws(OperationError) in
+        let view = await session.reader.observe(.hosts)
+        if view.agents.isEmpty { session.console.log("! no agent is reachable, so this list may be incomplete or out of date") }
+        let record = view.record?.content ?? ClusterRecord(uid: session.agents.uid, inventory: session.coordinator.document)
+        let list = AccessList(record, try CertificateOwners(session: session).all(view.record), now: session.runtime.now)
+        if command.values.asJSON {
+            TerminalOutput.json(["access": list.table.json, "notes": .array(list.notes.map { .string($0) })])
+        } else {
+            TerminalOutput.data(list.table.text + list.notes.map { $0 + "\n" }.joined())
+        }
+        return 0
+    }
+}
+
+private struct AccessList {
+    private typealias Certificates = [AgentPB.IssuedCertificate]
+
+    private(set) var table = TableOutput(["KIND", "NAME", "STATE", "UNTIL", "ACCESS"])
+    private(set) var notes = ["Whoever can decrypt a current recovery kit is the operator root."]
+    private let record: ClusterRecord
+    private let now: Int64
+
+    init(_ record: ClusterRecord, _ certificates: [AgentPB.IssuedCertificate], now: Int64) {
+        self.record = record
+        self.now = now
+        let owners = Dictionary(grouping: certificates, by: \.owner).sorted { $0.key < $1.key }
+        for (_, theirs) in owners { if let name = theirs[0].operatorName { addOperator(name, theirs) } }
+        for (owner, theirs) in owners where owner.hasPrefix(CertificateOwners.applicationPrefix) {
+            add("application", String(owner.dropFirst(CertificateOwners.applicationPrefix.count)), theirs, "data")
+        }
+        for (name, theirs) in owners where theirs[0].belongsToHost { addHost(name, theirs) }
+        addBackupKeys()
+        addNotes()
+    }
+
+    private func valid(_ certificates: Certificates) -> Certificates { certificates.filter { $0.revoked == 0 && $0.notAfter > now } }
+
+    private mutating func addOperator(_ name: String, _ theirs: Certificates) {
+        let forAgents = theirs.filter { $0.ca == CAKind.agent.rawValue }
+        if forAgents.contains(where: { $0.isOfFullOperator && $0.revoked == 0 }) {
+            return add("operator", name, state: "active", until: nil, "full: hosts, data and CA keys")
+        }
+        add("operator", name, theirs, valid(forAgents).isEmpty ? "data; needs a new grant for the hosts" : "hosts and data")
+    }
+
+    private mutating func addHost(_ name: String, _ theirs: Certificates) {
+        let hasDataAccess = valid(theirs).contains { $0.ca != CAKind.agent.rawValue } || record.membership?.member(named: name) != nil
+        guard !record.hosts.contains(where: { $0.name == name }) else {
+            return add("host", name, theirs, hasDataAccess ? "agents and data" : "agents")
+        }
+        add("former host", name, theirs, "\(hasDataAccess ? "data, and " : "")signing backups; to end that: \(Remedy.evict(host: name))")
+    }
+
+    private mutating func addBackupKeys() {
+        guard case let inventory = record.inventory.inventory, let backup = inventory.backup else { return }
+        for key in Set(backup.recipients + backup.caRecipients).sorted() {
+            let parts = [
+                backup.recipients.contains(key) ? "data" : nil, record.caRecipients(of: inventory).contains(key) ? "CA keys" : nil,
+            ]
+            let state = record.exposedRecipients.contains(key.lowercased()) ? "exposed" : "active"
+            add("backup key", key, state: state, until: nil, parts.compactMap(\.self).joined(separator: " and "))
+        }
+    }
+
+    private mutating func addNotes() {
+        let inventory = record.inventory.inventory
+        if inventory.backup?.recipients.isEmpty == true { notes.append("Whoever can read a backup target can read the data.") }
+        for role in CARole.allCases {
+            let settings = role.settings(inventory)
+            if settings.isNone {
+                notes.append("The \(role.rawValue) ports have no TLS, so they admit whoever reaches them.")
+            } else if settings.files != nil || settings.externalDirectory != nil {
+                notes.append("The \(role.rawValue) CA is your own, so what else it has issued is not listed.")
+            }
+        }
+    }
+
+    private mutating func add(_ kind: String, _ name: String, _ theirs: Certificates, _ access: String) {
+        guard let until = valid(theirs).map(\.notAfter).max() else {
+            return add(kind, name, state: theirs.contains { $0.revoked == 0 } ? "expired" : "revoked", until: nil, "none")
+        }
+        add(kind, name, state: "active", until: until, access)
+    }
+
+    private mutating func add(_ kind: String, _ name: String, state: String, until: Int64?, _ access: String) {
+        table.add(
+            [kind, name, state, until.map(UTCTime.text) ?? "-", access],
+            [
+                "kind": .string(kind), "name": .string(name), "state": .string(state), "notAfter": until.map { .number($0) } ?? .null,
+                "access": .string(access),
+            ])
+    }
+}
