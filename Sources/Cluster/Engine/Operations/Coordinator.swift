@@ -240,7 +240,7 @@ package struct Coordinator: Sendable {
         let (id, losses, tolerance) = (
             "\(kind)-\(hex16(environment.runtime.random()).suffix(6))", impact.losses.map(\.key), impact.tolerance
         )
-        let revoked = try environment.certificates?.revoked() ?? []
+        let revoked = try environment.certificates?.revoked().filter { !view.mayStillUse($0) } ?? []
         // These certificates are issued without the lock. They are recorded now, so that any machine can revoke them.
         let enrolled = try environment.certificates?.issued().filter { $0.ca == CAKind.agent.rawValue || !$0.belongsToHost } ?? []
         // After the loss of all hosts, only this machine knows whose signatures on earlier backups count.

@@ -41,11 +41,14 @@ package struct ClusterView: Sendable {
         return min(largest, 2 * record.inventory.inventory.quotaBytes)
     }
 
+    /// An agent has refused the caller's certificate. With TLS 1.3, the caller may see only that the agent closed without a greeting.
+    package var isCallerRejected: Bool { unreachable.values.contains { $0.contains("certificate") || $0.contains("server preface: EOF") } }
+
     /// Throws if the cluster may have a record that this view lacks.
     package func checkRecordIsKnown() throws(Refusal) {
         if agents.isEmpty {
             let (host, reason) = unreachable.min { $0.key < $1.key } ?? ("", "")
-            let rotation = reason.contains("certificate") ? "If the agent CA was rotated, a full operator runs \(Remedy.pull). " : ""
+            let rotation = isCallerRejected ? "If the agent CA was rotated, a full operator runs \(Remedy.pull). " : ""
             throw Refusal(
                 "AGENTS", "no agent is reachable, so the cluster's state is unknown (\(host): \(reason))",
                 rotation + "Check this machine's network. Enroll the hosts, or start their agents", .enroll(host: host),
@@ -215,6 +218,14 @@ package struct ClusterView: Sendable {
             "HOSTS", "cluster \(record.uid) runs on \(missing), which this file does not list",
             "If it should describe another cluster, delete its metadata.uid and change its name. To move this cluster, keep its hosts "
                 + "in the file as spares. To fetch the inventory that is in effect", .pull)
+    }
+
+    /// Whether this may be the certificate of one of the cluster's agents. Enrolling another machine under its name must not revoke it.
+    package func mayStillUse(_ certificate: AgentPB.IssuedCertificate) -> Bool {
+        guard certificate.ca == CAKind.agent.rawValue, record?.hosts.contains(where: { $0.name == certificate.owner }) == true else {
+            return false
+        }
+        return (agents[certificate.owner]?.agentCertificate?.serial ?? certificate.serial) == certificate.serial
     }
 
     /// Whether the host still accepts certificates that the newest record revokes.
