@@ -91,6 +91,8 @@ package enum AllAgentMessages {
         AgentPB.RebootRequest.self,
         AgentPB.RequestBackupRequest.self,
         AgentPB.StoreCAArchiveRequest.self,
+        AgentPB.FindBackupWriterRequest.self,
+        AgentPB.FindBackupWriterResponse.self,
         AgentPB.GetBackupFilesRequest.self,
         AgentPB.GetBackupFilesResponse.self,
         AgentPB.BackupFile.self,

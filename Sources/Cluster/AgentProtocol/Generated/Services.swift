@@ -88,6 +88,9 @@ extension RPC {
         package static let getBackupReport = MethodDescriptor(
             "/coveyagentpb.Agent/GetBackupReport",
             AgentPB.Empty.descriptor, AgentPB.Document.descriptor)
+        package static let findBackupWriter = MethodDescriptor(
+            "/coveyagentpb.Agent/FindBackupWriter",
+            AgentPB.FindBackupWriterRequest.descriptor, AgentPB.FindBackupWriterResponse.descriptor)
         package static let getBackupFiles = MethodDescriptor(
             "/coveyagentpb.Agent/GetBackupFiles",
             AgentPB.GetBackupFilesRequest.descriptor, AgentPB.GetBackupFilesResponse.descriptor)
@@ -191,6 +194,7 @@ extension RPC {
         Agent.requestBackup,
         Agent.storeCAArchive,
         Agent.getBackupReport,
+        Agent.findBackupWriter,
         Agent.getBackupFiles,
         Agent.inspectData,
         Agent.receiveBackup,

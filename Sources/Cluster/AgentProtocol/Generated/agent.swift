@@ -4259,6 +4259,76 @@ package enum AgentPB {
             ])
     }
 
+    package struct FindBackupWriterRequest: WireMessage {
+        package var inventory: String = ""
+        package var target: String = ""
+
+        package init() {}
+        package init(
+            inventory: String = "", target: String = ""
+        ) {
+            self.inventory = inventory
+            self.target = target
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&inventory)
+                case 2: try reader.read(&target)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, target)
+            writer.field(1, inventory)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.FindBackupWriterRequest",
+            [
+                FieldDescriptor(1, "inventory", .string),
+                FieldDescriptor(2, "target", .string),
+            ])
+    }
+
+    package struct FindBackupWriterResponse: WireMessage {
+        package var clusterId: UInt64 = 0
+        package var uid: String = ""
+
+        package init() {}
+        package init(
+            clusterId: UInt64 = 0, uid: String = ""
+        ) {
+            self.clusterId = clusterId
+            self.uid = uid
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&clusterId)
+                case 2: try reader.read(&uid)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, uid)
+            writer.field(1, clusterId)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.FindBackupWriterResponse",
+            [
+                FieldDescriptor(1, "cluster_id", .uint64),
+                FieldDescriptor(2, "uid", .string),
+            ])
+    }
+
     package struct GetBackupFilesRequest: WireMessage {
         package var target: String = ""
         package var name: String = ""

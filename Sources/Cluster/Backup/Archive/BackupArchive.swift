@@ -60,6 +60,13 @@ package final class BackupArchive {
         throw .failed("the files in \(target.title) keep changing while they are listed; try again")
     }
 
+    /// A location has one writing cluster.
+    func checkIsFree(for cluster: String, uid: String) throws(ArchiveError) {
+        let listing = try listing(of: cluster, uid: uid)
+        guard listing.allManifests.isEmpty, let other = listing.otherClusters.min() else { return }
+        throw .failed("\(target.title) has the backups of another cluster with this name (\(other)); give this one its own location")
+    }
+
     private func backupObjects(_ prefix: String) throws(ArchiveError) -> [StoredObject] {
         try onTarget { () throws(TargetError) in try target.list(prefix) }.filter { BackupObjectName($0.name) != nil }
     }

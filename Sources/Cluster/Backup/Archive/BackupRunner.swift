@@ -475,7 +475,9 @@ package final class BackupRunner: Sendable {
         let streamsAccessControl = place.recorder.withLock { $0?.progress.streamsAccessControl } == true
         let source = poller.current.own
         let version = (try? await client.maintenance.status(StatusRequest(), CallOptions(endpoint: source)))?.version ?? ""
+        let isFirst = place.chain.withLock { $0 == nil }
         let manifest = try await place.thread.run { target throws(ArchiveError) in
+            if isFirst { try BackupArchive(target, settings.credentials.trust).checkIsFree(for: settings.cluster, uid: settings.uid) }
             let manifest = try backup.take(staged, in: timeline, into: target, host: settings.host, operatorFiles: settings.operatorFiles())
             {
                 let origin = settings.origin(timeline.id)

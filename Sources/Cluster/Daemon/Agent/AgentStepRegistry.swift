@@ -27,6 +27,6 @@ enum AgentQueryRegistry {
         MemberProbeQuery.self, MemberHashQuery.self, MemberPageQuery.self, QuarantineQuery.self, AuditLogQuery.self,
         HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self, TrustedCAsQuery.self, RollbackTargetQuery.self,
         LogQuery.self, MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self,
-        BackupFileQuery.self, ReleaseChunkQuery.self,
+        BackupFileQuery.self, BackupWriterQuery.self, ReleaseChunkQuery.self,
     ]
 }

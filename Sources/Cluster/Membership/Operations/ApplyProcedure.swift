@@ -201,6 +201,7 @@ package final class ApplyProcedure: Procedure {
                 "! \(release.manifest.directoryName) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
         }
         try coordinator.checking { try view.checkCanStartServer(on: plan.joining) }
+        if !isResuming { try await coordinator.checkBackupTargetsAreFree(target, view) }
         try CertificateProvisioner.checkCanProvision(plan.joining, target.inventory, view, coordinator.environment)
         if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {
             try target.inventory.refuseToStop(context.leaving)
@@ -245,7 +246,9 @@ package final class ApplyProcedure: Procedure {
     }
 
     private static func recordRelease(_ operation: OpenOperation, after plan: ChangePlan) async throws(OperationError) {
-        guard operation.record.release(for: operation.inventory) == nil, operation.record.activeMembership?.isMigrating == false else { return }
+        guard operation.record.release(for: operation.inventory) == nil, operation.record.activeMembership?.isMigrating == false else {
+            return
+        }
         try await ReleaseDistributor(operation).record(under: operation.inventory)
         if !plan.rolling.isEmpty { try await AgentReplacer(operation).replaceAll() }
     }
