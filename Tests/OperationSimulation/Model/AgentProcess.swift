@@ -212,6 +212,18 @@ private final class SimulatedSupervisor: ServiceBackend {
         try withUnit { _, unit, _ in unit.start() }
     }
 
+    func replaceAgent(with binary: String, orElse old: String) throws(SupervisorError) {
+        try withUnit { host, _, _ in
+            let bytes = try host.storage.read(binary)
+            host.world.scheduler.after(.milliseconds(300)) {
+                // A full disk keeps the old agent.
+                if host.isPoweredOn, (try? host.storage.put(bytes, at: SimulatedHost.packagedBinary, mode: 0o755)) != nil {
+                    host.restartAgent()
+                }
+            }
+        }
+    }
+
     func stop(_ cluster: String) throws(SupervisorError) { try withUnit { host, unit, _ in host.stopOnRequest(unit) } }
 
     func restart(_ cluster: String) throws(SupervisorError) {

@@ -21,11 +21,16 @@ final class Workstation {
     let principal: Principal
     var file: InventoryDocument
     var record: VerifiedRecord?
+    var lastMatchedVersion: String?
     /// The hosts that it cannot reach.
     var cutOff: Set<String> = []
     var clockOffset: Int64 = 0
 
     init(_ principal: Principal, _ file: InventoryDocument) { (self.principal, self.file) = (principal, file) }
+
+    /// What the file means, as far as this machine knows.
+    var resolvedFile: InventoryDocument { (try? record?.content.resolving(file)) ?? file }
+    var inventory: Inventory { resolvedFile.inventory }
 }
 
 final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @unchecked Sendable {
@@ -218,13 +223,9 @@ private struct WorkstationFiles: LocalFiles, @unchecked Sendable {
     func knownRecord() -> VerifiedRecord? { machine.record }
     func remember(_ record: VerifiedRecord) { if !isDead() { machine.record = record } }
 
-    func release(_ inventory: Inventory) -> LocalRelease? {
-        guard let path = inventory.artifact.file, let binary = world.operatorStorage.inode(path)?.bytes else { return nil }
-        let manifest = ArtifactManifest(
-            engine: "covey", version: String(path.split(separator: "-").last ?? ""), platform: BinaryInfo.platform,
-            size: UInt64(binary.count), sha256: Hexadecimal.encode(SHA256Digest.hash(binary)))
-        return LocalRelease(path: path, manifest: manifest, manifestText: Array(manifest.text.utf8), signature: [])
-    }
+    func lastMatchedVersion() -> String? { machine.lastMatchedVersion }
+    func rememberMatch(with version: String) { if !isDead() { machine.lastMatchedVersion = version } }
+    func release(_ inventory: Inventory) -> LocalRelease? { inventory.artifact.file.flatMap(world.release) }
 
     /// The chunks are small, so that an upload has several.
     func readChunk(_ path: String, at offset: UInt64) -> [UInt8] {
@@ -235,5 +236,25 @@ private struct WorkstationFiles: LocalFiles, @unchecked Sendable {
         guard !isDead(), machine.file == old else { throw OperationError(text: "the file has changed") }
         if new.text.isPoisoned { world.violation("a host's hook was written into the operator's inventory") }
         machine.file = new
+    }
+}
+
+extension World {
+    /// A binary on the operators' machines, whose path ends with its version.
+    func release(at path: String) -> LocalRelease? {
+        guard let binary = operatorStorage.inode(path)?.bytes else { return nil }
+        let manifest = ArtifactManifest(
+            engine: "covey", version: String(path.split(separator: "-").last ?? ""), platform: BinaryInfo.platform,
+            size: UInt64(binary.count), sha256: Hexadecimal.encode(SHA256Digest.hash(binary)))
+        return LocalRelease(path: path, manifest: manifest, manifestText: manifest.bytes, signature: [])
+    }
+
+    /// What `covey operator add` leaves on the machine with the CAs. The next operation records it.
+    func grant(_ name: String) throws -> AgentPB.IssuedCertificate {
+        let entry = AgentPB.IssuedCertificate(
+            ca: "agent", serial: SimulatedSignatures.serial(of: .operator(name)), owner: "operator \(name)",
+            notAfter: Self.epoch + 3_650 * 86_400, hasCaKeys: true)
+        try clusterCAs().issuedIndex.add([entry], now: Self.epoch)
+        return entry
     }
 }

@@ -15,6 +15,8 @@ enum Command {
     case remedy(Remedy)
     case add([String])
     case drain(String)
+    /// To the binary at this path on the operator's machine.
+    case upgrade(String)
     case reboot(String)
     /// Configuration management puts an inventory with more voters on every host.
     case unattended(adding: [String])
@@ -39,12 +41,18 @@ struct CommandRunner {
         switch command {
         case .remedy(let remedy): try await follow(remedy)
         case .add(let hosts): try await apply { $0.adding = hosts }
+        case .upgrade(let path): try await coordinator.run(UpgradeProcedure(to: world.release(at: path), canary: 5, SafetyCheckOverrides()))
         case .drain(let host): try await coordinator.run(HostDrain([host], OperationOptions()))
         case .reboot(let host):
             let view = await coordinator.reader.observe(.full)
             try await coordinator.run(HostReboot(host, view, SafetyCheckOverrides()), view: view)
         case .unattended(let hosts):
             try await coordinator.run(CADistribution())
+            // The agents leave the roles that commands have changed as they are, until an operator applies a file that has them.
+            if coordinator.document != coordinator.source {
+                machine.file = coordinator.document
+                _ = try await ApplyProcedure.run(process.coordinator())
+            }
             let own = coordinator.inventory
             let file = try coordinator.document.withVoters(Set(own.voters.map(\.name) + hosts)).withGeneration(own.generation + 1)
             for host in world.hosts { try host.storage.put(file.text.utf8, at: SimulatedHost.paths.followedInventory) }
@@ -114,7 +122,7 @@ struct CommandRunner {
     }
 
     private func applyFile() async throws {
-        let file = machine.file.inventory
+        let file = machine.inventory
         let inEffect = world.hosts.compactMap { $0.record?.inventory.inventory }
         let isStale = !inEffect.isEmpty && inEffect.allSatisfy { file.generation < $0.generation && file.digest != $0.digest }
         defer {

@@ -10,12 +10,16 @@ import Rules
 struct Leftovers {
     private let user: Operator
     private var world: World { user.world }
-    private var voters: [SimulatedHost] { user.machine.file.inventory.voters.map { world.host($0.name) } }
+    private var voters: [SimulatedHost] { user.machine.inventory.voters.map { world.host($0.name) } }
+
+    private var spare: SimulatedHost? {
+        user.machine.inventory.hosts.filter { $0.role == .spare }.map { world.host($0.name) }.first(where: \.isResponsive)
+    }
 
     init(_ user: Operator) { self.user = user }
 
     func run() async {
-        let episodes = [discardSpare, useExpiredKey, useRevokedKey, useStateOfSuccessor]
+        let episodes = [discardSpare, useExpiredKey, useRevokedKey, useStateOfSuccessor, useUnlistedGrant, joinWithOtherBinary, enrollCopy]
         do { try await episodes[world.rotating(among: episodes.count)]() } catch { world.violation("without any fault: \(error)") }
     }
 
@@ -44,15 +48,52 @@ struct Leftovers {
         }
     }
 
-    private func useExpiredKey() async throws { try await forgeRecord(as: SimulatedSignatures.expiredOperator) }
+    /// Somebody enrolls other machines under the voters' names, and then manages the original from the same directory.
+    private func enrollCopy() async throws {
+        let cas = try world.clusterCAs()
+        let theirs = try cas.issuedIndex.all(now: cas.now).filter { $0.ca == "agent" && $0.belongsToHost }
+        try cas.revoked.add(theirs.map { $0.revoked(at: cas.now) }, now: cas.now)
+        if let error = await user.run(.remedy(.pause)) { throw error }
+        if await user.status().report.findings.contains(where: { $0.id.code == .agentRevoked }) {
+            world.violation("enrolling a copy has revoked an agent of the original")
+        }
+    }
+
+    /// A spare has another binary than the members, as it does when it was installed during an upgrade that was then rolled back.
+    private func joinWithOtherBinary() async throws {
+        guard user.machine.inventory.engine.name == "covey", !world.layout.hasBackups, let spare else { return }
+        spare.storage.destroy("/var/lib/covey/versions")
+        try spare.storage.put(Program.covey("0.99.0"), at: SimulatedHost.packagedBinary, mode: 0o755)
+        let file = user.machine.file
+        if let error = await user.run(.remedy(.replace(host: voters[0].name, with: spare.name))) { throw error }
+
+        let pipeline = Operator(world: world, machine: Workstation(.operator(""), file))
+        if let error = await pipeline.run(.remedy(.apply)) { throw error }
+        let view = await user.status().view
+        if view.ledger?.member(named: spare.name) == nil || user.machine.file != file {
+            world.violation("a replacement needs another file")
+        }
+        if Set(voters.map { view.agents[$0.name]?.runningRelease }).count > 1 { world.violation("\(spare.name) joined on another release") }
+    }
+
+    private func useUnlistedGrant() async throws {
+        let stranger = Operator(world: world, machine: Workstation(.operator("mallory"), user.machine.file))
+        if await stranger.run(.remedy(.pause)) == nil { return world.violation("an operator whom the record does not list has paused it") }
+        guard var content = voters[0].record?.content else { return }
+        content.ballot = content.ballot.successor(for: stranger.machine.principal, nonce: 1)
+        let forged = try VerifiedRecord(signing: content, with: SimulatedSignatures(principal: stranger.machine.principal, uid: World.uid))
+        await offer(forged, by: voters[0].signatures.principal)
+        if world.hosts.contains(where: { $0.record == forged }) { world.violation("a host follows the record of an unlisted operator") }
+    }
+
+    private func useExpiredKey() async throws {
+        _ = try world.grant("expired")
+        try await user.newProcess().coordinator().run(RecordUpdate(["grant"]) { _ in })
+        try await forgeRecord(as: SimulatedSignatures.expiredOperator)
+    }
 
     private func useRevokedKey() async throws {
-        let former = Principal.operator("bob")
-        var certificate = AgentPB.IssuedCertificate()
-        certificate.ca = "agent"
-        certificate.owner = "operator bob"
-        certificate.serial = SimulatedSignatures.serial(of: former)
-        certificate.notAfter = World.epoch + 365 * 86_400
+        let (former, certificate) = (Principal.operator("bob"), try world.grant("bob"))
         try await user.newProcess().coordinator().run(
             RecordUpdate(["revoke"]) { [certificate] in $0.revoke([certificate], now: World.epoch) })
         try await forgeRecord(as: former)
@@ -89,16 +130,14 @@ struct Leftovers {
     }
 
     private func discardSpare() async throws {
-        let inventory = user.machine.file.inventory
-        guard let spare = inventory.hosts.filter({ $0.role == .spare }).map({ world.host($0.name) }).first(where: \.isResponsive) else {
-            return
-        }
+        let inventory = user.machine.inventory
+        guard let spare else { return }
         if let error = await user.run(.remedy(.distributeCAs)) { throw error }
         let path = SimulatedHost.paths.intermediatesDirectory + "/client.crt"
         guard let serial = world.pemFiles.file(path, in: spare.storage)?.serials.first else { return }
 
         spare.powerOff()
-        user.machine.file = try user.machine.file.withoutHost(spare.name).withGeneration(inventory.generation + 1)
+        user.machine.file = try user.machine.resolvedFile.withoutHost(spare.name).withGeneration(inventory.generation + 1)
         if let error = await user.run(.remedy(.apply)) { throw error }
         for host in voters where host.identity(onPort: 2379)?.revocations?.contains(serial) == false {
             world.violation("\(host.name) still trusts \(spare.name), which was deleted from the inventory")

@@ -21,6 +21,7 @@ final class ManyFaults: @unchecked Sendable {
         (layout.hasAuthentication, layout.hasSeparateLog) = (world.dice.oneIn(3), world.dice.oneIn(4))
         let file = world.build(layout, withForeignHost: true)
         self.world = world
+        world.expectingSuccess("adding an operator") { _ = try world.grant("alice") }
         operators = ["", "alice"].map { Operator(world: world, machine: Workstation(.operator($0), file)) }
     }
 
@@ -156,7 +157,7 @@ final class ManyFaults: @unchecked Sendable {
     }
 
     private func randomCommand(_ machine: Workstation) -> Command {
-        let inventory = machine.file.inventory
+        let inventory = machine.inventory
         let (voter, spare) = (
             world.dice.pick(inventory.voters)!.name, world.dice.pick(inventory.hosts.filter { $0.role == .spare })?.name ?? "kv1"
         )

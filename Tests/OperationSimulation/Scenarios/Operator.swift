@@ -36,7 +36,7 @@ struct Operator: @unchecked Sendable {
         func seesAll(_ view: ClusterView) -> Bool { view.ledger?.members.allSatisfy { view.agents[$0.name] != nil } == true }
         func verdict(_ report: ClusterReport) -> Set<String> { Set(report.findings.map(\.id.code.name) + [report.level.name]) }
         guard verdict(published.report) != verdict(report), seesAll(view), seesAll(published.view), !world.injectsFaults,
-            machine.file.inventory.digest == view.record?.inventory.inventory.digest, world.hosts.allSatisfy({ $0.liar == nil }),
+            machine.inventory.digest == view.record?.inventory.inventory.digest, world.hosts.allSatisfy({ $0.liar == nil }),
             view.record == published.view.record, Set(view.unreachable.keys) == Set(published.view.unreachable.keys)
         else { return (report, view) }
         let again = await observe()
@@ -66,7 +66,7 @@ struct Operator: @unchecked Sendable {
         do { view = try await process.coordinator(withCAs: false).reader.observe(.full) } catch {
             world.violation("status fails: \(error)")
         }
-        let report = ClusterReport(machine.file.inventory, view, file: Remedy.defaultFile, now: process.wall)
+        let report = ClusterReport(source: machine.file, view, file: Remedy.defaultFile, now: process.wall)
         world.trace("$ status\n\(report.text)")
         if report.text.isPoisoned { world.violation("a host's advice was printed") }
         if version == world.version, began == world.hosts.map(\.isServerReady) { world.check(report, view) }

@@ -32,9 +32,9 @@ final class SingleFaults: @unchecked Sendable {
         user = Operator(world: world, machine: Workstation(.operator(""), world.build(layout)))
     }
 
-    private var voters: [SimulatedHost] { user.machine.file.inventory.voters.map { world.host($0.name) } }
+    private var voters: [SimulatedHost] { user.machine.inventory.voters.map { world.host($0.name) } }
     private var spares: [String] {
-        user.machine.file.inventory.hosts.filter { $0.role == .spare && !world.host($0.name).isDestroyed }.map(\.name)
+        user.machine.inventory.hosts.filter { $0.role == .spare && !world.host($0.name).isDestroyed }.map(\.name)
     }
 
     func run() async {
@@ -49,6 +49,7 @@ final class SingleFaults: @unchecked Sendable {
             }
         }
         if voters.count > 2, world.rotating(among: 16) == 5 { await episode(.reboot(voters[0].name), hasFault: false) }
+        if !world.layout.isAdopted, world.backup != nil, world.rotating(among: 16) == 9 { await abandonRestore() }
         await makeMistakes(with: firstFile)
         if world.dice.oneIn(3) { await takeOverFromSuspendedLaptop() }
         if voters.count > 1, world.dice.oneIn(6) { await restartDamagedMember() }
@@ -64,10 +65,9 @@ final class SingleFaults: @unchecked Sendable {
     /// A colleague with an old checkout and a bad network can neither change the cluster nor misjudge it, nor ignore a pause.
     private func makeMistakes(with old: InventoryDocument) async {
         let colleague = Operator(world: world, machine: Workstation(.operator(""), old))
-        if old.inventory.generation < user.machine.file.inventory.generation, old.inventory.digest != user.machine.file.inventory.digest {
-            let error = await colleague.run(.remedy(.apply)).map(OperationError.init)
-            if error?.kind != .refused { world.violation("an outdated inventory was not refused") }
-        }
+        let inEffect = await user.status().view.record?.inventory.inventory.digest
+        await colleague.run(.remedy(.apply))
+        if colleague.machine.record?.inventory.inventory.digest != inEffect { world.violation("an outdated inventory was applied") }
         colleague.machine.file = user.machine.file
         colleague.machine.record = user.machine.record
         colleague.machine.cutOff = Set(world.hosts.map(\.name)).subtracting(voters.prefix(world.dice.below(2)).map(\.name))
@@ -221,7 +221,7 @@ final class SingleFaults: @unchecked Sendable {
 
     /// Chooses commands that must work on this cluster, and does what precedes them.
     private func prepareCommands() async -> [Command] {
-        let (layout, inventory, voter) = (world.layout, user.machine.file.inventory, world.dice.pick(voters)!.name)
+        let (layout, inventory, voter) = (world.layout, user.machine.inventory, world.dice.pick(voters)!.name)
         let (isEtcd, isAlone) = (inventory.engine.name == "etcd", voters.count < 3)
         let migration = Command.remedy(.migrate(engine: isEtcd ? "covey" : "etcd"))
         // The worker is not simulated, so the checks would find no backup.
@@ -235,8 +235,11 @@ final class SingleFaults: @unchecked Sendable {
             return [.remedy(.upgrade)] + (world.packagedReleaseIsBroken ? [] : [.remedy(.finalize)])
         case 2:
             guard mayUpgrade, !isEtcd, !layout.usesArtifacts else { break }
-            installPackage()
-            await expectSuccess(of: .remedy(.upgrade))
+            releases += 1
+            let path = "/releases/covey-0.\(releases).0"
+            world.expectingSuccess("downloading a release") { try world.operatorStorage.put(Program.covey("0.\(releases).0"), at: path) }
+            if world.dice.oneIn(3) { return [.upgrade(path)] }
+            await expectSuccess(of: .upgrade(path))
             return [.remedy(.rollBack)]
         case 3: if mayUpgrade, !layout.usesArtifacts { return [migration] }
         case 4, 5, 6:
@@ -273,7 +276,7 @@ final class SingleFaults: @unchecked Sendable {
             var first = user.remedies(in: printed).first { !impossible.contains($0) }.map(Command.remedy)
             if first == nil {
                 let (report, view) = await user.status()
-                let isCurrent = user.machine.file.inventory.generation >= view.record?.inventory.inventory.generation ?? 0
+                let isCurrent = user.machine.inventory.generation >= view.record?.inventory.inventory.generation ?? 0
                 if report.level == .healthy, report.runningOperation == nil, isCurrent {
                     world.count("converged in \(followed.count)")
                     return await checkOutcome(view)

@@ -192,9 +192,9 @@ final class UnattendedYear: @unchecked Sendable {
         if world.timelines.count != 1 || voters.contains(where: { $0.disk?.revision != cluster.revision }) {
             world.violation("acknowledged writes were lost")
         }
-        await user.run(.remedy(.pull))
-        if Set(user.machine.file.inventory.voters.map(\.name)) != Set(voters.map(\.name)) {
-            world.violation("covey inventory pull has other voters")
+        await user.status()
+        if Set(user.machine.inventory.voters.map(\.name)) != Set(voters.map(\.name)) {
+            world.violation("the unchanged inventory file stands for other voters")
         }
         for spare in spares { spare.powerOff() }
         await wait("the warning that no spare is left") {
