@@ -12,7 +12,7 @@ from reference.steps import STEPS
 LIVES = [
     # Neither Debian nor PyPI has kube-apiserver.
     Life("short", has_kubernetes=False, steps=(
-        "rotate_the_client_ca", "upgrade_and_roll_back", "replace_automatically", "evict_a_host", "lose_everything")),
+        "let_an_operator_leave", "roll_back_and_replace", "replace_automatically", "evict_a_host", "lose_everything")),
     *(Life(f"random{number}", [pytest.mark.qualify(f"lifecycle-{number}")]) for number in (1, 2, 3)),
     Life("large", [pytest.mark.qualify("lifecycle-large")], megabytes=500),
 ]

@@ -50,6 +50,7 @@ SHARDS = {
     "lifecycle-large": Shard(DRILLS, conda=KUBERNETES, minutes=60),
     "health-faults": Shard(DRILLS, conda=KUBERNETES, minutes=60),
     "health-quiet": Shard(DRILLS, conda=KUBERNETES, minutes=75),
+    "checklist": Shard(DRILLS),
     "clients": Shard(PYTEST, debian="default-jdk-headless", is_in_memory=True),
     "backups": Shard(INTEGRATION, is_in_memory=True),
     "operations": Shard(INTEGRATION, is_in_memory=True),

@@ -87,6 +87,12 @@ class Faults:
         self._nft("add table inet lab; add chain inet lab in { type filter hook input priority -300; }; " + "; ".join(
             f"add rule inet lab in ip saddr {{ {addresses} }} tcp {end} {port} drop" for end in ("dport", "sport")))
 
+    def allow_only(self, rules):
+        """Drops new TCP connections, except those that match one of the pairs of source addresses and ports."""
+        self._nft("add table inet lab; add chain inet lab in { type filter hook input priority -300; }; " + "".join(
+            f"add rule inet lab in ip saddr {{ {sources} }} tcp dport {{ {ports} }} accept; " for sources, ports in rules)
+            + "add rule inet lab in iifname != lo tcp flags & (syn|ack) == syn drop")
+
     def partition(self, others):
         """Drops packets to and from `others`. All other hosts can still reach this one."""
         for other in others:

@@ -13,9 +13,10 @@ from .applications import WHEELS, Kubernetes, Patroni, Recorder, download_wheels
 from .clock import Clock
 from .hosts import GUEST, TESTS, concurrently, install_unit, script, start_sshd, write
 from .operator import SAFE, Operator
+from .team import Team
 
 HOST_COUNT = 9
-PACKAGES = ("age", "libcurl4", "openssl", "patroni", "postgresql", "python3-etcd")
+PACKAGES = ("age", "git", "libcurl4", "openssl", "patroni", "postgresql", "python3-etcd")
 WEBHOOK_PORT, WEBHOOK_LOG = 8080, "/var/log/webhook"
 CREDENTIALS = f"--credentials {SAFE}/offsite"
 BACKUP_KEYS = f"{CREDENTIALS} -i {SAFE}/key.txt"
@@ -31,7 +32,7 @@ SETTINGS = """\
 
 
 class Deployment:
-    """h1 to h6 are voters and spares, h7 and h8 run the applications, and h9 has the operator, the backup target and the webhook."""
+    """h1 to h6 are voters and spares, h7 and h8 run the applications, and h9 has the operators, the backup target and the webhook."""
 
     def __init__(self, lab_id, binary, kubernetes=None, megabytes=0):
         """`kubernetes` is the directory of kube-apiserver. `megabytes` adds that much data, and a steady load."""
@@ -52,6 +53,7 @@ class Deployment:
         self._start_services(office)
         self._start_sshd(servers)
         self._bootstrap()
+        self.team = Team(self.operator)
 
         self.recorder, self.patroni = Recorder(self.operator, second), Patroni(self.operator, [first, second])
         self.applications = [self.recorder, self.patroni]

@@ -1,7 +1,6 @@
 """An ordinary user who has the tarball, and reaches the hosts over SSH."""
 
 import json
-import re
 import time
 from pathlib import Path
 
@@ -26,7 +25,6 @@ def guide(name, section, language="sh"):
 class Operator:
     def __init__(self, host, tarball):
         self.host = host
-        self.raises_generation = False
         script(host, f"useradd --create-home --shell /bin/bash {USER}; install -d -o {USER} -m 0700 {SAFE}")
         host.put(tarball, f"{SAFE}/{tarball.name}", mode=0o644)
         self.run(f"cd {SAFE}; for key in ssh offsite; do ssh-keygen -q -t ed25519 -N '' -f $key; done")
@@ -62,6 +60,4 @@ class Operator:
     def edit_inventory(self, old, new):
         text = self.read("cluster.yaml")
         expect(text.count(old) == 1, f"the inventory does not have {old!r} once", text)
-        if self.raises_generation:
-            text = re.sub(r"(?<=generation: )\d+", lambda number: str(int(number[0]) + 1), text)
         write(self.host, f"{HOME}/cluster.yaml", text.replace(old, new), USER, "0644")

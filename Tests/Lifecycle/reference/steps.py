@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 
 from drills.cluster import CONFIG, UNIT
+from drills.fleet import AGENT
 from harness.checks import expect
 from systemdlab.processes import until
 
@@ -40,11 +41,11 @@ def step(**properties):
 @contextlib.contextmanager
 def setting(site, usual, temporary):
     site.operator.edit_inventory(usual, temporary)
-    site.operator.run("covey apply --soak 0s")
+    site.team.merge()
     yield
     site.wait_until_healthy()
     site.operator.edit_inventory(temporary, usual)
-    site.operator.run("covey apply --soak 0s")
+    site.team.merge()
 
 
 # Membership
@@ -55,7 +56,7 @@ def replace_every_member(site, oracle, random):
     spares = site.spares()
     for old, new in zip(random.sample(site.voters(), 3), spares):
         oracle.expect_working()
-        site.operator.run(f"covey member replace {old} {new} --yes")
+        site.team.run_as_colleague(f"covey member replace {old} {new} --yes")
     assert site.voters() == spares
     site.operator.run("covey certs distribute-cas")
     site.wait_until_healthy()
@@ -79,7 +80,6 @@ def replace_automatically(site, oracle, random):
         oracle.expect_working()
         site.hosts[dead].boot()
         until(lambda: site.hosts[dead].property(UNIT, "LoadState") == "masked", 30, f"{dead} is not fenced on its return", pause=0.5)
-        site.operator.run("covey inventory pull")
         site.wait_until_healthy()
         site.operator.run("covey apply --yes")
         assert dead not in site.voters()
@@ -98,6 +98,8 @@ def evict_a_host(site, oracle, random):
     name = evicted + "b"
     site.hosts[name] = site.hosts.pop(evicted)
     site.reinstall([name])
+    # The new name takes over the address.
+    site.operator.run("covey inventory pull")
     site.add_spare(name)
     site.enroll([name])
     site.operator.run("covey apply")
@@ -141,7 +143,10 @@ def rotate_the_peer_ca(site, oracle, random):
 @step()
 def rotate_the_agent_ca(site, oracle, random):
     with replacing_certificates(site, path="/etc/covey/agent/agent.crt", field="issuer"):
-        site.operator.run("covey certs rotate-ca agent --yes")
+        site.operator.run("covey certs rotate-ca agent --yes", status=[4])
+    site.team.admit_pipeline()
+    site.operator.run("covey certs rotate-ca agent --yes")
+    site.team.run_as_colleague("covey inventory pull; git checkout .")
     site.save_cas()
 
 
@@ -149,12 +154,35 @@ def rotate_the_agent_ca(site, oracle, random):
 def rotate_the_client_ca(site, oracle, random):
     with replacing_certificates(site, field="issuer"):
         site.operator.run("covey certs rotate-ca client --yes", status=[4])
+    finish_rotating_the_client_ca(site, oracle)
+    site.save_cas()
+
+
+def finish_rotating_the_client_ca(site, oracle):
     oracle.expect_working_after_restart()
     site.configure_applications()
     # Members notice a closed connection with a short delay.
     finish = "covey certs rotate-ca client --quiet-period 0s --yes"
     until(lambda: "has replaced" in site.operator.run(finish, status=[0, 4]), 15, "the old CA is not removed", pause=1)
+
+
+@step()
+def let_an_operator_leave(site, oracle, random):
+    operator, team = site.operator, site.team
+    team.run_as_colleague("covey apply --dry-run; covey ctl endpoint health")
+    with replacing_certificates(site, field="issuer"):
+        checklist = operator.run("covey operator revoke bob --yes", status=[4])
+    finish_rotating_the_client_ca(site, oracle)
+    team.run_as_colleague("covey inventory pull || true; git checkout .; covey op pause --reason revenge", status=[3])
+    team.run_as_colleague("covey ctl get none --command-timeout 2s", status=range(1, 256))
+
+    team.admit_pipeline()
+    for old in re.findall(r"age1\w+", checklist):
+        # The file keeps the old keys for the earlier backups.
+        operator.edit_inventory(old, re.search(r"age1\w+", operator.run(f"age-keygen >> {SAFE}/key.txt"))[0])
+    team.merge()
     site.save_cas()
+    team.admit_colleague()
 
 
 @step(has_outage=True, defect="the applications' certificates expire after a year, and the status is HEALTHY")
@@ -173,40 +201,45 @@ def let_a_year_pass(site, oracle, random):
     with oracle.known_defect(FALSELY_HEALTHY):
         oracle.expect_working_after_restart(KNOWN_OUTAGE_SECONDS)
     site.configure_applications()
+    site.team.admit_pipeline()
 
 
 # Releases
 
 
-def install_release(site):
-    site.operator.run('covey host enroll --binary "$(command -v covey)"')
+def own_digest(site):
+    return site.operator.run('sha256sum < "$(command -v covey)"')
 
 
-def expect_members_on_own_release(site):
-    wanted = site.operator.run('sha256sum < "$(command -v covey)"')
-    for name in site.voters():
+def expect_release(site, digest):
+    for name, unit in [(name, UNIT) for name in site.voters()] + [(name, AGENT) for name in site.hosts]:
         host = site.hosts[name]
-        expect(script(host, f"sha256sum < /proc/{host.property(UNIT, 'MainPID')}/exe") == wanted, f"{name} runs another release")
+        expect(script(host, f"sha256sum < /proc/{host.property(unit, 'MainPID')}/exe") == digest, f"{unit} on {name} runs another release")
 
 
 @step()
 def upgrade(site, oracle, random):
     """The new release differs by one appended byte."""
-    site.operator.run('echo >> "$(command -v covey)"')
-    install_release(site)
-    site.operator.run("covey upgrade --canary 2s --soak 1s")
-    expect_members_on_own_release(site)
+    site.operator.run('echo >> "$(command -v covey)"; covey upgrade --canary 2s --soak 1s')
+    expect_release(site, own_digest(site))
 
 
 @step()
-def upgrade_and_roll_back(site, oracle, random):
+def roll_back_and_replace(site, oracle, random):
+    original = own_digest(site)
     upgrade(site, oracle, random)
     oracle.expect_working()
     site.operator.run("covey release rollback --soak 0s")
+    expect_release(site, original)
+
+    # The operator still has the rejected binary, and installs the new member's host with it.
+    old, new = random.choice(site.voters()), random.choice(site.spares())
+    site.cut_power([new])
+    site.reinstall([new])
+    site.enroll([new])
+    site.team.run_as_colleague(f"covey member replace {old} {new} --yes; covey certs distribute-cas")
+    expect_release(site, original)
     site.operator.run('truncate --size -1 "$(command -v covey)"')
-    expect_members_on_own_release(site)
-    # The hosts still have the rejected binary, and a new member would run it.
-    install_release(site)
 
 
 # Data
@@ -285,6 +318,7 @@ def restore_to_before_a_switchover(site, oracle, random):
 def rehearse_a_recovery(site, oracle, random):
     """The lab has no other hosts, so the spares leave the cluster meanwhile."""
     operator, spares = site.operator, site.spares()
+    operator.run("covey inventory pull")
     for name in spares:
         operator.edit_inventory(re.search(rf"(?m)^    {name}: .*\n", operator.read("cluster.yaml"))[0], "")
     operator.run("covey apply --yes; covey backup now")
@@ -348,8 +382,6 @@ def lose_everything(site, oracle, random):
         site.operator.edit_inventory(line, f"    {name}: {{address: {site.hosts[name].address}{role}}}")
 
     restore(site, oracle, f"--target {site.target} --successor --to cluster.yaml", revision)
-    # The new cluster record does not know who has set the generation, so `covey apply` no longer raises it.
-    site.operator.raises_generation = True
     site.install_secrets(site.hosts)
     site.operator.run("covey certs distribute-cas")
     site.save_cas()
