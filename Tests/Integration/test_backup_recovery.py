@@ -248,11 +248,12 @@ def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
     cluster.back_up()
 
     # Another cluster of the same name has newer backups, and then claims to be this one.
-    other = BackedUpCluster(env, directory + "/other", target=cluster.target)
-    assert "another cluster with this name" in operator.covey("backup", "ls")
-    assert operator.covey("backup", "get", "--key", "data/00", "-i", "key.txt").stdout == "data/00\nthird\n"
+    other = BackedUpCluster(env, directory + "/other")
     for host in other.hosts:
         host.kill()
+    shutil.copytree(other.target, cluster.target, dirs_exist_ok=True)
+    assert "another cluster with this name" in operator.covey("backup", "ls")
+    assert operator.covey("backup", "get", "--key", "data/00", "-i", "key.txt").stdout == "data/00\nthird\n"
     for manifest in cluster.target.glob("main/*/full/*.json"):
         manifest.write_text(manifest.read_text().replace(other.n1.record().uid, cluster.n1.record().uid))
     refused = operator.covey("restore", "-i", "key.txt", "--yes", code=(1, 3))
@@ -512,6 +513,15 @@ def test_a_target_that_cannot_be_pruned_does_not_stop_the_others(env, directory)
     assert not leftover.exists()
 
 
+def copy_in_the_same_target(env, directory, production, *retention):
+    """`covey apply` would refuse the location, so the original's backups are away meanwhile."""
+    [timeline] = production.target.glob("main/*")
+    away = timeline.rename(pathlib.Path(directory, "away"))
+    copy = BackedUpCluster(env, directory + "/staging", production.target, *retention, voters=1, uid=production.n1.record().uid)
+    away.rename(timeline)
+    return copy
+
+
 def test_a_copy_of_the_inventory_does_not_prune_the_original(env, directory):
     production = BackedUpCluster(env, directory + "/production", voters=1)
     production.operator.covey("backup", "pin", "latest")
@@ -519,8 +529,7 @@ def test_a_copy_of_the_inventory_does_not_prune_the_original(env, directory):
     production.n1.kill()
     files = set(production.target.glob("main/*/*/*"))
 
-    staging = BackedUpCluster(
-        env, directory + "/staging", production.target, KEEP_ONLY_THE_NEWEST, voters=1, uid=production.n1.record().uid)
+    staging = copy_in_the_same_target(env, directory, production, KEEP_ONLY_THE_NEWEST)
     back_up_until_pruned(staging, set(staging.target.glob("main/*/full/*.json")) - files)
     pruned = staging.operator.covey("backup", "prune")
     (pin,) = (file for file in files if file.suffix == ".pin")
@@ -536,8 +545,10 @@ def test_the_backups_of_a_copy_do_not_pass_for_the_original(env, directory):
     production = BackedUpCluster(env, directory + "/production", voters=1)
     operator, get = production.operator, ["backup", "get", "--key", "owner", "-i", "key.txt"]
     operator.ctl("put", "owner", "production")
-    staging = BackedUpCluster(env, directory + "/staging", production.target, voters=1, uid=production.n1.record().uid)
-    staging.n1.kill()
+    production.n1.kill()
+    copy_in_the_same_target(env, directory, production).n1.kill()
+    production.n1.start()
+    operator.wait_until_healthy(["n1"])
     production.wait_until_uploaded()
     production.back_up()
 

@@ -131,7 +131,7 @@ def test_unfinished_bootstrap_runs_only_the_operators_own_hooks_and_can_be_abort
 # Members
 
 
-def test_inventory_stays_in_step_with_a_replacement_and_a_member_can_move(env, directory):
+def test_inventory_needs_no_edit_after_a_replacement_and_a_member_can_move(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, colleague = cluster.operator, cluster.add_operator("alice")
     members, text = operator.member_ids(), operator.file.read_text()
@@ -142,18 +142,15 @@ def test_inventory_stays_in_step_with_a_replacement_and_a_member_can_move(env, d
     operator.covey("member", "replace", "n2", "n4", "--yes")
     operator.wait_until_healthy(["n1", "n3", "n4"])
     assert len(cluster.n2.quarantine()) == 1 and cluster.n2.server_pid() is None
-    assert operator.file.read_text() != text
+    assert operator.file.read_text() == text
     assert "Nothing to do" in operator.covey("apply")
     for printed in (operator.client_variables()["ETCDCTL_ENDPOINTS"], operator.covey("kubeadm").stdout):
         assert cluster.n4.address + ":" in printed and cluster.n2.address + ":" not in printed
 
-    # The colleague still has the old file.
     members = operator.member_ids()
-    stale = colleague.covey("apply", "--yes", code=3)
-    assert "GENERATION" in stale and operator.member_ids() == members
-    colleague.follow(re.search(r"covey inventory pull.*", stale.output)[0])
-    assert (colleague.directory / "cluster.yaml.bak").read_text() == text
-    assert "Nothing to do" in colleague.covey("apply")
+    assert "Nothing to do" in colleague.covey("apply", "--yes") and "n2 is a spare, n4 is a voter" in colleague.covey("status")
+    colleague.covey("inventory", "pull")
+    assert (colleague.directory / "cluster.yaml.bak").read_text() == text and "unlike in" not in colleague.covey("status")
 
     old, new = cluster.n3.address, cluster.subnet + ".13"
     operator.edit("address: %s," % old, "address: %s," % new)
@@ -403,7 +400,7 @@ def test_data_stays_readable_for_the_rollback_target(env, directory):
 @pytest.mark.parametrize("kind", ["etcd35", *LATER_ETCD])
 def test_etcd_migrates_to_covey_and_back_although_an_agent_crashes(env, directory, kind):
     """Runs without TLS, like most small clusters."""
-    cluster = Deployment(env, directory, tls=NO_TLS, server=server_setting(env, kind) + " # ours until spring")
+    cluster = Deployment(env, directory, tls=NO_TLS, server=server_setting(env, kind))
     operator = cluster.bootstrap(n2="change-engine/acted").operator
     version = etcd_version(env, operator, kind)
 
@@ -421,7 +418,7 @@ def test_etcd_migrates_to_covey_and_back_although_an_agent_crashes(env, director
     cluster.n2.start()
     operator.covey("op", "resume", "--soak", "0s")
     assert engines() == ["covey"] * 3
-    assert "engine: covey} # ours until spring" in operator.file.read_text()
+    assert "engine: etcd}" in operator.file.read_text() and "the engine is covey" in operator.covey("status")
     assert "Nothing to do" in operator.covey("apply") and "Nothing to do" in operator.covey("migrate", "--to", "covey")
     operator.expect_keys()
     operator.ctl("put", "greeting", "from Covey")

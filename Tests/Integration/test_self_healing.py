@@ -56,8 +56,7 @@ def test_dead_members_are_replaced_until_most_of_the_first_hosts_are_gone(env, d
     assert wait_for_replacements(cluster.n3, 3) == ["n1", "n3", "n4"]
     assert cluster.n1.quarantine()
 
-    assert "covey inventory pull" in operator.covey("apply", code=3)
-    operator.covey("inventory", "pull")
+    assert "REMOVES" not in operator.covey("apply", "--dry-run")
     cluster.n2.start()
     operator.wait_until_healthy(["n1", "n3", "n4"])
     operator.expect_keys()

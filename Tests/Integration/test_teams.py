@@ -1,5 +1,6 @@
-"""What teams do over the years, with real agents: kits, departures, discarded hosts and rehearsals (ADR 50)."""
+"""What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
 
+import json
 import pathlib
 import re
 import shutil
@@ -172,6 +173,11 @@ def test_hosts_that_were_enrolled_with_a_kit_do_not_take_over_by_mistake(env, di
     rehearsal.copy.enroll()
     for command in (rehearsal.command, ["restore", "snapshot.db"]):
         assert "--successor" in machine.covey(*command, "--yes", code=3)
+    assert "has the backups of another cluster" in machine.covey("apply", "--yes", code=3)
+
+    shutil.copy(rehearsal.production.operator.file, machine.file)
+    machine.covey("op", "pause", "--reason", "from the same directory")
+    assert not rehearsal.production.n1.record().revoked
 
 
 def test_a_successor_cannot_stop_an_original_that_returns(env, directory):
@@ -194,3 +200,238 @@ def test_a_successor_cannot_stop_an_original_that_returns(env, directory):
     record = message("SignedRecord").FromString(rehearsal.copy.n1.record_files[0].read_bytes())
     assert not production.n1.agent_accepts(key_of(machine), "Accept", record)
     assert rehearsal.production_state() == before
+
+
+def backed_up(env, directory, **settings):
+    target = pathlib.Path(directory, "target")
+    target.mkdir(exist_ok=True)
+    cluster = Deployment(env, directory + "/cluster", backup="{targets: {near: %s}, encryptTo: [%s]}" % (target, AGE_RECIPIENT), **settings)
+    cluster.target = target
+    cluster.bootstrap().operator.covey("backup", "now")
+    return cluster
+
+
+def test_a_backup_location_has_one_writer(env, directory):
+    production = backed_up(env, directory, voters=1)
+    production.n1.kill()
+    staging = Deployment(env, directory + "/staging", voters=1).bootstrap().operator
+    staging.configure(backup="{targets: {near: %s}}" % production.target)
+    assert production.n1.record().uid in staging.covey("apply", "--yes", code=3)
+
+    staging.configure(backup="{targets: {near: %s/late}}" % directory)
+    staging.before_step("put the inventory into effect on every host", "cp -r %s %s/late" % (production.target, directory))
+    staging.covey("apply")
+    assert "has the backups of another cluster" in staging.covey("backup", "now", code=1)
+    assert len(list(pathlib.Path(directory).glob("late/main/*"))) == 1
+
+
+# Kits and rotations
+
+
+def rotate_all(operator, *options):
+    for role in ("agent", "peer", "client"):
+        until(lambda: operator.covey("certs", "rotate-ca", role, "--quiet-period", "0s", "--yes", *options, code=(0, 4)).code == 0, role)
+
+
+def ca_keys(machine):
+    return {(machine.state / ("main/pki/%s-ca.key" % role)).read_bytes() for role in ("agent", "peer", "client")}
+
+
+def test_a_kit_outlasts_routine_rotations(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, first, second = cluster.operator, Machine(env.covey, directory + "/first"), Machine(env.covey, directory + "/second")
+    for _ in range(2):
+        rotate_all(operator)
+    import_kit(cluster, first)
+    assert ca_keys(first) == ca_keys(operator)
+    first.ctl("put", "late", "change")
+    get = ["backup", "get", "--key", "late", "--revision", operator.status()["revision"], "-i", "key.txt"]
+    until(lambda: first.covey(*get, code=(0, 1)).code == 0, "the change does not reach the target")
+    until(lambda: [path.read_bytes() for path in cluster.target.glob("main/cas-*")] == [cluster.n1.record().shared_cas], "no CAs there")
+
+    for host in cluster.hosts:
+        host.kill()
+    import_kit(cluster, second)
+    assert ca_keys(second).isdisjoint(ca_keys(operator))
+    assert second.covey(*get).stdout == "late\nchange\n" and ca_keys(second) == ca_keys(operator)
+
+
+def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, thief = cluster.operator, Machine(env.covey, directory + "/thief")
+    operator.covey("certs", "rotate-ca", "peer", "--yes")
+    rotate_all(operator, "--compromised")
+    assert "gets no CA keys" in operator.covey("backup", "now")
+    import_kit(cluster, thief)
+    assert "use a newer recovery kit" in thief.covey("backup", "ls", code=(0, 1))
+    assert ca_keys(thief).isdisjoint(ca_keys(operator))
+
+    shutil.rmtree(thief.state)
+    thief.covey("kit", "import", cluster.n1.configuration / "ca-keys.tar.age", "-i", "key.txt")
+    assert ca_keys(thief).isdisjoint(ca_keys(operator))
+    [new_key] = json.loads(operator.covey("kit", "export", "-o", "json").stdout)["recipients"]
+    assert new_key != AGE_RECIPIENT
+    operator.edit(AGE_RECIPIENT, new_key)
+    operator.covey("apply")
+    operator.covey("backup", "now")
+    until(lambda: "; with the CA keys" in operator.covey("status"), "the backups lack the new CAs")
+
+
+# Operators
+
+
+def access(machine):
+    return {(entry["kind"], entry["name"]): entry for entry in json.loads(machine.covey("operator", "ls", "-o", "json").stdout)["access"]}
+
+
+def test_the_operator_on_call_can_run_the_replacement_that_status_advises(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    bob = cluster.add_operator("bob")
+    cluster.n2.kill()
+    bob.wait_for_status("AT-RISK")
+    bob.follow(re.search(r"covey member replace \w+ \w+", bob.covey("status", code=12).output)[0])
+    bob.wait_until_healthy(["n1", "n3", "n4"])
+    cluster.n3.kill()
+    assert "this host is unreachable" in cluster.operator.covey("certs", "distribute-cas")
+
+
+def test_a_full_operator_outlasts_rotations_repairs_a_host_and_removes_the_founder(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    founder, bob, n2 = cluster.operator, cluster.add_operator("bob", "--full"), cluster.n2
+    rotate_all(founder)
+    assert "covey inventory pull" in bob.covey("status", code=14)
+    bob.covey("inventory", "pull")
+    n2.kill()
+    shutil.rmtree(n2.root)
+    bob.covey("host", "enroll", "n2", *cluster.remote_shell)
+    n2.start()
+    bob.covey("member", "rebuild", "n2", "--yes")
+    assert "operator:bob" in bob.covey("op", "audit")
+
+    bob.covey("certs", "issue", "shop")
+    shop = Credentials.at(bob.directory / "shop/client")
+    assert cluster.n1.accepts("client", shop) and "ROTATES all CAs" in bob.covey("operator", "revoke", "root", code=3)
+    assert "through the old client CA" in bob.covey("operator", "revoke", "root", "--yes", code=4)
+    assert cluster.n1.accepts("client", shop)
+    until(lambda: bob.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", code=(0, 4)).code == 0, "the old CA stays")
+
+    founder.covey("inventory", "pull", code=(0, 3))
+    assert ca_keys(founder).isdisjoint(ca_keys(bob))
+    for role, name in (("agent", "operator"), ("peer", "n2"), ("client", "root")):
+        forged = Credentials.at(founder.state / ("main/pki/%s-ca" % role)).issue(cluster.directory / role, "/CN=" + name)
+        assert not cluster.n1.accepts(role, forged, n2)
+    assert access(bob)["operator", "root"]["access"] == "none"
+    bob.wait_until_healthy()
+
+
+def test_only_listed_operators_have_access_and_one_command_lists_all_access(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, bob = cluster.operator, cluster.add_operator("bob")
+    ca = Credentials.at(operator.state / "main/pki/agent-ca")
+    assert cluster.n1.accepts("agent", ca.issue(cluster.directory / "listed", "/CN=operator:bob"))
+    assert not cluster.n1.accepts("agent", ca.issue(cluster.directory / "unlisted", "/CN=operator:eve"))
+
+    cluster.add_operator("carol")
+    assert AGE_RECIPIENT in bob.covey("operator", "revoke", "carol")
+    operator.covey("certs", "issue", "shop")
+    operator.edit("    n4: {%s, role: spare}\n" % cluster.n4.inventory_entry, "")
+    operator.covey("apply")
+    assert {key for key, entry in access(bob).items() if entry["state"] == "active"} == {
+        ("operator", "root"), ("operator", "bob"), ("application", "shop"), ("host", "n1"), ("host", "n2"), ("host", "n3"),
+        ("former host", "n4"), ("backup key", AGE_RECIPIENT)}
+
+
+# Checkouts and pipelines
+
+
+def test_an_old_checkout_is_refused_without_any_generation(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, bob = cluster.operator, cluster.add_operator("bob")
+    assert "Nothing to do" in bob.covey("apply")
+    operator.edit("quietTime: 1s", "quietTime: 2s")
+    operator.covey("apply")
+    assert "would undo recent changes" in bob.covey("status")
+    bob.edit("maxFsyncP99: 1s", "maxFsyncP99: 900ms")
+    for command in (["apply"], ["member", "replace", "n2", "n4"], ["upgrade"]):
+        assert "OUTDATED" in bob.covey(*command, "--yes", code=3)
+    assert "UNDOES" in bob.covey("apply", "--save-plan", "plan.json")
+
+    bob.edit("quietTime: 1s", "quietTime: 2s")
+    bob.covey("apply")
+    bob.edit("maxFsyncP99: 900ms", "maxFsyncP99: 1s")
+    assert "UNDOES" in bob.covey("apply")
+
+
+def test_a_pipeline_applies_the_reviewed_plan_or_nothing(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, pipeline = cluster.operator, cluster.add_operator("ci")
+    secret = shutil.copytree(pipeline.state, cluster.directory / "secret")
+
+    def job(*options, code=0):
+        shutil.rmtree(pipeline.state)
+        shutil.copytree(secret, pipeline.state)
+        shutil.copy(operator.file, pipeline.file)
+        result = pipeline.covey("apply", *options, code=code)
+        assert pipeline.file.read_text() == operator.file.read_text()
+        return result
+
+    job("--save-plan", "", code=2)
+    job("--save-plan", "cluster.yaml", code=3)
+    operator.edit("n3: {", "n3: {role: spare, ")
+    operator.edit(cluster.n4.inventory_entry + ", role: spare", cluster.n4.inventory_entry)
+    assert "REMOVES member n3" in job("--save-plan", "plan.json")
+    operator.edit("quietTime: 1s", "quietTime: 2s")
+    assert "the inventory file has changed" in job("--plan", "plan.json", code=3)
+    job("--save-plan", "plan.json")
+    cluster.n3.kill()
+    assert "now: remove n3 (dead)" in job("--plan", "plan.json", code=3)
+    cluster.n3.start()
+    operator.wait_until_healthy()
+    job("--plan", "plan.json")
+    assert "Nothing to do" in job("--plan", "plan.json")
+
+    operator.edit("quietTime: 2s", "quietTime: 3s")
+    job("--save-plan", "plan.json")
+    operator.edit("quietTime: 3s", "quietTime: 2s")
+    operator.covey("member", "replace", "n2", "n3", "--yes")
+    operator.edit("quietTime: 2s", "quietTime: 3s")
+    assert "the inventory in effect has changed" in job("--plan", "plan.json", code=3)
+    for old, new in (("3s", "4s"), ("4s", "5s"), ("5s", "4s")):
+        operator.edit("quietTime: " + old, "quietTime: " + new)
+        job("--save-plan", "plan.json")
+        job("--plan", "plan.json")
+        assert "quietTime: " + new in cluster.n1.record().inventory
+    operator.wait_until_healthy(["n1", "n3", "n4"])
+
+
+# Releases
+
+
+def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, old = cluster.operator, cluster.n1.release()
+    newer = pathlib.Path(shutil.copy(env.covey, cluster.directory / "newer"))
+    with newer.open("ab") as file:
+        file.write(b"\n")
+    operator.run(newer, "upgrade", "--canary", "0s", "--soak", "0s")
+    assert old not in {host.release() for host in cluster.voters}
+    operator.covey("release", "rollback", "--soak", "0s")
+
+    # Packages have given every host the rejected binary, and the spare has nothing else.
+    shutil.rmtree(cluster.n4.root / "var/lib/covey/versions")
+    for host in cluster.hosts:
+        host.binary = newer
+        host.start()
+    operator.wait_until_healthy()
+    operator.configure(policy="{quietTime: 1s, autoReplace: on, replaceAfter: 10s}")
+    operator.covey("apply")
+    cluster.n1.kill()
+    operator.wait_for_status("DEGRADED", ["n2", "n3", "n4"])
+    until(lambda: cluster.n2.record().operation.state == "done", "the replacement does not end")
+    assert cluster.n4.release() == old
+
+    operator.ctl("snapshot", "save", "saved.db", host=cluster.n2)
+    operator.covey("restore", "saved.db", "--yes")
+    operator.covey("restart", "--soak", "0s")
+    assert {host.release() for host in cluster.hosts} == {old}
+    assert "nothing to roll back to" in operator.covey("release", "rollback", code=3)

@@ -78,7 +78,7 @@ def test_the_three_host_tutorial(testbed, shell):
     shell.run_blocks(replace)
     expect_kv2_replaced(fleet)
     assert fleet.client(fleet.host("h4"), timeout=10).all_keys(b"greeting")[b"greeting"][0] == b"hello"
-    assert re.findall(r"(kv\d): .*role: spare", fleet.inventory.read_text()) == ["kv2"]
+    assert re.findall(r"(kv\d): .*role: spare", fleet.inventory.read_text()) == ["kv4"]
     assert "Nothing to do" in shell.run("covey apply")
 
     shell.run(inline_code(next_steps, "covey decommission"))

@@ -140,7 +140,6 @@ def test_an_evicted_host_loses_all_access(testbed):
         accepted = keys.accepted_by(host)
         expect(not accepted, f"{host.name} still accepts the keys of {evicted.name} on the ports {accepted}")
     expect(fleet.find_member(evicted, kept) is None, f"{evicted.name} is still a member")
-    expect(f"{evicted.name}:" not in fleet.inventory.read_text(), f"the inventory file still has {evicted.name}")
     evicted.power_loss(lose_unsynced=False, silent=False)
     fleet.all_hosts = [host for host in fleet.all_hosts if host is not evicted]
     fleet.operate("member", "add", spare.name)

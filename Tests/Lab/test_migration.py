@@ -28,7 +28,7 @@ def test_a_cluster_is_migrated_to_covey_and_back(testbed):
     expect(engine(fleet, fleet.host(first)) == "etcd", f"{first} was not changed")
     fleet.operate("op", "abort")
     expect({engine(fleet, host) for host in fleet.hosts} == {"covey"}, "not all members were reverted")
-    expect("engine: covey" in fleet.inventory.read_text(), "the inventory names the engine of the aborted migration")
+    expect("Nothing to do" in fleet.operate("migrate", "--to", "covey"), "the record names the engine of the aborted migration")
     last = migrate(testbed, "etcd")
     expect(all(host.property(UNIT, "ActiveState") == "active" for host in fleet.hosts), "a member does not run")
     print(f"{forward}; {back}; {again}; aborted after the first member; {last}; {baseline}")

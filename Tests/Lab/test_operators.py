@@ -88,7 +88,6 @@ def test_a_change_resumes_with_its_original_inventory(testbed):
     lines = [line for line in original.splitlines(keepends=True) if not line.startswith(f"    {new.name}:")]
     fleet.inventory.write_text("".join(lines).replace("quota: 256MiB", "quota: 300MiB"))
     output = fleet.operate("op", "resume", "--yes")
-    expect("covey inventory pull" in output, f"resume does not say how to update the file:\n{output}")
     fleet.operate("inventory", "pull")
     expect("the inventory that it was started with" in output, f"resume does not report which inventory it uses:\n{output}")
     expect(fleet.find_member(new, kept) == {"learner": False}, f"{new.name} is not a voter")

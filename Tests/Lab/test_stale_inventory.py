@@ -14,7 +14,6 @@ def test_an_outdated_inventory_is_refused(testbed):
     """After a colleague has changed the cluster, any change based on an outdated inventory is refused."""
     fleet = testbed.cluster
     old = fleet.inventory.read_text()
-    # Earlier drills have raised the generation by far less.
     new = with_generation(old.replace("quietTime: 2s", "quietTime: 3s"), 1002)
     fleet.inventory.write_text(new)
     fleet.operate("apply")

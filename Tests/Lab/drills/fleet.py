@@ -48,7 +48,7 @@ class Fleet(Cluster):
         return found[1] if found else None
 
     def metadata(self):
-        """Returns the inventory's `metadata` line, with the UID and the generation that commands have written to the file."""
+        """Returns the inventory's `metadata` line, with the UID and the generation that the file has."""
         fields = [f"name: {NAME}"]
         if uid := self.uid():
             fields += [f'uid: "{uid}"', *re.findall(r"generation: \d+", self.inventory.read_text())]
@@ -249,18 +249,15 @@ class Fleet(Cluster):
         return None
 
     def set_members(self, *hosts):
-        """Checks that a command has made `hosts` the voters in the inventory file. Then quarantines the data of any former member whose
-        host has returned."""
+        """Checks that a command has made `hosts` the voters, and writes that into the inventory file. Then quarantines the data of
+        any former member whose host has returned."""
         self.hosts = sorted(hosts, key=lambda host: host.name)
-        text = self.inventory.read_text()
-        voters = sorted(re.findall(r'(?m)^    "?(h\d)"?: (?!.*role: spare)', text))
-        expect(voters == [host.name for host in self.hosts], f"the inventory file does not match the membership:\n{text}")
         self.write_inventory()
         self.wait_for_agents()
         # On a busy machine, an agent that is stopping its retired member may respond too late.
         for _ in range(3):
             output = self.operate("apply", "--yes")
-            expect("REMOVES" not in output, f"apply changes the membership again:\n{output}")
+            expect("REMOVES" not in output and "learner, sync" not in output, f"apply changes the membership again:\n{output}")
             left_out = re.search(r"(?m)^Left out, .*: (.*)$", output)
             if not left_out or not any(host.name in left_out[1].split(", ") for host in self.with_agents()):
                 break

@@ -521,12 +521,12 @@ class Deployment:
         shutil.copy(self.operator.file, machine.file)
         return machine
 
-    def add_operator(self, name):
-        """Returns the machine of a new operator, who has certificates but no CA keys."""
+    def add_operator(self, name, *options):
+        """Returns the machine of a new operator, who has the CA keys only with the option --full."""
         machine = self.machine(name)
         request, grant = machine.directory / "request", machine.directory / "grant"
         request.write_text(machine.covey("operator", "request", name).stdout)
-        grant.write_text(self.operator.covey("operator", "add", request).stdout)
+        grant.write_text(self.operator.covey("operator", "add", request, *options).stdout)
         machine.covey("operator", "accept", grant)
         return machine
 

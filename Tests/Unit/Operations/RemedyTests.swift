@@ -30,7 +30,7 @@ import Testing
         .enroll(host: nil, .reclaiming), .enroll(host: "kv1", .releasing), .enroll(host: "kv1", .reinstalling),
         .renewCertificates(host: "kv1"), .repairCertificates(host: nil), .distributeCAs, .rotateCA(role: "peer", isCompromised: true),
         .requestGrant(name: "ann"), .grantOperator(request: "a"), .acceptGrant("a"), .revokeOperator("ann"), .writeInventory,
-        .useContext("main"), .removeContext("main"),
+        .useContext("main"), .removeContext("main"), .savePlan, .upgradeToBinary, .revokeOperator("ann", rotatingCAs: true),
     ]
     private static let ofClients: [Remedy.ClientCommand] = [
         .disarmAlarms, .firstWrite, .listMembers, .setQuota, .enableDowngrade(version: "3.5"), .addUser("ann"),

@@ -18,7 +18,7 @@ import Testing
     }
 
     /// The check that refuses; nil if there is a plan.
-    private func refusal(_ body: () throws -> ChangePlan) throws -> String? {
+    private func refusal(_ body: () throws -> some Any) throws -> String? {
         do { _ = try body() } catch let refusal as Refusal { return refusal.check }
         return nil
     }
@@ -85,6 +85,11 @@ import Testing
         #expect(try ChangePlanner.plan(DesiredState(inventory: released.inventory), view).joining == ["kv2"])
     }
 
+    @Test func `the name of an evicted host is refused`() throws {
+        let record = try Fixture.record { $0.evicted = ["kv4"] }
+        #expect(try refusal { try ChangePlanner.checkInventoryIsCurrent(Fixture.document().inventory, record) } == "HOSTS")
+    }
+
     @Test func `an unsafe change is refused`() throws {
         let table: [(check: String, voters: [Int], change: Change)] = [
             ("QUORUM", [1, 3, 4], { $0.stop("kv3") }),
@@ -94,7 +99,6 @@ import Testing
             ("AGENTS", [1, 2, 3], { for number in 1...4 { $0.disconnect("kv\(number)") } }),
             ("DATA", [1, 3, 4], { $0.agents["kv4"]?.data = .init(state: .unknown) }),
             ("HOSTS", [1, 3, 4], { $0.agents["kv4"]?.address = "10.0.0.9" }),
-            ("HOSTS", [1, 2, 3], { try $0.edit { $0.evicted = ["kv4"] } }),
             ("ENGINE", [1, 2, 3], { $0.agents["kv2"]?.engine = "etcd" }),
             ("RECORD", [1, 2, 3], { ($0.record, $0.invalidRecords) = (nil, ["kv1": "not signed"]) }),
         ]
@@ -220,6 +224,6 @@ import Testing
         record.inventory = try Fixture.document(generation: 4)
         let file = try Fixture.document(generation: generation, spec: differs ? "storage: {quota: 1GiB}" : "").inventory
         #expect(
-            try refusal { try ChangePlanner.plan(.init(inventory: file), Fixture.view(of: record)) } == (isRefused ? "GENERATION" : nil))
+            try refusal { try ChangePlanner.checkInventoryIsCurrent(file, record) } == (isRefused ? "GENERATION" : nil))
     }
 }

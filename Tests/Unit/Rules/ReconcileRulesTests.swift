@@ -17,7 +17,7 @@ import Testing
             view.agents[name]?.file = .init(digest: file.inventory.digest.hex, generation: file.inventory.generation)
         }
         try change(&view)
-        return switch ReconcileRules(host: host, path: "F", inventory: file.inventory, view: view).decide() {
+        return switch try ReconcileRules(host: host, path: "F", file: file, view: view).decide() {
         case .settled(let text): "settled: \(text)"
         case .waiting(let text): "waiting: \(text)"
         case .needsOperator(let text): "operator: \(text)"
