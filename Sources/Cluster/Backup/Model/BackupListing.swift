@@ -37,6 +37,12 @@ package struct BackupListing: Sendable {
 
     package var allManifests: [BackupManifest] { manifests + rejected.map(\.manifest) }
 
+    /// Up to when the newest changes or heartbeat of an authenticated timeline reach.
+    package var lastUpload: BackupTimestamp? {
+        let timelines = Set(manifests.map(\.name.timeline))
+        return (heartbeats.values.map(\.complete) + changeFiles.filter { timelines.contains($0.timeline) }.map(\.complete)).max()
+    }
+
     /// The damage that shows without reading any backup.
     package var damage: [String] {
         // A snapshot without a manifest shows that the timeline has had other backups than those of an evicted host.

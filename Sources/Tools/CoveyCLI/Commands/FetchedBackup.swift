@@ -79,8 +79,7 @@ struct BackupDownloader {
         let named = command.words.first { $0 != "latest" }
         let candidates = try source.candidates(catalog, named, usually: .newest)
         let (first, files) = try source.operatorFiles(candidates, catalog)
-        let chain = first.chain
-        let isSameCluster = try checkOrigin(files, of: chain.base.name.short, in: source, isForAll: isForAll)
+        let isSameCluster = try checkOrigin(files, of: first, in: source, isForAll: isForAll)
         let file = try directory.unnamedFile()
         // The hosts are enrolled during the download.
         let enrollment = isForAll ? try beginEnrollment(isSameCluster ? files : nil) : nil
@@ -113,10 +112,11 @@ struct BackupDownloader {
 
     /// Refuses another cluster's backup unless --from-cluster names it, and gives a new inventory its UID. Returns whether the backup
     /// belongs to the inventory's cluster.
-    private mutating func checkOrigin(_ files: [OperatorBundleFile], of backup: String, in source: BackupSource, isForAll: Bool) throws
+    private mutating func checkOrigin(_ files: [OperatorBundleFile], of candidate: BackupCatalog.Candidate, in source: BackupSource, isForAll: Bool) throws
         -> Bool
     {
         try directory.checkOwner(command.file)
+        let backup = candidate.chain.base.name.short
         let stored = files.first { $0.name == OperatorBundleFile.uid }.map { String(decoding: $0.bytes, as: UTF8.self) }
         guard let origin = stored?.filter({ !$0.isWhitespace }).reported, !origin.isEmpty else {
             throw OperationError(
@@ -134,7 +134,8 @@ struct BackupDownloader {
                     + "changed.\nTo restore another cluster's data, add: --from-cluster \(origin)")
         }
         let isSameCluster = command.inventory.uid.map { $0 == origin } ?? named.isEmpty
-        let identity = try RestoreIdentity(command, files)
+        var identity = try RestoreIdentity(command, files)
+        identity.source = candidate.source
         if isSameCluster, !["key", "prefix"].contains(where: command.values.isSet), try identity.needsClone(of: origin) {
             clonedCluster = origin
             if isForAll {

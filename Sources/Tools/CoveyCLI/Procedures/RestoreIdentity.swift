@@ -1,8 +1,10 @@
 // Decides whether a restore continues its cluster or creates a clone, so that a rehearsal cannot take the original's place (ADR 50).
 
+import Backup
 import BackupModel
 import CLI
 import Crypto
+import Glibc
 import IO
 import Inventory
 import Linux
@@ -13,6 +15,8 @@ struct RestoreIdentity {
     private let command: ClusterCommand
     /// What this machine and the backup know about the cluster.
     private let formerInventories: [Inventory]
+    /// Where the backup was found.
+    var source: BackupCatalog.Source?
 
     /// `files` are those of the backup, and empty for a snapshot file.
     init(_ command: ClusterCommand, _ files: [OperatorBundleFile]) throws(OperationError) {
@@ -32,7 +36,29 @@ struct RestoreIdentity {
     func needsClone(of uid: String) throws(OperationError) -> Bool {
         // The cluster may have moved to these hosts since.
         if command.inventory.voters.contains(where: { hasAgent(of: uid, $0) }) { return false }
-        return try !mayKeepIdentity(uid)
+        guard try mayKeepIdentity(uid) else { return true }
+        guard try areBackupsAdvancing(uid) else { return false }
+        guard command.flag("successor") else { return true }
+        throw OperationError(
+            .refused,
+            text: "cluster \(uid) is not dead: it is still writing backups.\nFor a rehearsal, omit --successor. Otherwise switch its hosts off")
+    }
+
+    /// The only sign of life that a cluster in another network gives. This waits only if the newest backup is less than a minute old.
+    private func areBackupsAdvancing(_ uid: String) throws(OperationError) -> Bool {
+        guard let source, let interval = formerInventories.last?.backup?.changesSeconds, interval > 0, let last = source.listing.lastUpload
+        else { return false }
+        // An idle cluster sends a heartbeat after twelve intervals, which an operator who has declared it dead need not wait for.
+        let silenceMax = min((command.flag("successor") ? 1 : 12) * interval, 60) + 3
+        let end = min(last.seconds, ClusterCAs.wallSeconds) + silenceMax
+        if ClusterCAs.wallSeconds < end { ProgressLog(command.inventory).log("checking whether the cluster is still writing backups") }
+        while ClusterCAs.wallSeconds < end {
+            sleep(2)
+            do { if try source.archive.listing(of: command.inventory.name, uid: uid).lastUpload ?? last > last { return true } } catch {
+                throw OperationError(error)
+            }
+        }
+        return false
     }
 
     /// For hosts that are enrolled with the cluster's identity, but have never had its record.
