@@ -4,6 +4,7 @@ import json
 import pathlib
 import re
 import shutil
+import signal
 
 import pytest
 
@@ -166,6 +167,17 @@ def test_a_rehearsal_on_a_reinstalled_spare_creates_a_clone(env, directory):
     assert "CLONE" in rehearsal.machine.covey(*rehearsal.command, code=3)
 
 
+def test_a_cluster_that_still_writes_backups_is_not_taken_for_dead(env, directory):
+    """Stopped agents stand for a production network that the rehearsal, which has the same addresses, cannot reach."""
+    cluster = backed_up(env, directory, voters=1)
+    laptop = Machine(env.covey, directory + "/laptop")
+    import_kit(cluster, laptop)
+    cluster.operator.ctl("put", "key", "value")
+    until(lambda: any(cluster.target.glob("main/*/changes/*")), "no change is uploaded")
+    cluster.n1.agent.send(signal.SIGSTOP)
+    assert "CLONE" in laptop.covey("restore", "-i", "key.txt", code=3)
+
+
 def test_hosts_that_were_enrolled_with_a_kit_do_not_take_over_by_mistake(env, directory):
     rehearsal = Rehearsal(env, directory)
     machine = rehearsal.machine
@@ -205,7 +217,8 @@ def test_a_successor_cannot_stop_an_original_that_returns(env, directory):
 def backed_up(env, directory, **settings):
     target = pathlib.Path(directory, "target")
     target.mkdir(exist_ok=True)
-    cluster = Deployment(env, directory + "/cluster", backup="{targets: {near: %s}, encryptTo: [%s]}" % (target, AGE_RECIPIENT), **settings)
+    cluster = Deployment(env, directory + "/cluster", backup="{targets: {near: %s}, changes: 1s, encryptTo: [%s]}" % (target, AGE_RECIPIENT),
+                         **settings)
     cluster.target = target
     cluster.bootstrap().operator.covey("backup", "now")
     return cluster
@@ -312,7 +325,8 @@ def test_a_full_operator_outlasts_rotations_repairs_a_host_and_removes_the_found
     shop = Credentials.at(bob.directory / "shop/client")
     assert cluster.n1.accepts("client", shop) and "ROTATES all CAs" in bob.covey("operator", "revoke", "root", code=3)
     assert "through the old client CA" in bob.covey("operator", "revoke", "root", "--yes", code=4)
-    assert cluster.n1.accepts("client", shop)
+    assert cluster.n1.accepts("client", shop) and access(bob)["operator", "root"]["state"] == "leaving"
+    assert "root has the key of a trusted client CA" in bob.covey("status", code=11)
     until(lambda: bob.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", code=(0, 4)).code == 0, "the old CA stays")
 
     founder.covey("inventory", "pull", code=(0, 3))
@@ -320,7 +334,7 @@ def test_a_full_operator_outlasts_rotations_repairs_a_host_and_removes_the_found
     for role, name in (("agent", "operator"), ("peer", "n2"), ("client", "root")):
         forged = Credentials.at(founder.state / ("main/pki/%s-ca" % role)).issue(cluster.directory / role, "/CN=" + name)
         assert not cluster.n1.accepts(role, forged, n2)
-    assert access(bob)["operator", "root"]["access"] == "none"
+    assert access(bob)["operator", "root"]["access"] == access(bob)["application", "shop"]["access"] == "none"
     bob.wait_until_healthy()
 
 

@@ -277,6 +277,7 @@ package enum AgentPB {
         package var releaseSettings: String = ""
         package var sharedCas: Bytes = []
         package var exposedRecipients: [String] = []
+        package var exposedCas: [AgentPB.ExposedCA] = []
 
         package init() {}
         package init(
@@ -287,7 +288,7 @@ package enum AgentPB {
             origin: UInt64 = 0, revisionFloor: Int64 = 0, caHistory: [AgentPB.CertificateFile] = [], distrusted: [String] = [],
             joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = [], deviations: AgentPB.InventoryDeviations? = nil,
             appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
-            releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = []
+            releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -318,6 +319,7 @@ package enum AgentPB {
             self.releaseSettings = releaseSettings
             self.sharedCas = sharedCas
             self.exposedRecipients = exposedRecipients
+            self.exposedCas = exposedCas
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -352,12 +354,14 @@ package enum AgentPB {
                 case 27: try reader.read(&releaseSettings)
                 case 28: try reader.read(&sharedCas)
                 case 29: try reader.read(&exposedRecipients)
+                case 30: try reader.read(&exposedCas)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(30, exposedCas)
             writer.field(29, exposedRecipients)
             writer.field(28, sharedCas)
             writer.field(27, releaseSettings)
@@ -421,6 +425,48 @@ package enum AgentPB {
                 FieldDescriptor(27, "release_settings", .string),
                 FieldDescriptor(28, "shared_cas", .bytes),
                 FieldDescriptor(29, "exposed_recipients", .string, .repeated),
+                FieldDescriptor(30, "exposed_cas", .message({ AgentPB.ExposedCA.descriptor }), .repeated),
+            ])
+    }
+
+    /// A CA whose key a former operator has.
+    package struct ExposedCA: WireMessage {
+        package var holder: String = ""
+        package var role: String = ""
+        package var fingerprint: String = ""
+
+        package init() {}
+        package init(
+            holder: String = "", role: String = "", fingerprint: String = ""
+        ) {
+            self.holder = holder
+            self.role = role
+            self.fingerprint = fingerprint
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&holder)
+                case 2: try reader.read(&role)
+                case 3: try reader.read(&fingerprint)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, fingerprint)
+            writer.field(2, role)
+            writer.field(1, holder)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ExposedCA",
+            [
+                FieldDescriptor(1, "holder", .string),
+                FieldDescriptor(2, "role", .string),
+                FieldDescriptor(3, "fingerprint", .string),
             ])
     }
 

@@ -222,10 +222,13 @@ private struct CARotationSteps: Sendable {
             case .reissue(let names): try await reissue(names)
             case .wait(let clients): return show(clients, needing: store.names.previous ?? "")
             case .retire:
-                if role == .agent { try await revokeGrants(ofPrevious: store) }
+                try await revokeGrants(ofPrevious: store)
                 let old = try operation.record.replacedCAs(role) + store.inherited + [store.previous].compactMap(\.self)
                 let fingerprints = Set(old.map { Hexadecimal.encode($0.fingerprint) })
-                try await operation.commit { $0.distrustedCAs += fingerprints.subtracting($0.distrustedCAs).sorted() }
+                try await operation.commit { record in
+                    record.distrustedCAs += fingerprints.subtracting(record.distrustedCAs).sorted()
+                    record.exposedCAs.removeAll { fingerprints.contains($0.fingerprint) }
+                }
                 try store.distrust(Array(fingerprints))
                 try reloadCredentials()
             case .done:
@@ -381,16 +384,16 @@ private struct CARotationSteps: Sendable {
         return clients.filter { seen.insert("\($0.name) \($0.address)").inserted }
     }
 
-    /// The operators' certificates of this CA that are neither expired nor revoked.
+    /// The operators' and applications' certificates of this CA that are neither expired nor revoked.
     private func operatorCertificates() throws(PKIError) -> [AgentPB.IssuedCertificate] {
         let cas = issuer.cas
         let revoked = Set(operation.record.revoked.map(\.serial))
         return try (cas.issuedIndex.all(now: cas.now) + operation.record.issued).filter {
-            $0.ca == role.rawValue && $0.operatorName != nil && $0.notAfter > cas.now && !revoked.contains($0.serial)
+            $0.ca == role.rawValue && !$0.belongsToHost && $0.notAfter > cas.now && !revoked.contains($0.serial)
         }
     }
 
-    /// So that the record does not list operators whom the rotation has shut out.
+    /// So that the record does not list anybody whom the rotation has shut out.
     private func revokeGrants(ofPrevious store: CAStore) async throws {
         let old = try store.previousOperatorSerials()
         let own = ClusterCAs.grantedName(issuer.cas.directory) ?? OperatorCertificateGrant.root

@@ -84,7 +84,7 @@ package struct CAStore: Sendable {
         try files.write(cas.flatMap(\.pem), to: path(".backups", "crt"), mode: 0o644)
     }
 
-    private var all: [Certificate] { [current, next, previous].compactMap { $0 } + inherited }
+    package var all: [Certificate] { [current, next, previous].compactMap { $0 } + inherited }
 
     /// The CAs that must be trusted now.
     package var bundle: [UInt8] { all.flatMap(\.pem) }

@@ -162,6 +162,13 @@ extension ClusterReport {
         for name in Set(record.content.certificatesOfHosts(absentFrom: inventory).map(\.owner)).sorted() where record.openOperation == nil {
             notes.append("\(name) is not in the inventory, but its certificates are valid until an operator applies one without it")
         }
+        // The agent CA comes first, because its holder could undo the other rotations.
+        if record.openOperation == nil, let ca = record.exposedCAs.min(by: { $0.role < $1.role }) {
+            let isLast = record.exposedCAs.allSatisfy { $0.role == CARole.client.rawValue }
+            worsen(
+                .distrustedCA, .degraded, "the former operator \(ca.holder) has the key of a trusted \(ca.role) CA",
+                isLast ? .rotateCA(role: ca.role) : .revokeOperator(ca.holder, rotatingCAs: true))
+        }
         if !record.pauseReason.isEmpty { notes.append("operations are paused: \(record.pauseReason)") }
         if !record.hasRecoveryKit, record.activeMembership != nil {
             notes.append(

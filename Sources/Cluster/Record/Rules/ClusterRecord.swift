@@ -49,6 +49,8 @@ package struct ClusterRecord: Sendable, Equatable {
     package var sharedCAs: [UInt8] = []
     /// The backup keys that could decrypt CAs which were then rotated for a compromise. They get no later ones.
     package var exposedRecipients: [String] = []
+    /// An entry ends when its CA is distrusted.
+    package var exposedCAs: [AgentPB.ExposedCA] = []
     /// The names of hosts that are no longer trusted.
     package var evicted: [String] = []
     /// Why operations are refused; empty if they are allowed.
@@ -251,7 +253,7 @@ package struct ClusterRecord: Sendable, Equatable {
             caHistory: caHistory, distrusted: distrustedCAs, joining: joining, lastReplacement: lastReplacement, drained: drained,
             deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
             previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs,
-            exposedRecipients: exposedRecipients
+            exposedRecipients: exposedRecipients, exposedCas: exposedCAs
         ).encoded()
     }
 
@@ -272,6 +274,7 @@ package struct ClusterRecord: Sendable, Equatable {
             releaseSettings = wire.releaseSettings
             sharedCAs = wire.sharedCas
             exposedRecipients = wire.exposedRecipients
+            exposedCAs = wire.exposedCas
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)

@@ -112,7 +112,9 @@ struct BackupDownloader {
 
     /// Refuses another cluster's backup unless --from-cluster names it, and gives a new inventory its UID. Returns whether the backup
     /// belongs to the inventory's cluster.
-    private mutating func checkOrigin(_ files: [OperatorBundleFile], of candidate: BackupCatalog.Candidate, in source: BackupSource, isForAll: Bool) throws
+    private mutating func checkOrigin(
+        _ files: [OperatorBundleFile], of candidate: BackupCatalog.Candidate, in source: BackupSource, isForAll: Bool
+    ) throws
         -> Bool
     {
         try directory.checkOwner(command.file)

@@ -50,6 +50,9 @@ private struct AccessList {
     private func valid(_ certificates: Certificates) -> Certificates { certificates.filter { $0.revoked == 0 && $0.notAfter > now } }
 
     private mutating func addOperator(_ name: String, _ theirs: Certificates) {
+        if case let roles = Set(record.exposedCAs.filter { $0.holder == name }.map(\.role)).sorted(), !roles.isEmpty {
+            return add("operator", name, state: "leaving", until: nil, "CA keys that are still trusted: \(roles.joined(separator: ", "))")
+        }
         let forAgents = theirs.filter { $0.ca == CAKind.agent.rawValue }
         if forAgents.contains(where: { $0.isOfFullOperator && $0.revoked == 0 }) {
             return add("operator", name, state: "active", until: nil, "full: hosts, data and CA keys")

@@ -8,6 +8,7 @@ import IO
 import Inventory
 import JSON
 import Operations
+import Primitives
 import Protobuf
 import Rules
 
@@ -51,7 +52,7 @@ private struct Departure {
             session.console.show(Impact(losses: [.allCAs]).text)
             try await session.console.confirm(Impact(losses: [.allCAs]))
         }
-        let code = try await owners.revoke(theirs, of: name, commandName: command.name, view)
+        let code = try await owners.revoke(theirs, of: name, exposing: hadCAs ? currentCAs(view) : [], commandName: command.name, view)
         guard hadCAs else {
             let again = Remedy.revokeOperator(name, rotatingCAs: true).command(file: file)
             show(["If \(name) could decrypt a recovery kit or a backup, they have the CA keys: \(again)"], hadCAs: false)
@@ -71,6 +72,17 @@ private struct Departure {
         let grants = "New grants for \(others.sorted().joined(separator: ", ")). Each begins with: \(Remedy.requestGrant(name: "NAME"))"
         show(unfinished + (others.isEmpty ? [] : [grants]), hadCAs: true)
         return unfinished.isEmpty ? 0 : CommandFailure.exitCode(.stopped)
+    }
+
+    private func currentCAs(_ view: ClusterView) throws(OperationError) -> [AgentPB.ExposedCA] {
+        try session.coordinator.retireReplacedCAs(view.record?.content)
+        var found: [AgentPB.ExposedCA] = []
+        for role in CAKind.allCases where CARotationProcedure.obstacle(role, inventory) == nil {
+            found += try CARotationProcedure.store(role, in: command.directory).all.map {
+                .init(holder: name, role: role.rawValue, fingerprint: Hexadecimal.encode($0.fingerprint))
+            }
+        }
+        return found
     }
 
     /// Returns what is left to do. The client CA is not dropped at once, because that would stop the applications.
@@ -135,7 +147,10 @@ struct CertificateOwners {
     }
 
     /// Returns the exit code.
-    func revoke(_ theirs: [AgentPB.IssuedCertificate], of name: String, commandName: String, _ view: ClusterView)
+    func revoke(
+        _ theirs: [AgentPB.IssuedCertificate], of name: String, exposing cas: [AgentPB.ExposedCA] = [], commandName: String,
+        _ view: ClusterView
+    )
         async throws(OperationError) -> Int32
     {
         // If the update below fails, the next operation from this machine commits the revocation.
@@ -144,6 +159,7 @@ struct CertificateOwners {
         // The operator must not be able to prevent the revocation by keeping an operation open.
         let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: true) {
             $0.revoke(theirs, now: now)
+            $0.exposedCAs = $0.exposedCAs.filter { !cas.contains($0) } + cas
         }
         try await session.coordinator.run(update, view: view)
         if let open = view.record?.openOperation {

@@ -167,6 +167,7 @@ struct ClusterReclaim: Sendable {
             RecordUpdate(["reclaim"], isEmergency: true) { record in
                 record.hasRecoveryKit = false
                 record.sharedCAs = []
+                record.exposedCAs.removeAll { $0.role == CAKind.agent.rawValue }
             }, view: view)
     }
 

@@ -41,7 +41,9 @@ struct RestoreIdentity {
         guard command.flag("successor") else { return true }
         throw OperationError(
             .refused,
-            text: "cluster \(uid) is not dead: it is still writing backups.\nFor a rehearsal, omit --successor. Otherwise switch its hosts off")
+            text:
+                "cluster \(uid) is still writing backups.\nFor a rehearsal, omit --successor. Otherwise switch its hosts off"
+        )
     }
 
     /// The only sign of life that a cluster in another network gives. This waits only if the newest backup is less than a minute old.
