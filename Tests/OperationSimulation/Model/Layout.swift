@@ -4,6 +4,8 @@ struct Layout {
     static let externalDirectory = "/etc/pki/etcd"
     static let adoptedUnit = "etcd.service"
 
+    var uid = "0123456789abcdef0123456789abcdef"
+    var network = "10.0.0."
     var voters = 3
     var spares = 2
     var hasAuthentication = false
@@ -25,7 +27,7 @@ struct Layout {
     var inventory: String {
         let hosts = (1...voters + spares).map { number in
             let role = number > voters ? "role: spare" : isAdopted ? "role: voter, unit: \(Self.adoptedUnit)" : "role: voter"
-            return "    kv\(number): {address: 10.0.0.\(number), zone: z\((number - 1) % 3), \(role)}\n"
+            return "    kv\(number): {address: \(network)\(number), zone: z\((number - 1) % 3), \(role)}\n"
         }
         let settings: [(isSet: Bool, text: String)] = [
             (true, "server:\n    engine: \(isAdopted ? "etcd" : "covey")"),
@@ -38,7 +40,7 @@ struct Layout {
             (hasExternalPeerCA, "tls: {peerCA: {mode: external, directory: \(Self.externalDirectory)}}"),
             (isAdopted, "tls: {clientCA: {mode: none}, peerCA: {mode: none}}"),
         ]
-        return "metadata: {name: \(World.name), uid: \"\(World.uid)\"}\nspec:\n  hosts:\n" + hosts.joined()
+        return "metadata: {name: \(World.name), uid: \"\(uid)\"}\nspec:\n  hosts:\n" + hosts.joined()
             + settings.filter(\.isSet).map { "  \($0.text)\n" }.joined()
     }
 }

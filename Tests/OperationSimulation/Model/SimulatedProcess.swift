@@ -74,7 +74,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
 
     func environment(_ files: any LocalFiles, certificates: (any CertificateIssuer)?) -> Environment {
         var environment = Environment(
-            transport: self, runtime: self, console: self, signatures: SimulatedSignatures(principal: principal, uid: World.uid),
+            transport: self, runtime: self, console: self, signatures: SimulatedSignatures(principal: principal, uid: world.uid),
             files: files, certificates: certificates, owner: principal.description)
         environment.catchUpTimeout = .seconds(60)
         return environment
@@ -84,14 +84,14 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
     func coordinator(withCAs: Bool = true) throws -> Coordinator {
         guard let machine else { throw OperationError(text: "only operators run commands") }
         let files = WorkstationFiles(world: world, machine: machine) { [self] in isDead }
-        guard withCAs else { return try Coordinator(machine.file, uid: World.uid, environment(files, certificates: nil)) }
+        guard withCAs else { return try Coordinator(machine.file, uid: world.uid, environment(files, certificates: nil)) }
         let disk = ProcessDisk(storage: world.operatorStorage) { [self] isChange throws(SystemError) in
             if isChange, pauseLength == nil { countTowardsFault("a file operation") }
             if isDead { throw SystemError("access", code: ESRCH) }
         }
         let cas = try ClusterCAs(world.stateDirectory(on: disk), machine.file.inventory, now: now)
         let issuer = LocalCertificateIssuer(cas, self) { [world] _, revoked, hosts in world.portsAccepting(revoked, on: hosts.map(\.name)) }
-        return try Coordinator(machine.file, uid: World.uid, environment(files, certificates: issuer))
+        return try Coordinator(machine.file, uid: world.uid, environment(files, certificates: issuer))
     }
 
     private func countTowardsFault(_ what: @autoclosure () -> String) {
@@ -158,7 +158,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
             lastRecord = record
             world.attribute(record, to: self)
         }
-        var result: Result<Response, AgentError> = await world.deliver(method, request, to: host, address, from: principal)
+        var result: Result<Response, AgentError> = await host.world.deliver(method, request, to: host, address, from: principal)
         if let liar = host.liar { result = liar.distort(try? result.get()).map(Result.success) ?? .failure(AgentError(.fenced, "a lie")) }
         if world.losesMessage() { throw await timeout() }
         await waitWhilePaused()

@@ -14,21 +14,22 @@ import Rules
 
 final class World: @unchecked Sendable {
     static let name = "main"
-    static let uid = "0123456789abcdef0123456789abcdef"
     /// The wall clock at the start, in seconds since 1970.
     static let epoch: Int64 = 1_800_000_000
     /// Whether the current task executes a step. Otherwise the agent acts on its own.
     @TaskLocal static var isInStep = false
 
-    let scheduler = Scheduler()
-    let pemFiles = PEMFiles()
+    let scheduler: Scheduler
+    let pemFiles: PEMFiles
     private let isTracing: Bool
     private let seed: UInt64
     var dice: Dice
     private(set) var layout = Layout()
     private(set) var hosts: [SimulatedHost] = []
-    /// The hosts of a second cluster with the same name, and a copy of the same CAs.
+    /// The hosts of a second cluster with the same name.
     private(set) var foreignHosts: [SimulatedHost] = []
+    /// Owns the hosts that have been restored from this cluster's backup.
+    private var copy: World?
     private(set) lazy var operatorStorage = Storage(self)
     private var inventory: Inventory?
     private lazy var externalCA = try! CertificateAuthority.create(name: "corporate", now: Self.epoch, validitySeconds: 3_650 * 86_400)
@@ -73,9 +74,29 @@ final class World: @unchecked Sendable {
     init(seed: UInt64, isTracing: Bool) {
         self.seed = seed
         (dice, self.isTracing) = (Dice(state: seed), isTracing)
+        scheduler = Scheduler()
+        pemFiles = PEMFiles()
         SeededOpenSSL.seed(seed)
     }
 
+    /// Empty hosts in the original's network, with its host names and its backup. A successor also has its UID and its state directory.
+    init(beside original: World, isSuccessor: Bool) {
+        seed = original.seed
+        isTracing = original.isTracing
+        dice = Dice(state: original.dice.next())
+        scheduler = original.scheduler
+        pemFiles = original.pemFiles
+        skippedDays = original.skippedDays
+        backup = original.backup
+        layout.network = "10.8.0."
+        if isSuccessor { operatorStorage = original.operatorStorage } else { layout.uid = String(repeating: "c", count: 32) }
+        _ = build(layout)
+        foreignHosts = original.hosts
+        original.foreignHosts += hosts
+        original.copy = self
+    }
+
+    var uid: String { layout.uid }
     var wall: Int64 { (Self.epoch + skippedDays * 86_400) * 1_000_000_000 + Int64(scheduler.now) }
     var honestHosts: [SimulatedHost] { hosts.filter { $0.liar == nil } }
     var externalIssuer: SimulatedIssuer { SimulatedIssuer(ca: externalCA, now: wall / 1_000_000_000) }
@@ -128,7 +149,7 @@ final class World: @unchecked Sendable {
         expectingSuccess("creating the CAs") {
             _ = try ClusterCAs.creatingIfMissing(stateDirectory(on: operatorStorage), document.inventory, now: Self.epoch)
         }
-        hosts = document.inventory.hosts.map { SimulatedHost(self, name: $0.name, address: $0.address, uid: Self.uid) }
+        hosts = document.inventory.hosts.map { SimulatedHost(self, name: $0.name, address: $0.address, uid: uid) }
         if withForeignHost {
             foreignHosts = [SimulatedHost(self, name: "kv2", address: "10.9.0.2", uid: String(repeating: "f", count: 32))]
         }
@@ -153,7 +174,7 @@ final class World: @unchecked Sendable {
     }
 
     func stateDirectory(on disk: any Disk) throws -> StateDirectory {
-        try StateDirectory("/covey", cluster: Self.name, uid: Self.uid, on: disk)
+        try StateDirectory("/covey", cluster: Self.name, uid: uid, on: disk)
     }
 
     func clusterCAs() throws -> ClusterCAs {

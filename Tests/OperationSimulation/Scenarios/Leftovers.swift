@@ -19,31 +19,33 @@ struct Leftovers {
     init(_ user: Operator) { self.user = user }
 
     func run() async {
-        let episodes = [discardSpare, useExpiredKey, useRevokedKey, useStateOfSuccessor, useUnlistedGrant, joinWithOtherBinary, enrollCopy]
+        let episodes = [discardSpare, useExpiredKey, useRevokedKey, runCopy, useUnlistedGrant, joinWithOtherBinary, enrollCopy]
         do { try await episodes[world.rotating(among: episodes.count)]() } catch { world.violation("without any fault: \(error)") }
     }
 
-    /// Somebody has declared the cluster dead and restored it elsewhere, and now uses that state directory with the original's inventory.
-    private func useStateOfSuccessor() async throws {
-        guard let original = voters[0].record, var membership = original.membership else { return }
-        let elsewhere = try InventoryDocument(parsing: original.inventory.text.replacing("10.0.0.", with: "10.8.0."))
-        var content = ClusterRecord(uid: World.uid, inventory: elsewhere)
-        content.origin = ~original.origin
-        content.end(membership.timeline)
-        membership.token = "successor"
-        membership.clusterID = "0000000000000001"
-        for host in elsewhere.inventory.voters { membership.update(host.name) { $0.peerURL = host.peerURL } }
-        // It may have been decommissioned since.
-        content.membership = world.dice.oneIn(3) ? nil : membership
-        let successor = try VerifiedRecord(signing: content, with: SimulatedSignatures(principal: .operator(""), uid: World.uid))
+    /// Somebody restores a backup on other hosts, as a clone or as the successor of a cluster that they wrongly believe to be dead. They
+    /// operate that copy, and then use its state directory with the original's hosts.
+    private func runCopy() async throws {
+        guard !world.layout.isAdopted, !world.layout.hasExternalPeerCA, let timeline = voters[0].disk?.cluster else { return }
+        if world.backup == nil { world.backup = MemberDisk(cluster: timeline, member: 0, revision: timeline.revision) }
+        let before = voters.map { (host: $0, record: $0.record, takesBackups: $0.runsBackupWorker) }
+        let copy = World(beside: world, isSuccessor: world.rotating(among: 3) != 0)
+        defer { copy.end() }
+        let colleague = Operator(world: copy, machine: Workstation(.operator(""), try InventoryDocument(parsing: copy.layout.inventory)))
+        await world.scheduler.sleep(.seconds(1))
+        for remedy in [Remedy.restore, world.dice.pick([.replace(host: "kv1", with: "kv4"), .restart(host: nil), .decommission])!] {
+            if let error = await colleague.run(.remedy(remedy)) { return world.violation("the copy: \(copy.failure ?? "\(error)")") }
+        }
+        world.count(copy.uid == world.uid ? "running successor" : "running clone")
 
-        let colleague = Operator(world: world, machine: Workstation(.operator(""), user.machine.file))
-        colleague.machine.record = successor
+        colleague.machine.file = try InventoryDocument(parsing: user.machine.resolvedFile.text.replacing(world.uid, with: copy.uid))
         for remedy in [Remedy.apply, .pause, .restart(host: nil), .recover, .restore, .decommission] {
             await colleague.run(.remedy(remedy))
         }
-        await offer(successor, by: .operator(""))
-        for host in voters where host.record?.origin != original.origin || host.server == nil {
+        if let record = colleague.machine.record { await offer(record, by: .operator("")) }
+        if let failure = copy.failure { world.violation("the copy: \(failure)") }
+        for (host, record, takesBackups) in before
+        where host.record != record || host.server == nil || host.disk?.cluster !== timeline || host.runsBackupWorker != takesBackups {
             world.violation("a copy of the cluster has changed \(host.name)")
         }
     }
@@ -54,7 +56,7 @@ struct Leftovers {
         let theirs = try cas.issuedIndex.all(now: cas.now).filter { $0.ca == "agent" && $0.belongsToHost }
         try cas.revoked.add(theirs.map { $0.revoked(at: cas.now) }, now: cas.now)
         if let error = await user.run(.remedy(.pause)) { throw error }
-        if await user.status().report.findings.contains(where: { $0.id.code == .agentRevoked }) {
+        if await user.status().report.findings.contains(where: { $0.id.code.name == "agent.revoked" }) {
             world.violation("enrolling a copy has revoked an agent of the original")
         }
     }
@@ -77,11 +79,11 @@ struct Leftovers {
     }
 
     private func useUnlistedGrant() async throws {
-        let stranger = Operator(world: world, machine: Workstation(.operator("mallory"), user.machine.file))
-        if await stranger.run(.remedy(.pause)) == nil { return world.violation("an operator whom the record does not list has paused it") }
+        let unlisted = Operator(world: world, machine: Workstation(.operator("mallory"), user.machine.file))
+        if await unlisted.run(.remedy(.pause)) == nil { return world.violation("an operator whom the record does not list has paused it") }
         guard var content = voters[0].record?.content else { return }
-        content.ballot = content.ballot.successor(for: stranger.machine.principal, nonce: 1)
-        let forged = try VerifiedRecord(signing: content, with: SimulatedSignatures(principal: stranger.machine.principal, uid: World.uid))
+        content.ballot = content.ballot.successor(for: unlisted.machine.principal, nonce: 1)
+        let forged = try VerifiedRecord(signing: content, with: SimulatedSignatures(principal: unlisted.machine.principal, uid: world.uid))
         await offer(forged, by: voters[0].signatures.principal)
         if world.hosts.contains(where: { $0.record == forged }) { world.violation("a host follows the record of an unlisted operator") }
     }
@@ -105,7 +107,7 @@ struct Leftovers {
         guard var content = hostile.record?.content else { return }
         content.ballot = content.ballot.successor(for: former, nonce: 1)
         content.revoked = []
-        let forged = try VerifiedRecord(signing: content, with: SimulatedSignatures(principal: former, uid: World.uid))
+        let forged = try VerifiedRecord(signing: content, with: SimulatedSignatures(principal: former, uid: world.uid))
         try hostile.storage.put(forged.signed.encoded(), at: SimulatedHost.paths.recordCopy)
         hostile.restartAgent()
         guard hostile.record == forged else { return world.violation("the forged record was not planted") }

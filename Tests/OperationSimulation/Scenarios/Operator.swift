@@ -39,6 +39,8 @@ struct Operator: @unchecked Sendable {
             machine.inventory.digest == view.record?.inventory.inventory.digest, world.hosts.allSatisfy({ $0.liar == nil }),
             view.record == published.view.record, Set(view.unreachable.keys) == Set(published.view.unreachable.keys)
         else { return (report, view) }
+        // A host that reaches no other one has nothing to compare its clock with.
+        if view.agents.count == 1, host.clockOffset != machine.clockOffset { return (report, view) }
         let again = await observe()
         if version == world.version, verdict(again.report) == verdict(report), view.record == again.view.record {
             world.violation("\(host.name) reports \(verdict(published.report).sorted()), but the operator \(verdict(report).sorted())")

@@ -178,7 +178,7 @@ final class UnattendedYear: @unchecked Sendable {
         count("false accusation", host)
         let action = MaintenanceAction.replace(Replacement(old: victim.name, new: spare.name))
         let access = process.clusterAccess
-        if let coordinator = try? access.coordinator(record.inventory, at: Remedy.defaultFile, uid: World.uid, known: record) {
+        if let coordinator = try? access.coordinator(record.inventory, at: Remedy.defaultFile, uid: world.uid, known: record) {
             try? await MaintenanceSteps.run(action, coordinator, coordinator.reader.observe(.full))
         }
         if self.record?.operation?.maintenance == action, !world.replaceable.contains(victim.disk?.member ?? 0) {
