@@ -150,6 +150,8 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     assert not production.n1.accepts("client", clone.client_credentials())
     assert not rehearsal.copy.n1.accepts("client", production.operator.client_credentials())
 
+    for command in (["prune"], ["unpin", "latest"]):
+        assert "does not answer" in machine.covey("backup", *command, code=1)
     clone.ctl("put", "data/staging", "")
     machine.covey(*rehearsal.command, "--yes")
     clone.expect_keys()
@@ -158,6 +160,15 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     shutil.copy(production.operator.file, machine.file)
     machine.covey("apply", "--yes")
     assert rehearsal.production_state() == before and len(list(rehearsal.target.glob("main/*"))) == 1
+
+
+def test_a_retention_policy_deletes_nothing_until_it_is_applied(env, directory):
+    operator = backed_up(env, directory, voters=1).operator
+    operator.edit("targets: {", "retention: {monthly: 1}, targets: {")
+    operator.covey("backup", "prune", "--dry-run")
+    assert "is not in effect" in operator.covey("backup", "prune", code=1)
+    operator.covey("apply")
+    operator.covey("backup", "prune")
 
 
 def test_a_rehearsal_on_a_reinstalled_spare_creates_a_clone(env, directory):

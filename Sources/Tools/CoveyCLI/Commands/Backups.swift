@@ -1,4 +1,4 @@
-// `covey backup get`, `pin`, `unpin` and `prune`. They need only the targets, because the cluster may no longer exist.
+// `covey backup get`, `pin`, `unpin` and `prune`. Reading needs only the targets, because the cluster may no longer exist.
 
 import Advice
 import Backup
@@ -14,6 +14,7 @@ import Linux
 import Operations
 import Primitives
 import Protobuf
+import Rules
 
 extension Subcommand {
     static let getBackup = onTargets(
@@ -176,10 +177,30 @@ private struct BackupCommand {
 
     // MARK: pin, prune
 
+    /// Only the running cluster decides what may be deleted, because a copy's inventory has the same UID and targets.
+    private func inventoryInEffect() throws -> Inventory {
+        let file = try InventoryFile.read(command.values.text("file"))
+        let directory = try StateDirectory(command.values.text("state-dir"), of: file.inventory)
+        let observer = ClusterObserver(file, directory)
+        if source.uid == file.inventory.uid {
+            if observer.isOnHost { return file.inventory }
+            if let reader = try observer.reader(), case let view = blockOn({ await reader.observe(.hosts) }),
+                let inventory = view.records.isEmpty ? nil : view.record?.inventory.inventory,
+                !Set(inventory.hosts.map(\.address)).isDisjoint(with: file.inventory.voters.map(\.address))
+            {
+                return inventory
+            }
+        }
+        throw BackupUsageError(
+            description: "the cluster of these backups does not answer on the hosts in \(file.path), so nothing was changed.\n"
+                + "See: \(Remedy.show(.status).command(file: file.path)). If the cluster no longer exists, delete its files yourself")
+    }
+
     func setPinned(_ isPinned: Bool) throws -> Int32 {
         guard let word = command.arguments.first else {
             throw BackupUsageError(description: "specify a backup; see: \(Remedy.show(.backups))")
         }
+        if !isPinned { _ = try inventoryInEffect() }
         let catalog = try source.catalog()
         let name = try catalog.find(word, in: try source.timeline(catalog))
         var changed: [JSONValue] = []
@@ -200,6 +221,10 @@ private struct BackupCommand {
         let dryRun = command.values.bool("dry-run")
         guard let uid = source.uid, let retention = try InventoryFile.read(command.values.text("file")).inventory.backup?.retention else {
             throw BackupUsageError(description: "pruning needs an inventory with the cluster's UID and its retention policy")
+        }
+        guard try dryRun || inventoryInEffect().backup?.retention == retention else {
+            let apply = Remedy.apply.command(file: command.values.text("file"))
+            throw BackupUsageError(description: "the file's retention policy is not in effect, so nothing was removed. First run: \(apply)")
         }
         let (catalog, now) = (try source.catalog(), BackupTimestamp(nanoseconds: Int64(Clock.wall())))
         var facts: [JSONValue] = []
