@@ -9,6 +9,7 @@
 import Advice
 import CLI
 import Glibc
+import Inventory
 import Linux
 import Operations
 import Rules
@@ -67,6 +68,24 @@ package struct ClusterLocation: Sendable {
         return hosted.count == 1 ? ClusterLocation(inventory: hosted[0]) : nil
     }
 
+    /// Where a restore writes the inventory of the clone that it creates on the hosts of another file.
+    package static func clonePath(for path: String) -> String {
+        (path.hasSuffix(".yaml") ? String(path.dropLast(5)) : path) + "-clone.yaml"
+    }
+
+    /// The file of a rehearsal has the original's UID and the clone's hosts, so it describes neither.
+    package func checkIsNotOfRehearsal() throws(OperationError) {
+        let path = Self.clonePath(for: inventory)
+        // The command that needs one of the files reports why it is unreadable.
+        guard let clone = try? InventoryFile.read(path).inventory, let own = try? InventoryFile.read(inventory).inventory,
+            clone.uid != own.uid, Set(own.voters.map(\.peerURL)).isSubset(of: clone.hosts.map(\.peerURL))
+        else { return }
+        throw OperationError(
+            .usage,
+            text: "the hosts in \(inventory) run a clone, whose inventory is \(path). See: \(Remedy.show(.status).command(file: path))\n"
+                + "If the clone no longer exists, delete \(path)")
+    }
+
     /// Only root and the server's user can read the directory, so other users are treated like those of any other machine.
     private static func hostInventories() -> [String] {
         let base = "/etc/covey"
@@ -97,6 +116,8 @@ package struct ClusterLocation: Sendable {
         let argument = command.command.arguments == "[INVENTORY]" ? command.arguments.first : nil
         let given = target ?? argument ?? (values.isSet("file") ? values.text("file") : nil)
         guard let found = try find(inventory: given, context: values.isSet(option.name) ? values.text(option.name) : nil) else { return }
+        let isAboutBackups = ["restore", "backup", "kit"].contains { command.name.contains($0) }
+        if !isAboutBackups { try found.checkIsNotOfRehearsal() }
         if let name = found.selected, StandardStreams.isTerminal(STDERR_FILENO) { TerminalOutput.error("context: \(name)\n") }
         if given == nil { command.values.set("file", .text(found.inventory), from: .environment) }
         if let path = found.stateDirectory, values.option("state-dir") != nil, !values.isSet("state-dir") {

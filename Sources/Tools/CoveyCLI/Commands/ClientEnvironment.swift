@@ -70,6 +70,7 @@ package struct ClientEnvironment {
         let given = value(of: "--endpoints") ?? ProcessEnvironment["ETCDCTL_ENDPOINTS"]
         func find() throws -> ClientEnvironment? {
             guard let location = try ClusterLocation.find(context: context) else { return nil }
+            try location.checkIsNotOfRehearsal()
             let file = try InventoryFile.read(location.inventory)
             let base = ProcessEnvironment["COVEY_STATE_DIR"] ?? location.stateDirectory ?? CommonOptions.stateDirectory
             return try ClientEnvironment(file, try StateDirectory(base, of: file.inventory))

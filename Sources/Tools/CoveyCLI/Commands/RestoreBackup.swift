@@ -94,8 +94,11 @@ extension Subcommand {
             TerminalOutput.data("\(command.inventory.name) would be restored from \(backup.title): \(backup.point.withAge)\n")
             return 0
         }
+        let isClone = downloader.clonedCluster != nil
         return downloader.command.run { command, session throws(OperationError) in
-            try await RestoreBackupCommand(command: command, session: session, fetched: backup, began: began).run()
+            let code = try await RestoreBackupCommand(command: command, session: session, fetched: backup, began: began).run()
+            if isClone { session.console.log("it is a clone; see: \(Remedy.show(.status).command(file: command.file.path))") }
+            return code
         }
     }
 }

@@ -104,9 +104,7 @@ struct RestoreIdentity {
 
     // MARK: The clone
 
-    private var clonePath: String {
-        (command.file.path.hasSuffix(".yaml") ? String(command.file.path.dropLast(5)) : command.file.path) + "-clone.yaml"
-    }
+    private var clonePath: String { ClusterLocation.clonePath(for: command.file.path) }
 
     var cloneNotice: String {
         "The cluster does not run on the hosts in \(command.file.path). It stays as it is, and so do its backups.\n"
