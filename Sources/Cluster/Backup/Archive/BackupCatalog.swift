@@ -119,8 +119,9 @@ package final class BackupCatalog {
         if let last = rejected.last {
             let own = TimelineHistory(sources.flatMap(\.listing.manifests)).timeline(at: point).flatMap { $0 == timeline ? nil : $0 }
             return .failed(
-                "backup \(last.manifest.name.short) of timeline \(id) is not authenticated: \(last.reason). It may be forged, or belong to "
-                    + "a cluster with a copy of the inventory.\nImport the newest recovery kit: \(Remedy.importRecoveryKit())\n"
+                "backup \(last.manifest.name.short) of timeline \(id) is not authenticated: \(last.reason). It may be forged, belong to "
+                    + "a cluster with a copy of the inventory, or predate a compromise of the agent CA or a full operator's departure.\n"
+                    + "If this machine's CAs are outdated, import the newest recovery kit: \(Remedy.importRecoveryKit())\n"
                     + (own.map { "To use the authenticated timeline instead, add: --timeline \($0.short)\n" } ?? "")
                     + "Only if you know that \(timeline.short) is this cluster's timeline, and trust the target, add: --accept-unsigned")
         }

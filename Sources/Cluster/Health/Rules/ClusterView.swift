@@ -48,10 +48,13 @@ package struct ClusterView: Sendable {
     package func checkRecordIsKnown() throws(Refusal) {
         if agents.isEmpty {
             let (host, reason) = unreachable.min { $0.key < $1.key } ?? ("", "")
-            let rotation = isCallerRejected ? "If the agent CA was rotated, a full operator runs \(Remedy.pull). " : ""
+            let rotation =
+                "After a routine rotation of the agent CA, a full operator runs \(Remedy.pull). "
+                + "Otherwise a rejected operator needs a new grant: \(Remedy.requestGrant(name: nil))\n"
             throw Refusal(
                 "AGENTS", "no agent is reachable, so the cluster's state is unknown (\(host): \(reason))",
-                rotation + "Check this machine's network. Enroll the hosts, or start their agents", .enroll(host: host),
+                (isCallerRejected ? rotation : "") + "Check this machine's network. Enroll the hosts, or start their agents",
+                .enroll(host: host),
                 .startAgent(host: host, unit: instance.unit))
         }
         if record == nil, let (host, agent) = agents.filter({ !$0.value.recordProblem.isEmpty }).min(by: { $0.key < $1.key }) {

@@ -57,7 +57,9 @@ package enum Loss: Sendable, Hashable {
             "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"
                 + (role == .client ? ". Clients must then trust it" : "")
         case .newIdentity: "creates a CLONE with a new UID and new CAs. To replace a dead cluster instead, add: --successor"
-        case .allCAs: "ROTATES all CAs: other operators and existing kits lose access, and applications will need new certificates"
+        case .allCAs:
+            "ROTATES all CAs: other operators and existing kits lose access, applications will need new certificates, "
+                + "and existing backups can be restored only with --accept-unsigned"
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
         case .distrustUnknownCA: "DISTRUSTS an older client CA without waiting for its clients: their certificates stop working"
         case .bypassHosts(let hosts):

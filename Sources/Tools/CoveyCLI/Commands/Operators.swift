@@ -69,7 +69,9 @@ private struct Departure {
                 throw OperationError(.stopped, text: "\(error.text)\n\(name) STILL HAS the \(role.rawValue) CA. Afterwards, run: \(again)")
             }
         }
-        let grants = "New grants for \(others.sorted().joined(separator: ", ")). Each begins with: \(Remedy.requestGrant(name: "NAME"))"
+        let grants =
+            "New grants for \(others.sorted().joined(separator: ", ")), with --full if they had it. "
+            + "Each begins with: \(Remedy.requestGrant(name: "NAME"))"
         show(unfinished + (others.isEmpty ? [] : [grants]), hadCAs: true)
         return unfinished.isEmpty ? 0 : CommandFailure.exitCode(.stopped)
     }
@@ -106,12 +108,17 @@ private struct Departure {
     private func show(_ first: [String], hadCAs: Bool) {
         var items = first
         if let backup = inventory.backup {
+            if hadCAs {
+                items.append(
+                    "Take a backup under the new CAs: \(Remedy.backUpNow.command(file: file)). Since \(name) could forge the earlier ones, "
+                        + "they need --accept-unsigned, and you must delete them yourself.")
+            }
             items.append("Replace the credentials of the backup targets: \(backup.targets.map(\.name).joined(separator: ", ")).")
             if !backup.caRecipients.isEmpty, !command.flag("keep-backup-keys") {
                 let keys = Set(backup.recipients + backup.caRecipients).sorted().joined(separator: ", ")
                 items.append(
                     "Replace the backup keys\(hadCAs ? "" : " that \(name) had") (\(keys)), apply that, and run: "
-                        + "\(Remedy.backUpNow.command(file: file)). Earlier backups stay readable with the old keys.")
+                        + "\(Remedy.backUpNow.command(file: file)). The old keys still decrypt earlier backups.")
             }
         }
         if hadCAs { items.append("Store a new recovery kit: \(Remedy.exportRecoveryKit.command(file: file))") }

@@ -120,8 +120,8 @@ struct BackupSource: Sendable {
         case .installed: TerminalOutput.error("Installed the rotated CAs from \(target.title).\n")
         case .unreadable where !encrypted.isEmpty:
             TerminalOutput.error(
-                "! \(target.title) has CAs that this machine cannot decrypt. If they were rotated after a compromise, all later data seems "
-                    + "missing here: use a newer recovery kit\n")
+                "! \(target.title) has CAs that this machine cannot decrypt. If another machine has rotated them after a compromise, all "
+                    + "later data seems missing here: use a newer recovery kit\n")
         case .unreadable, .notNewer: break
         }
         return BackupTrust(
