@@ -424,9 +424,12 @@ def test_a_pipeline_applies_the_reviewed_plan_or_nothing(env, directory):
     assert "the inventory in effect has changed" in job("--plan", "plan.json", code=3)
     for old, new in (("3s", "4s"), ("4s", "5s"), ("5s", "4s")):
         operator.edit("quietTime: " + old, "quietTime: " + new)
-        job("--save-plan", "plan.json")
-        job("--plan", "plan.json")
+        assert "policy.quietTime" in job("--save-plan", new + ".json")
+        job("--plan", new + ".json")
         assert "quietTime: " + new in cluster.n1.record().inventory
+    operator.edit("quietTime: 4s", "quietTime: 5s")
+    assert "the inventory in effect has changed" in job("--plan", "5s.json", code=3)
+    operator.edit("quietTime: 5s", "quietTime: 4s")
     operator.wait_until_healthy(["n1", "n3", "n4"])
 
 

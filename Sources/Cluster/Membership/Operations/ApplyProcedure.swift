@@ -79,9 +79,11 @@ package final class ApplyProcedure: Procedure {
             if let obstacle, view.record?.openOperation != nil { throw obstacle }
 
             let plan = try await procedure.planOnceStarted(coordinator, target, &view)
-            let saved = SavedPlan(plan, file: coordinator.source.inventory, view.record?.content)
+            let changes = plan.kind == .nothing ? [] : view.record?.content.changes(by: target.inventory) ?? []
+            let saved = SavedPlan(plan, file: coordinator.source.inventory, changes: changes, view.record?.content)
             try coordinator.checking { try options.approved?.check(allows: saved) }
             describeFile(coordinator)
+            if options.isDryRun || coordinator.undoesChanges { coordinator.console.show(changes.map { "  * \($0)\n" }.joined()) }
             if plan.kind == .nothing, coordinator.operationToContinue(view) == nil {
                 coordinator.console.show(plan, target.inventory)
                 coordinator.noteIfFileIsCurrent()

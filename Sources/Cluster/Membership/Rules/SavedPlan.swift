@@ -7,17 +7,17 @@ import JSON
 
 package struct SavedPlan: Sendable, Equatable {
     private let uid: String
-    /// The digests of the inventory file, and of the inventory that was in effect.
+    /// The digests of the inventory file, and of the inventory that was in effect with its history, since it may return after a revert.
     private let file: String
     private let basis: String
     /// They are sorted, because their order depends on which member leads.
     private let effects: [String]
 
-    package init(_ plan: ChangePlan, file: Inventory, _ record: ClusterRecord?) {
+    package init(_ plan: ChangePlan, file: Inventory, changes: [String], _ record: ClusterRecord?) {
         uid = file.uid ?? ""
         self.file = file.digest.hex
-        basis = record?.inventory.inventory.digest.hex ?? ""
-        var effects = plan.steps.map(\.action.text) + plan.impact.losses.map(\.text)
+        basis = record.map { $0.inventory.inventory.digest.hex + $0.fileVersion } ?? ""
+        var effects = changes + plan.steps.map(\.action.text) + plan.impact.losses.map(\.text)
         effects += plan.differences.flatMap { drift in ([drift.found.what] + drift.found.lines).map { "\(drift.host): \($0)" } }
         if let tolerance = plan.impact.tolerance { effects.append("can lose \(tolerance)") }
         self.effects = effects.sorted()

@@ -41,6 +41,19 @@ extension ClusterRecord {
         return appliedFiles.dropLast().contains { distance(to: $0) < current }
     }
 
+    /// What putting the inventory into effect changes. Values are left out, because plans end up in logs.
+    package func changes(by target: Inventory) -> [String] {
+        let (old, new) = (CanonicalInventory.settings(inventory.inventory.resolved), CanonicalInventory.settings(target.resolved))
+        let (before, after) = (Set(inventory.inventory.hosts.map(\.name)), Set(target.hosts.map(\.name)))
+        let settings = Set(old.keys).union(new.keys).filter { path in
+            old[path] != new[path] && !before.symmetricDifference(after).contains { path.contains("/hosts/\($0)/") }
+        }
+        var changes = after.subtracting(before).map { "adds host \($0)" } + before.subtracting(after).map { "deletes host \($0)" }
+        changes += settings.map { "changes \($0.dropFirst().replacing("/", with: "."))" }
+        changes += Set(certificatesOfHosts(absentFrom: target).map(\.owner)).map { "revokes the certificates of \($0)" }
+        return changes.sorted()
+    }
+
     /// Changes whenever another file is applied.
     package var fileVersion: String { InventoryHash.of("\(appliedFiles.map(\.settings))") }
 

@@ -39,6 +39,11 @@ extension Subcommand {
                 text: "hosts hold intermediate CAs only with spec.tls.renewal: hosts, and a CA that Covey manages.")
         }
         try await session.coordinator.run(CADistribution())
+        if let record = session.reader.record {
+            for host in Set(record.content.certificatesOfHosts(absentFrom: record.inventory.inventory).map(\.owner)).sorted() {
+                session.console.log(host, "! is not in the inventory in effect; applying a file without it revokes its CAs")
+            }
+        }
         return 0
     }
 }
