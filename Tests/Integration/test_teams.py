@@ -142,6 +142,8 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     assert "CLONE" in machine.covey(*rehearsal.command, "--dry-run")
     assert "CLONE" in machine.covey(*rehearsal.command, code=3)
     assert not clone.file.exists()
+    for command in (["env"], [*rehearsal.command, "--prefix", "data/", "--overwrite"]):
+        assert "does not list" in machine.covey(*command, code=3)
 
     rehearsal.restore()
     clone.wait_until_healthy()

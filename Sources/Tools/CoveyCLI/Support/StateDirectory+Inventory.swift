@@ -28,7 +28,12 @@ extension StateDirectory {
         guard file.inventory.uid != nil, let record = try OperatorFiles(inventoryPath: file.path, directory: self).knownRecord(),
             let membership = record.activeMembership
         else { return file.inventory.voters }
-        return record.hosts.filter { host in membership.voters.contains { $0.name == host.name } }
+        let voters = record.hosts.filter { host in membership.voters.contains { $0.name == host.name } }
+        guard Set(voters.map(\.address)).isDisjoint(with: file.inventory.hosts.map(\.address)) else { return voters }
+        throw OperationError(
+            .refused,
+            text: "HOSTS: cluster \(record.uid) was last seen on \(voters.map(\.address).joined(separator: ", ")), which \(file.path) "
+                + "does not list. The file may be a copy that has kept the UID.\nSee: \(Remedy.show(.status).command(file: file.path))")
     }
 
     func missingUID(in file: InventoryFile) -> OperationError {
