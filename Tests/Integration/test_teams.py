@@ -62,6 +62,20 @@ def revoked_key(cluster):
     return key
 
 
+def test_a_revocation_does_not_end_a_colleagues_restore(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, bob = cluster.operator, cluster.add_operator("bob")
+    cluster.add_operator("carol")
+    operator.covey("certs", "issue", "shop")
+    operator.ctl("snapshot", "save", "saved.db", host=cluster.n1)
+    operator.before_step("timeline", "kill -9 $PPID")
+    operator.covey("restore", "saved.db", "--yes", code=-9)
+
+    bob.covey("certs", "revoke", "shop", code=5)
+    bob.covey("operator", "revoke", "carol", code=5)
+    assert cluster.n1.record().operation.state == "open"
+
+
 def plant_record(hosts, key):
     """Gives the hosts a newer record that pauses the cluster and revokes nobody, and returns it."""
     record = hosts[0].record()

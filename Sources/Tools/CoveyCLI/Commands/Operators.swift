@@ -153,6 +153,14 @@ struct CertificateOwners {
         throw OperationError(.usage, text: unknown)
     }
 
+    /// An operator must not be able to prevent their revocation by keeping an operation open. But nobody else's recovery is ended,
+    /// because that would leave the cluster down.
+    private func mayInterrupt(_ theirs: [AgentPB.IssuedCertificate], _ view: ClusterView) -> Bool {
+        guard let name = theirs.first?.operatorName else { return false }
+        guard let record = view.record, record.openOperation?.isRecovery == true else { return true }
+        return record.ballot.coordinator == Principal.operator(name == OperatorCertificateGrant.root ? "" : name).description
+    }
+
     /// Returns the exit code.
     func revoke(
         _ theirs: [AgentPB.IssuedCertificate], of name: String, exposing cas: [AgentPB.ExposedCA] = [], commandName: String,
@@ -163,8 +171,7 @@ struct CertificateOwners {
         // If the update below fails, the next operation from this machine commits the revocation.
         let now = session.runtime.now
         do { try session.identity.caSet?.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch { throw OperationError(error) }
-        // The operator must not be able to prevent the revocation by keeping an operation open.
-        let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: true) {
+        let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: mayInterrupt(theirs, view)) {
             $0.revoke(theirs, now: now)
             $0.exposedCAs = $0.exposedCAs.filter { !cas.contains($0) } + cas
         }
