@@ -179,6 +179,23 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     assert rehearsal.production_state() == before and len(list(rehearsal.target.glob("main/*"))) == 1
 
 
+def test_a_restore_of_earlier_data_keeps_later_revocations(env, directory):
+    rehearsal = Rehearsal(env, directory)
+    operator = rehearsal.production.operator
+    earlier = max(rehearsal.target.glob("main/*/full/*.json")).stem.lstrip("0")
+    operator.covey("backup", "pin", earlier)
+    operator.ctl("put", "later", "")
+    for name in ("shop", "bank"):
+        operator.covey("certs", "issue", name)
+    operator.covey("certs", "revoke", "shop")
+    for host in rehearsal.production.hosts:
+        host.kill()
+
+    rehearsal.restore(earlier, "--successor")
+    accepted = [name for name in ("shop", "bank") if rehearsal.copy.n1.accepts("client", Credentials.at(operator.directory / name / "client"))]
+    assert accepted == ["bank"]
+
+
 def test_a_retention_policy_deletes_nothing_until_it_is_applied(env, directory):
     operator = backed_up(env, directory, voters=1).operator
     operator.edit("targets: {", "retention: {monthly: 1}, targets: {")

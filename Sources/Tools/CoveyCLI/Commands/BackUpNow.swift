@@ -27,18 +27,36 @@ extension Subcommand {
         guard command.inventory.backup != nil else {
             throw OperationError(.refused, text: "the inventory has no backup target; add one to spec.backup.targets")
         }
-        for _ in 0..<5 {
-            let tracker = try await session.backUp(command)
-            guard tracker.failures.isEmpty else { throw OperationError(text: tracker.failures.joined(separator: "\n")) }
-            if !tracker.wasInterrupted { return 0 }
-            session.console.log("the backup worker restarted, or another host took over")
+        let given = command.values.duration("timeout") / GoDuration.second
+        try await session.backUp(command) {
+            command.values.isSet("timeout") ? given : Int64(session.reader.storeTimeout(seconds: Int(given)))
         }
-        throw OperationError(text: "the backup was interrupted five times. To find out why: \(Remedy.show(.diagnosis))")
+        return 0
     }
 }
 
 extension OperatorSession {
-    fileprivate func backUp(_ command: ClusterCommand) async throws(OperationError) -> BackupProgressTracker {
+    /// Only a full backup has the cluster record, and with it the revocations. They are in effect even if this fails.
+    func backUpRevocations(_ command: ClusterCommand) async {
+        guard reader.record?.inventory.inventory.backup != nil else { return }
+        do throws(OperationError) { try await backUp(command) { Int64(reader.storeTimeout(seconds: 120)) } } catch {
+            let again = Remedy.backUpNow.command(file: command.file.path)
+            console.log("! no backup has the revocation yet, so a restore from scratch would undo it: \(error.text)\nRun: \(again)")
+        }
+    }
+
+    /// `seconds` gives the timeout, once the size of the store is known.
+    fileprivate func backUp(_ command: ClusterCommand, seconds: () -> Int64) async throws(OperationError) {
+        for _ in 0..<5 {
+            let tracker = try await attemptBackup(command, seconds: seconds)
+            guard tracker.failures.isEmpty else { throw OperationError(text: tracker.failures.joined(separator: "\n")) }
+            if !tracker.wasInterrupted { return }
+            console.log("the backup worker restarted, or another host took over")
+        }
+        throw OperationError(text: "the backup was interrupted five times. To find out why: \(Remedy.show(.diagnosis))")
+    }
+
+    private func attemptBackup(_ command: ClusterCommand, seconds: () -> Int64) async throws(OperationError) -> BackupProgressTracker {
         let view = await reader.observe(.health)
         _ = try membership(view)
         agents.exclude(view.unreachable.keys)
@@ -52,10 +70,8 @@ extension OperatorSession {
                 number: requested), view: view)
         console.log(taker, "taking a backup")
         let tracker = BackupProgressTracker(before, requested: requested)
-        let given = command.values.duration("timeout") / GoDuration.second
-        let seconds = command.values.isSet("timeout") ? given : Int64(reader.storeTimeout(seconds: Int(given)))
         var nextCheck = runtime.monotonic
-        try await poll(seconds: seconds, "the backup is not verified") { () async throws(OperationError) in
+        try await poll(seconds: seconds(), "the backup is not verified") { () async throws(OperationError) in
             if runtime.monotonic >= nextCheck {
                 try checkWorkers(on: [taker], await reader.observe(.hosts, policy: .probe))
                 nextCheck = runtime.monotonic + Duration.seconds(5).nanoseconds

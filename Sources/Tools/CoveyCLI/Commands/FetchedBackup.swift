@@ -81,6 +81,7 @@ struct BackupDownloader {
         let (first, files) = try source.operatorFiles(candidates, catalog)
         let isSameCluster = try checkOrigin(files, of: first, in: source, isForAll: isForAll)
         let file = try directory.unnamedFile()
+        if isForAll, isSameCluster, ClusterCAs.areOnThisMachine(directory) { restoreLaterRevocations(source, catalog, after: first) }
         // The hosts are enrolled during the download.
         let enrollment = isForAll ? try beginEnrollment(isSameCluster ? files : nil) : nil
         let began = Clock.monotonic()
@@ -232,6 +233,20 @@ struct BackupDownloader {
         try IssuedCertificateIndex(directory.pki + "/issued").add(record.issued.filter(\.isSound), now: now)
         try IssuedCertificateIndex(directory.pki + "/revoked").add(record.revoked.filter(\.isSound), now: now)
         if verifying { try directory.addEvictedHosts(record.evicted) }
+    }
+
+    /// Going back to earlier data gives nobody their access back.
+    private func restoreLaterRevocations(_ source: BackupSource, _ catalog: BackupCatalog, after used: BackupCatalog.Candidate) {
+        for target in catalog.sources {
+            guard let newest = target.listing.manifests.max(by: { $0.taken < $1.taken }), newest.name != used.chain.base.name else {
+                continue
+            }
+            do {
+                try restoreCertificateIndexes(try target.archive.operatorFiles(of: newest, with: try source.identities()), verifying: true)
+            } catch {
+                events.log("! the revocations in \(newest.name.short) cannot be read: \(error)")
+            }
+        }
     }
 
     /// Nil when this command enrolls no host.
