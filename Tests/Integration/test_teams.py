@@ -45,6 +45,21 @@ def test_a_host_that_is_deleted_from_the_inventory_loses_its_access(env, directo
     operator.covey("host", "evict", "n4", "--yes")
 
 
+def test_a_spare_whose_name_passes_to_another_machine_loses_its_access(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator = cluster.operator
+    operator.covey("certs", "distribute-cas")
+    cluster.n4.kill()
+    root = cluster.n4.intermediate("client").issue(cluster.directory / "root", "/CN=root")
+    shutil.rmtree(cluster.n4.root)
+    assert cluster.n1.accepts("client", root)
+
+    operator.covey("host", "enroll", "n4", *cluster.remote_shell)
+    cluster.n4.start()
+    operator.covey("apply")
+    until(lambda: not any(host.accepts("client", root) for host in cluster.voters), "a member accepts the discarded machine")
+
+
 # Former operators
 
 

@@ -243,6 +243,7 @@ package struct Coordinator: Sendable {
         let revoked = try environment.certificates?.revoked().filter { !view.mayStillUse($0) } ?? []
         // These certificates are issued without the lock. They are recorded now, so that any machine can revoke them.
         let enrolled = try environment.certificates?.issued().filter { $0.ca == CAKind.agent.rawValue || !$0.belongsToHost } ?? []
+        let abandoned = environment.signatures.principal.isOperator ? view.certificatesOfReplacedSpares : []
         // After the loss of all hosts, only this machine knows whose signatures on earlier backups count.
         let backupCAs = try environment.certificates?.backupCAs() ?? []
         let evicted = try environment.certificates?.evictedHosts() ?? []
@@ -266,7 +267,7 @@ package struct Coordinator: Sendable {
             record.target = proposal.target ?? record.target
             let known = Set((record.issued + record.revoked).map(\.serial))
             record.issued += enrolled.filter { !known.contains($0.serial) }
-            let unwanted = revoked + record.issued.filter { record.evicted.contains($0.owner) }
+            let unwanted = revoked + abandoned + record.issued.filter { record.evicted.contains($0.owner) }
             if !unwanted.isEmpty { record.revoke(unwanted, now: now) }
             if let substitutes, record.membership?.token == view.ledger?.token { record.membership?.setVoters(substitutes) }
             proposal.change(&record)

@@ -231,6 +231,19 @@ package struct ClusterView: Sendable {
         return (agents[certificate.owner]?.agentCertificate?.serial ?? certificate.serial) == certificate.serial
     }
 
+    /// The intermediate CAs of machines whose names have passed to others: the spare was enrolled again, and has none of them.
+    package var certificatesOfReplacedSpares: [AgentPB.IssuedCertificate] {
+        guard let record, let membership = record.activeMembership, record.openOperation == nil else { return [] }
+        let identities = (record.issued + record.revoked).filter { $0.ca == CAKind.agent.rawValue }
+        return record.hosts.map(\.name).flatMap { name -> [AgentPB.IssuedCertificate] in
+            guard membership.member(named: name) == nil, let agent = agents[name], let current = agent.agentCertificate?.serial,
+                identities.contains(where: { $0.owner == name && $0.serial != current })
+            else { return [] }
+            let theirs = record.issued.filter { $0.owner == name && CARole(rawValue: $0.ca) != nil }
+            return Set(theirs.map(\.serial)).isDisjoint(with: agent.intermediates.map(\.serial)) ? theirs : []
+        }
+    }
+
     /// Whether the host still accepts certificates that the newest record revokes.
     package func lacksRevocations(_ host: String) -> Bool {
         guard let record, let held = records[host], held != record else { return false }

@@ -443,7 +443,8 @@ package struct ChangePlanner {
                     && (agent.inventoryDigest != inventory.digest.hex || view.records[name] == nil || !agent.recordProblem.isEmpty
                         || view.lacksRevocations(name))
             }
-        let revokes = desired.mayRevoke && view.record?.content.certificatesOfHosts(absentFrom: inventory).isEmpty == false
+        let unwanted = (view.record?.content.certificatesOfHosts(absentFrom: inventory) ?? []) + view.certificatesOfReplacedSpares
+        let revokes = desired.mayRevoke && !unwanted.isEmpty
         if plan.kind == .change || isStale || revokes || mayRestart || plan.differences.contains(where: \.isRepaired) {
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.publish)
