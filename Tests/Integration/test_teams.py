@@ -324,6 +324,7 @@ def test_a_kit_outlasts_routine_rotations(env, directory):
 
     for host in cluster.hosts:
         host.kill()
+    assert "no agent is reachable" in operator.covey("inventory", "pull", code=3)
     import_kit(cluster, second)
     assert ca_keys(second).isdisjoint(ca_keys(operator))
     assert second.covey(*get).stdout == "late\nchange\n" and ca_keys(second) == ca_keys(operator)

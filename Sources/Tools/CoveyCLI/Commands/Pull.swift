@@ -16,7 +16,12 @@ extension Subcommand {
             options: CommonOptions.standard)
     ) { command, session throws(OperationError) in
         let (path, old) = (command.file.path, command.source)
-        let pulled = try await session.withRotatedCAs().pull()
+        let current = try await session.withRotatedCAs()
+        let pulled = try await current.pull()
+        if case let view = await current.reader.observe(.hosts), view.agents.isEmpty {
+            try current.coordinator.checking { if pulled == nil { try view.checkRecordIsKnown() } }
+            current.console.log("! no agent is reachable, so this is the last inventory that this machine has seen")
+        }
         let difference = pulled.map { lineDifference(from: old.text, to: $0.text) } ?? []
         if command.values.asJSON {
             TerminalOutput.json([
