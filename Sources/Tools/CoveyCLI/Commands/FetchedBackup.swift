@@ -82,8 +82,9 @@ struct BackupDownloader {
         let isSameCluster = try checkOrigin(files, of: first, in: source, isForAll: isForAll)
         let file = try directory.unnamedFile()
         if isForAll, isSameCluster, ClusterCAs.areOnThisMachine(directory) { restoreLaterRevocations(source, catalog, after: first) }
-        // The hosts are enrolled during the download.
-        let enrollment = isForAll ? try beginEnrollment(isSameCluster ? files : nil) : nil
+        // The hosts are enrolled during the download, unless that may yet show that this machine's CAs are compromised.
+        let areCAsInDoubt = source.mayLackNewerCAs.isSet
+        let enrollment = isForAll && !areCAsInDoubt ? try beginEnrollment(isSameCluster ? files : nil) : nil
         let began = Clock.monotonic()
         let (used, restored): (BackupCatalog.Candidate, BackupArchive.Restored)
         var reporter = WaitReporter(since: began)
@@ -95,8 +96,13 @@ struct BackupDownloader {
         } catch {
             // A failed enrollment cancels the download, and is the error to report.
             try enrollment?.wait()
-            throw error
+            guard areCAsInDoubt else { throw error }
+            throw OperationError(
+                text:
+                    "\(error)\nGive up no data yet: this machine's CAs seem outdated. In an empty directory, import a newer recovery kit: "
+                    + Remedy.importRecoveryKit().description)
         }
+        if isForAll, areCAsInDoubt { try beginEnrollment(isSameCluster ? files : nil)?.wait() }
         let (name, changes) = (used.chain.base.name, restored.changes == 0 ? "" : ", plus \(restored.changes) later changes")
         var arguments = BackupSource.arguments(
             repeating: command.values, backup: named, timeline: name.timeline.id, revision: restored.point.revision)

@@ -25,6 +25,8 @@ struct BackupSource: Sendable {
     /// The cluster's timeline, according to the last record that this machine has seen.
     private var currentTimeline: BackupTimeline?
     private let trust: BackupTrust
+    /// Set when a target has CAs under another key than this machine's.
+    let mayLackNewerCAs = AtomicFlag()
     /// Nil unless this machine has the CA keys.
     private var caDirectory: StateDirectory?
     /// Nil unless this is an operator's machine and the targets are the inventory's.
@@ -119,6 +121,7 @@ struct BackupSource: Sendable {
         switch try SharedCAs(caDirectory).adopt(encrypted) {
         case .installed: TerminalOutput.error("Installed the rotated CAs from \(target.title).\n")
         case .unreadable where !encrypted.isEmpty:
+            mayLackNewerCAs.set()
             TerminalOutput.error(
                 "! \(target.title) has CAs that this machine cannot decrypt. If another machine has rotated them after a compromise, all "
                     + "later data seems missing here: use a newer recovery kit\n")
