@@ -109,6 +109,9 @@ struct RestoreIdentity {
     var cloneNotice: String {
         "The cluster does not run on the hosts in \(command.file.path). It stays as it is, and so do its backups.\n"
             + Impact(losses: [.newIdentity]).text
+            + CARole.allCases.filter { $0.settings(command.inventory).files != nil }.map {
+                "  ! KEEPS the CA in spec.tls.\($0.rawValue)CA: the clone's hosts get full access to every cluster that trusts it\n"
+            }.joined()
     }
 
     /// Returns the command for the clone. The given file stays unchanged, so that the restore can be repeated.
