@@ -211,6 +211,21 @@ def test_a_restore_of_earlier_data_keeps_later_revocations(env, directory):
     assert accepted == ["bank"]
 
 
+def test_an_original_that_returns_does_not_restore_its_successors_data(env, directory):
+    rehearsal = Rehearsal(env, directory)
+    production = rehearsal.production
+    for host in production.hosts:
+        host.kill()
+    rehearsal.restore("--successor")
+    rehearsal.machine.covey("backup", "now")
+    for host in production.hosts:
+        host.start()
+    until(lambda: production.operator.status()["votersHealthy"] == 3, "the original does not return")
+
+    refusal = production.operator.covey(*rehearsal.command, "--dry-run", code=3)
+    production.operator.covey(*rehearsal.command, "--dry-run", *re.search(r"add: (--timeline) (\w+)", refusal.output).groups())
+
+
 def test_a_retention_policy_deletes_nothing_until_it_is_applied(env, directory):
     operator = backed_up(env, directory, voters=1).operator
     operator.edit("targets: {", "retention: {monthly: 1}, targets: {")

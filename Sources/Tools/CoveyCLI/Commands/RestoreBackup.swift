@@ -1,6 +1,7 @@
 // `covey restore`: continues a cluster from a backup, on its old hosts or on new ones. Their old data is quarantined.
 
 import Advice
+import AgentProtocol
 import BackupModel
 import CLI
 import CoveyClient
@@ -138,6 +139,18 @@ private struct RestoreBackupCommand {
                 + "Remove it from \(command.file.path), or give a reinstalled host a new name, and run the command again")
     }
 
+    /// A cluster that was wrongly declared dead shares its targets with its successor, whose timeline is the newest there.
+    private func checkTimeline(_ view: ClusterView) throws(OperationError) {
+        guard !["timeline", "at", "revision"].contains(where: command.values.isSet), command.words.allSatisfy({ $0 == "latest" }),
+            let fetched, !fetched.token.isEmpty, let record = view.record?.content, let own = record.activeMembership,
+            view.leader != nil, fetched.token != own.token, !record.hasEnded(fetched.token)
+        else { return }
+        throw OperationError(
+            .refused,
+            text: "the newest backups belong to timeline \(fetched.timeline.short), which this cluster has never had. A copy of it may "
+                + "write to the same targets.\nFor this cluster's data, add: --timeline \(ClusterIDText.text(own.timeline.clusterId))")
+    }
+
     /// A snapshot file names no cluster, so only this machine can know that its identity has been in use.
     private func checkIdentity(_ view: ClusterView) throws(OperationError) {
         let isKnownHere = try command.directory.isInherited() || view.ledger != nil
@@ -160,6 +173,7 @@ private struct RestoreBackupCommand {
                     + "\(Remedy.enroll(host: nil).command(file: session.coordinator.file))\n\(BackupDownloader.reclaimAdvice)")
         }
         try checkIdentity(view)
+        try checkTimeline(view)
         let seen = await RecoveryPlanner(session.coordinator).lastRevision(view)
         let highest = [seen, fetched?.highestRevision].compactMap(\.self).filter(RevisionBump.isPlausible).max() ?? 0
         let bump = try RecoveryPlanner.bump(restored: backup.revision, seen: highest, view)
