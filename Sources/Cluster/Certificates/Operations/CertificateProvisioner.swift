@@ -117,8 +117,7 @@ package struct CertificateProvisioner: Sendable {
     /// Gives the spares their intermediate CAs, if agents or operators without the CA keys may have to put members on them.
     package func prepareSpares() async {
         let record = operation.record
-        let hasOtherOperators = record.issued.contains { $0.ca == CAKind.agent.rawValue && $0.operatorName != nil && !$0.isOfFullOperator }
-        guard record.activeMembership != nil, inventory.maintenance.replacesMembers || hasOtherOperators else { return }
+        guard record.activeMembership != nil, inventory.maintenance.replacesMembers || record.hasOperatorsWithoutCAs else { return }
         // A host that an operator has removed is trusted again only by `covey certs distribute-cas`.
         for host in inventory.hosts where host.role == .spare && !record.revoked.contains(where: { $0.owner == host.name }) {
             do throws(OperationError) { try await installIntermediates([host.name]) } catch {

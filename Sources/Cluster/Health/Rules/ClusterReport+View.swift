@@ -207,6 +207,11 @@ extension ClusterReport {
         let unused = inventory.hosts.filter { view.ledger?.member(named: $0.name) == nil && view.agents[$0.name] != nil }
         // An operator without the CA keys can use only a spare that has its intermediate CAs.
         let spares = unused.filter { $0.role != .voter }
+        if view.record?.content.hasOperatorsWithoutCAs == true, !spares.contains(where: { view.canJoin($0.name) }),
+            let name = spares.first?.name, let obstacle = view.obstacle(toJoining: name)
+        {
+            notes.append("an operator without the CA keys cannot replace a member with \(name): \(obstacle)")
+        }
         let spare = (spares.first { view.canJoin($0.name) } ?? spares.first ?? unused.first)?.name
         for member in view.ledger?.members ?? [] where member.wasStarted || view.raftVoters.contains(member.memberID) {
             let (name, health) = (member.name, view.members[member.name])

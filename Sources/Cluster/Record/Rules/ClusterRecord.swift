@@ -149,6 +149,10 @@ package struct ClusterRecord: Sendable, Equatable {
         return issued.filter { $0.belongsToHost && CARole(rawValue: $0.ca) != nil && !listed.contains($0.owner) }
     }
 
+    package var hasOperatorsWithoutCAs: Bool {
+        issued.contains { $0.ca == CAKind.agent.rawValue && $0.operatorName != nil && !$0.isOfFullOperator }
+    }
+
     /// False for a named operator whose grant this record does not know. The unnamed one has the agent CA's key.
     package func lists(_ principal: Principal) -> Bool {
         #if PLANTED_DEFECTS
