@@ -43,6 +43,8 @@ final class RecordingBackend: ServiceBackend {
     func restart(_ cluster: String) throws(SupervisorError) { calls.append("restart") }
     func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) { calls.append(on ? "enable" : "disable") }
     func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError) { calls.append(on ? "mask" : "unmask") }
+    func reboot() { Issue.record("the host was rebooted") }
+    func replaceAgent(with binary: String, orElse old: String) { Issue.record("the agent was replaced") }
     func tick() {}
 }
 

@@ -53,10 +53,6 @@ package protocol ServiceBackend: AnyObject {
 }
 
 extension ServiceBackend {
-    package func reboot() throws(SupervisorError) { throw SupervisorError(description: "only systemd can reboot the host") }
-    package func replaceAgent(with binary: String, orElse old: String) throws(SupervisorError) {
-        throw SupervisorError(description: "only systemd can replace the agent")
-    }
     package func missingParts() throws(SystemError) -> [String] { [] }
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}

@@ -153,6 +153,11 @@ package final class ProcessBackend: ServiceBackend {
         } catch { throw SupervisorError(description: "\(error)") }
     }
 
+    package func reboot() throws(SupervisorError) { throw SupervisorError(description: "only systemd can reboot the host") }
+    package func replaceAgent(with binary: String, orElse old: String) throws(SupervisorError) {
+        throw SupervisorError(description: "only systemd can replace the agent")
+    }
+
     package func tick() {
         let now = Clock.monotonic()
         for name in services.keys.sorted() {
