@@ -91,6 +91,20 @@ def test_a_revocation_does_not_end_a_colleagues_restore(env, directory):
     assert cluster.n1.record().operation.state == "open"
 
 
+def test_an_operator_who_cannot_verify_the_record_does_not_continue_from_an_older_one(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    colleague = cluster.add_operator("carol")
+    colleague.covey("op", "pause", "--reason", "test")
+    colleague.covey("op", "unpause")
+    key = revoked_key(cluster)
+    cluster.operator.covey("certs", "rotate-ca", "agent", "--yes", code=(0, 4))
+    before = cluster.n1.record()
+
+    assert "cannot be verified" in colleague.covey("op", "pause", "--reason", "test", code=3)
+    assert cluster.n1.record() == before and not cluster.n1.accepts("agent", key)
+    cluster.operator.covey("op", "pause", "--reason", "test")
+
+
 def plant_record(hosts, key):
     """Gives the hosts a newer record that pauses the cluster and revokes nobody, and returns it."""
     record = hosts[0].record()

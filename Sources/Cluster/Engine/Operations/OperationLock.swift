@@ -103,6 +103,11 @@ actor OperationLock {
             known.remove(host)
             reasons[host] = report.recordProblem
         }
+        // So may one whose record this machine cannot verify. Continuing from an older record would undo what came after it.
+        for host in latest.hostsAhead where !record.hasForcedAcceptors {
+            known.remove(host)
+            reasons[host] = latest.invalidRecords[host]
+        }
         // A host without a record may have lost a committed one, so it counts only if no other host could know more.
         let isComplete = record.acceptors.allSatisfy(known.contains) || head?.activeMembership == nil || record.hasForcedAcceptors
         do throws(OperationError) {

@@ -22,6 +22,8 @@ package struct ClusterView: Sendable {
     package var records: [String: VerifiedRecord] = [:]
     /// The reason, for each host whose record is not valid.
     package var invalidRecords: [String: String] = [:]
+    /// The hosts whose records claim to be newer than the selected one, but have signatures that this machine cannot verify.
+    package private(set) var hostsAhead: Set<String> = []
     package var members: [String: MemberView] = [:]
 
     package init() {}
@@ -60,10 +62,11 @@ package struct ClusterView: Sendable {
         if record == nil, let (host, agent) = agents.filter({ !$0.value.recordProblem.isEmpty }).min(by: { $0.key < $1.key }) {
             throw Refusal("RECORD", "\(host): \(agent.recordProblem)", "Check its disks", .checkDisk(host: host))
         }
-        guard record == nil, let (host, reason) = invalidRecords.min(by: { $0.key < $1.key }) else { return }
+        let isOutdated = hostsAhead.count > records.count
+        guard record == nil || isOutdated, let (host, reason) = invalidRecords.min(by: { $0.key < $1.key }) else { return }
         throw Refusal(
             "RECORD", "\(host) has a record that cannot be verified: \(reason)",
-            "If the agent CA was rotated, a full operator runs \(Remedy.pull). "
+            "If the agent CA was rotated, a full operator runs \(Remedy.pull). Others need a new grant: \(Remedy.requestGrant(name: nil))\n"
                 + "If the cluster's CAs were lost and replaced, take the cluster over: \(Remedy.enroll(host: nil, .reclaiming))")
     }
 
@@ -299,6 +302,7 @@ package struct ClusterView: Sendable {
                 invalidRecords[host] = error.description
             }
         }
+        let unverifiable = reports.filter { invalidRecords[$0.key] != nil }
         discardRecordsOfFormerOperators(verifier, known: known)
         let held = records.sorted { $0.key < $1.key }.map(\.value)
         let all = (known.map { [$0] } ?? []) + held
@@ -306,6 +310,12 @@ package struct ClusterView: Sendable {
         // Of competing timelines, the one on the most hosts continues.
         func support(_ one: VerifiedRecord) -> Int { held.count { $0.membership?.token == one.membership?.token } }
         record = heads.max { support($0) < support($1) } ?? all.first
+        hostsAhead = []
+        for (host, report) in unverifiable {
+            // What cannot be decoded claims nothing.
+            guard let record, let claimed = try? ClusterRecord(payload: report.record?.payload ?? []) else { continue }
+            if claimed.order(relativeTo: record.content) == .newer { hostsAhead.insert(host) }
+        }
         forks = []
         for timeline in heads.compactMap(\.activeMembership?.timeline) where timeline.token != ledger?.token && !forks.contains(timeline) {
             forks.append(timeline)

@@ -18,9 +18,9 @@ extension Subcommand {
         let (path, old) = (command.file.path, command.source)
         let current = try await session.withRotatedCAs()
         let pulled = try await current.pull()
-        if case let view = await current.reader.observe(.hosts), view.agents.isEmpty {
+        if case let view = await current.reader.observe(.hosts), view.records.isEmpty {
             try current.coordinator.checking { if pulled == nil { try view.checkRecordIsKnown() } }
-            current.console.log("! no agent is reachable, so this is the last inventory that this machine has seen")
+            current.console.log("! no host has confirmed this; it is the last inventory that this machine has seen")
         }
         let difference = pulled.map { lineDifference(from: old.text, to: $0.text) } ?? []
         if command.values.asJSON {
