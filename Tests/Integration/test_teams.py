@@ -217,6 +217,9 @@ def test_a_restore_of_earlier_data_keeps_later_revocations(env, directory):
     for name in ("shop", "bank"):
         operator.covey("certs", "issue", name)
     operator.covey("certs", "revoke", "shop")
+    operator.covey("certs", "rotate-ca", "agent", "--yes")
+    shared = [rehearsal.production.n1.record().shared_cas]
+    until(lambda: [path.read_bytes() for path in rehearsal.target.glob("main/cas-*")] == shared, "the CAs do not reach the target")
     for host in rehearsal.production.hosts:
         host.kill()
 

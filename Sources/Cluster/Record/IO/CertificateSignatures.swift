@@ -26,9 +26,12 @@ package final class CertificateSignatures: SignatureScheme {
 
     package let principal: Principal
     private let credentials: TLSCredentials
+    private let formerCAs: [Certificate]
     private let material: Mutex<Material>
 
-    package init(_ credentials: TLSCredentials) throws(PKIError) {
+    /// `formerCAs` are for records that were stored before a routine rotation.
+    package init(_ credentials: TLSCredentials, formerCAs: [Certificate] = []) throws(PKIError) {
+        self.formerCAs = formerCAs
         let material = try Material(credentials)
         guard let principal = Principal(commonName: material.certificate.commonName) else {
             throw .library(what: credentials.certificate, reason: "is not the certificate of an operator or an agent")
@@ -61,7 +64,7 @@ package final class CertificateSignatures: SignatureScheme {
         // No signature is valid while the bundle is unreadable. Intermediate CAs in the signature are ignored.
         guard signature.certificate.count <= Self.certificateBytesMax, let trusted = try? current().trusted,
             let leaf = try? Certificate.chain(pem: signature.certificate)[0], !leaf.isCA,
-            CertificateChainVerifier.verificationError([leaf], trusted: trusted, usages: [.client], at: nil) == nil,
+            CertificateChainVerifier.verificationError([leaf], trusted: trusted + formerCAs, usages: [.client], at: nil) == nil,
             let principal = Principal(commonName: leaf.commonName), DetachedSignature.isValid(leaf.publicKey, message, signature.value)
         else { return nil }
         return Signer(principal, serial: Hexadecimal.encode(leaf.serial), hasExpired: leaf.notAfter < Int64(Clock.wall() / 1_000_000_000))

@@ -230,7 +230,8 @@ struct BackupDownloader {
             let signed = try AgentPB.SignedRecord(decoding: file.bytes)
             if verifying {
                 ClusterCAs.renewOperator(directory, command.inventory)
-                let signatures = try CertificateSignatures(CallerIdentity.toAgents(directory))
+                let former = try CAStore(directory.pki, .agent).backupCAs()
+                let signatures = try CertificateSignatures(CallerIdentity.toAgents(directory), formerCAs: former)
                 _ = try RecordVerifier(uid: try directory.uid(of: command.file), scheme: signatures, known: nil).verify(signed)
             }
             record = try ClusterRecord(payload: signed.payload)
