@@ -97,7 +97,7 @@ def test_an_operator_who_cannot_verify_the_record_does_not_continue_from_an_olde
     colleague.covey("op", "pause", "--reason", "test")
     colleague.covey("op", "unpause")
     key = revoked_key(cluster)
-    cluster.operator.covey("certs", "rotate-ca", "agent", "--yes", code=(0, 4))
+    cluster.operator.covey("certs", "rotate-ca", "agent", "--yes", code=4)
     before = cluster.n1.record()
 
     assert "cannot be verified" in colleague.covey("op", "pause", "--reason", "test", code=3)
@@ -185,8 +185,9 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     assert "CLONE" in machine.covey(*rehearsal.command, "--dry-run")
     assert "CLONE" in machine.covey(*rehearsal.command, code=3)
     assert not clone.file.exists()
-    for command in (["env"], [*rehearsal.command, "--prefix", "data/", "--overwrite"]):
-        assert "does not list" in machine.covey(*command, code=3)
+    assert production.subnet + "." not in machine.covey("env", code=0 if from_kit else 3).stdout
+    if not from_kit:
+        assert "does not list" in machine.covey(*rehearsal.command, "--prefix", "data/", "--overwrite", code=3)
 
     rehearsal.restore()
     clone.wait_until_healthy()
@@ -340,6 +341,14 @@ def rotate_all(operator, *options):
 
 def ca_keys(machine):
     return {(machine.state / ("main/pki/%s-ca.key" % role)).read_bytes() for role in ("agent", "peer", "client")}
+
+
+def test_a_rotation_that_a_colleague_has_finished_does_not_begin_again(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
+    operator.covey("certs", "rotate-ca", "client", "--yes", code=4)
+    bob.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", "--yes")
+    assert "has finished this rotation" in operator.covey("certs", "rotate-ca", "client")
 
 
 def test_a_kit_outlasts_routine_rotations(env, directory):

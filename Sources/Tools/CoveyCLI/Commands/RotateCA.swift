@@ -58,7 +58,12 @@ extension ClusterCommand {
         guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         if let obstacle = CARotationProcedure.obstacle(role, inventory) { throw OperationError(.refused, text: obstacle) }
         let view = await session.reader.observe(.full)
+        let before = try CARotationProcedure.store(role, in: directory).names
         try session.coordinator.retireReplacedCAs(view.record?.content)
+        if before.previous != nil, !flag("compromised"), try CARotationProcedure.store(role, in: directory).names.previous == nil {
+            TerminalOutput.data("Another operator has finished this rotation. To begin a new one, run the command again.\n")
+            return 0
+        }
         var rotation = try CARotationProcedure(
             role, in: directory, quietPeriod: values.duration("quiet-period") / GoDuration.second, waived: Set(values.list("waive")),
             isCompromised: values.bool("compromised"))
