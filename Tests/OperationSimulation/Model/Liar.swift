@@ -19,6 +19,7 @@ final class Liar {
 
     /// Half of its false observations are of this kind, so that each kind is frequent in some seeds.
     private let favoriteLie: Int
+    var liesOnlyAboutEpoch = false
 
     init(_ host: SimulatedHost) { (self.host, favoriteLie) = (host, host.world.dice.below(9)) }
 
@@ -31,9 +32,9 @@ final class Liar {
         return signature
     }
 
-    private func forgedBallot() -> AgentPB.SignedBallot {
+    private func forgedBallot(epoch: UInt64? = nil) -> AgentPB.SignedBallot {
         let coordinator = world.dice.oneIn(2) ? "operator" : host.signatures.principal.description
-        let epoch = world.dice.pick([.max, 1 << 40, host.record?.ballot.epoch ?? 0])!
+        let epoch = epoch ?? world.dice.pick([.max, 1 << 40, host.record?.ballot.epoch ?? 0])!
         let ballot = AgentPB.Ballot(epoch: epoch, round: number(), nonce: .max, coordinator: coordinator)
         var signed = (try? ballot.signed(by: host.signatures, uid: host.uid)) ?? .init()
         signed.signature?.certificate = Array(coordinator.utf8)
@@ -72,6 +73,11 @@ final class Liar {
 
     /// The response that the caller gets instead of the honest one, which is nil if the honest agent refuses.
     func distort<Response: WireMessage>(_ honest: Response?) -> Response? {
+        if liesOnlyAboutEpoch {
+            guard var report = honest as? AgentPB.ObserveResponse else { return honest }
+            report.promise = forgedBallot(epoch: 1 << 40)
+            return report as? Response
+        }
         guard world.dice.oneIn(3) else { return honest }
         // It claims success, or refuses.
         guard let honest, !world.dice.oneIn(6) else { return world.dice.oneIn(2) ? Response() : nil }

@@ -192,6 +192,8 @@ struct AgentDoesNotStart: Error {}
 extension World {
     /// No reachable voter may have more than the chosen one, and a plan that promises no loss must have every acknowledged write.
     fileprivate func check(_ plan: RecoveryPlan, _ view: ClusterView) {
+        // A copy's operator may be looking at the original's hosts, and is refused before the plan runs.
+        if foreignHosts.contains(where: { $0.address == view.agents[plan.best.name]?.address }) { return }
         guard let chosen = host(plan.best.name).disk else { return violation("the recovery plan chose a host without data") }
         for host in honestHosts where view.agents[host.name] != nil && !host.areDisksUnreadable {
             guard let disk = host.disk, disk.cluster === chosen.cluster, disk.revision > chosen.revision,

@@ -86,6 +86,11 @@ struct Leftovers {
         let forged = try VerifiedRecord(signing: content, with: SimulatedSignatures(principal: unlisted.machine.principal, uid: world.uid))
         await offer(forged, by: voters[0].signatures.principal)
         if world.hosts.contains(where: { $0.record == forged }) { world.violation("a host follows the record of an unlisted operator") }
+
+        // Nor does a ballot count that no operator has signed.
+        voters[0].liar = Liar(voters[0])
+        voters[0].liar?.liesOnlyAboutEpoch = true
+        if let error = await user.run(.remedy(.pause)) { throw error }
     }
 
     private func useExpiredKey() async throws {
