@@ -91,7 +91,7 @@ package final class RecordAcceptor {
         guard name == host.name else { throw AgentError(.denied, "this host is \(host.name), and the request is for \(name.reported)") }
     }
 
-    /// A host without a record knows of no grant, and lets in whoever may bring it one.
+    /// A host without a record knows of no grant, and admits any operator, who may bring it one.
     package func checkIsListed(_ caller: Principal) throws(AgentError) {
         load()
         guard stored?.content.lists(caller) == false else { return }

@@ -24,7 +24,7 @@ struct AgentReplacer: Sendable {
         }
     }
 
-    /// A new host has the binary of whoever enrolled it.
+    /// A new host has the binary of the operator who enrolled it.
     func align(_ host: String, with reference: String) async throws(OperationError) {
         guard operation.environment.signatures.principal.isOperator, let release = operation.record.release(for: operation.inventory),
             try await describe(reference).binaryDigest == release.sha256
@@ -38,7 +38,7 @@ struct AgentReplacer: Sendable {
         }
         guard release.engine == "covey", case let facts = try await describe(host), !facts.runs(release) else { return }
         guard facts.isUnpackaged, facts.supervisor == "systemd" else {
-            let owner = facts.isUnpackaged ? "whoever has started it" : "the package manager"
+            let owner = facts.isUnpackaged ? "its supervisor" : "the package manager"
             return operation.console.log(host, "! its agent is not \(release.directoryName), and only \(owner) can replace it")
         }
         try operation.runtime.checkInterruption(before: "replacing the agent on \(host)")

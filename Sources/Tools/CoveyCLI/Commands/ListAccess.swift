@@ -30,7 +30,7 @@ private struct AccessList {
     private typealias Certificates = [AgentPB.IssuedCertificate]
 
     private(set) var table = TableOutput(["KIND", "NAME", "STATE", "UNTIL", "ACCESS"])
-    private(set) var notes = ["Whoever can decrypt a current recovery kit is the operator root."]
+    private(set) var notes = ["Anyone who can decrypt a current recovery kit is the operator root."]
     private let record: ClusterRecord
     private let now: Int64
 
@@ -81,11 +81,11 @@ private struct AccessList {
 
     private mutating func addNotes() {
         let inventory = record.inventory.inventory
-        if inventory.backup?.recipients.isEmpty == true { notes.append("Whoever can read a backup target can read the data.") }
+        if inventory.backup?.recipients.isEmpty == true { notes.append("Anyone who can read a backup target can read the data.") }
         for role in CARole.allCases {
             let settings = role.settings(inventory)
             if settings.isNone {
-                notes.append("The \(role.rawValue) ports have no TLS, so they admit whoever reaches them.")
+                notes.append("The \(role.rawValue) ports have no TLS, so they admit any client.")
             } else if settings.files != nil || settings.externalDirectory != nil {
                 notes.append("The \(role.rawValue) CA is your own, so what else it has issued is not listed.")
             }

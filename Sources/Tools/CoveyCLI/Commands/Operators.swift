@@ -63,7 +63,7 @@ private struct Departure {
         let others = Set(session.reader.record?.issued.compactMap(\.operatorName) ?? [])
             .subtracting([ClusterCAs.grantedName(command.directory) ?? OperatorCertificateGrant.root])
         var unfinished: [String] = []
-        // The agent CA comes first, because whoever has it could read or undo the other rotations.
+        // The agent CA comes first, because its holder could read or undo the other rotations.
         for role in [CAKind.agent, .peer, .client] {
             do throws(OperationError) { if let rest = try await rotate(role) { unfinished.append(rest) } } catch {
                 let again = Remedy.revokeOperator(name, rotatingCAs: true).command(file: file)
