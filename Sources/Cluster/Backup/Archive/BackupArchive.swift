@@ -82,7 +82,7 @@ package final class BackupArchive {
             case .pin(let name): listing.pinned.insert(name)
             case .changes(let name): listing.changeFiles.append(name)
             case .heartbeat(let timeline): listing.heartbeats[timeline] = try heartbeat(of: timeline)
-            case .operatorBundle, nil: break
+            case .operatorBundle, .record, nil: break
             }
         }
         listing.incomplete = snapshots.filter { listing.sizes[$0.manifest] == nil }.sorted()
@@ -297,13 +297,7 @@ package final class BackupArchive {
         guard let stored = manifest.operatorBundle else { return [] }
         if manifest.isEncrypted && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
         let reader = PackedFileReader(target, manifest.operatorName, with: identities)
-        var bytes: [UInt8] = []
-        while let chunk = try reader.next() {
-            bytes += chunk
-            guard bytes.count <= OperatorBundleFile.bytesMax else {
-                throw .damaged(name: manifest.operatorName, what: "it exceeds the size limit")
-            }
-        }
+        let bytes = try reader.readAll(bytesMax: OperatorBundleFile.bytesMax)
         try compare(reader.stored, stored, manifest.operatorName)
         guard let files = OperatorBundleFile.read(bytes) else { throw .damaged(name: manifest.operatorName, what: "it is not an archive") }
         guard let encrypted = files.first(where: { $0.name == OperatorBundleFile.encryptedCAs }) else { return files }

@@ -34,6 +34,8 @@ package enum BackupPruner {
         verdict.unauthenticated = (kept.map(\.description) + listing.rejected.flatMap { listing.files(of: $0.manifest.name) }).sorted()
         guard reallyRemoves, verdict.refusal == nil else { return verdict }
 
+        let remaining = listing.manifests.map(\.name).filter { !verdict.backups.contains($0) }.map(\.timeline)
+        for timeline in remover.timelines.subtracting(remaining) { try remover.removeRecord(of: timeline) }
         for backup in verdict.backups { try remover.remove(backup) }
         try remover.removeUnfinished(now: now)
         return verdict

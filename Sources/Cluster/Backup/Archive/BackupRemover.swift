@@ -50,6 +50,11 @@ package struct BackupRemover {
         if timelines.contains(timeline), listing.heartbeats[timeline] != nil { try delete(timeline.heartbeatPath) }
     }
 
+    /// A later timeline's record has everything that this one has decided.
+    func removeRecord(of timeline: BackupTimeline) throws(ArchiveError) {
+        if timelines.contains(timeline), listing.sizes[timeline.recordPath] != nil { try delete(timeline.recordPath) }
+    }
+
     package func unpin(_ backup: BackupName) throws(ArchiveError) {
         try authenticate(backup)
         try delete(backup.pin)

@@ -178,7 +178,7 @@ package final class BackupRunner: Sendable {
     private func work(_ group: inout DiscardingTaskGroup) async {
         reportFile.phase("idle")
         let tasks = targets.flatMap { place in
-            [Task { await record(place) }, Task { await maintain(place) }, Task { await watchBase(place) }, Task { await shareCAs(place) }]
+            [Task { await record(place) }, Task { await maintain(place) }, Task { await watchBase(place) }, Task { await publish(place) }]
         }
         defer {
             for task in tasks { task.cancel() }
@@ -254,24 +254,30 @@ package final class BackupRunner: Sendable {
         }
     }
 
-    private func shareCAs(_ place: TargetState) async {
-        let name = BackupObjectName.sharedCAs(of: settings.cluster, uid: settings.uid)
-        var uploaded: [UInt8] = []
+    /// Uploads each new cluster record. Rotated CAs come first, because a reader needs them to verify it.
+    private func publish(_ place: TargetState) async {
+        func upload(_ bytes: [UInt8], as name: String) async throws(ArchiveError) {
+            try await place.changes.run { target throws(ArchiveError) in
+                try onTarget { () throws(TargetError) in try target.writeAll(name, bytes) }
+            }
+        }
+
+        var uploaded = (signed: [UInt8](), sharedCAs: [UInt8]())
         while !Task.isCancelled {
-            var pause = Duration.seconds(1)
+            var failure: String?
             do {
-                if place.chain.withLock({ $0 != nil }), case let current = try settings.sharedCAs(), current != uploaded {
-                    try await place.changes.run { target throws(ArchiveError) in
-                        try onTarget { () throws(TargetError) in try target.writeAll(name, current) }
+                if place.chain.withLock({ $0 != nil }), case let current = try settings.record(), current != uploaded {
+                    if current.sharedCAs != uploaded.sharedCAs {
+                        try await upload(current.sharedCAs, as: BackupObjectName.sharedCAs(of: settings.cluster, uid: settings.uid))
                     }
+                    let file = try PublishedRecord.encode(current.signed, of: timeline, to: fullBackup.recipients, settings.credentials)
+                    try await upload(file, as: timeline.recordPath)
                     uploaded = current
                 }
-            } catch {
-                log("\(place.name): cannot store the rotated CAs: \(error)")
-                pause = .seconds(60)
-            }
+            } catch { failure = "the cluster record cannot be uploaded: \(error)" }
+            reportFile.update(place.name) { $0.recordFailure = failure }
             // Cancellation ends the loop through its condition.
-            try? await Task.sleep(for: pause)
+            try? await Task.sleep(for: .seconds(failure == nil ? 1 : 5))
         }
     }
 

@@ -111,6 +111,15 @@ package final class PackedFileReader {
         decryptor = identities.map { AgeDecryptor($0) }
     }
 
+    func readAll(bytesMax: Int) throws(ArchiveError) -> [UInt8] {
+        var bytes: [UInt8] = []
+        while let chunk = try next() {
+            bytes += chunk
+            guard bytes.count <= bytesMax else { throw .damaged(name: name, what: "it exceeds the size limit") }
+        }
+        return bytes
+    }
+
     /// Returns up to 128 KiB; nil at the end, after everything was found intact.
     package func next() throws(ArchiveError) -> [UInt8]? {
         var chunk: [UInt8] = []

@@ -112,7 +112,7 @@ package struct BackupWorker: Sendable {
             inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)
         settings.login = try directories[cluster].login(on: LinuxDisk()).map { .init(user: $0.user, password: $0.password) }
         settings.operatorFiles = { operatorFiles }
-        settings.sharedCAs = { try SharedCAs.published(inRecordAt: paths.recordCopy) }
+        settings.record = { (try FileSystem.read(paths.recordCopy), try SharedCAs.published(inRecordAt: paths.recordCopy)) }
         settings.origin = { id in
             guard let ledger = Ledger(text: String(decoding: text(paths.ledgerCopy), as: UTF8.self)), ledger.timeline.clusterId == id else {
                 return nil

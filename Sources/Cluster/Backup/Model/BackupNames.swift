@@ -6,6 +6,7 @@
 //     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.pin                  keeps it from being pruned
 //     main/4f1c9a0b7d2e6c35/changes/0000000000000918205-0000000000000918777-20261218T140005Z-9c41e07b-0-0.changes
 //     main/4f1c9a0b7d2e6c35/changes/known.json                                              heartbeat of an idle cluster
+//     main/4f1c9a0b7d2e6c35/record.json                                                     the newest cluster record
 //     main/cas-UID.age                                                                      rotated CAs, for older recovery kits
 //
 // The second path component is the cluster ID. Each bootstrap and each restore generates a new ID, so revisions of different timelines are
@@ -27,6 +28,7 @@ package struct BackupTimeline: Hashable, Sendable, Comparable, CustomStringConve
     /// The beginning of the ID, as tables show it.
     package var short: String { String(ClusterIDText.text(id).prefix(8)) }
     package var heartbeatPath: String { directory + "changes/known.json" }
+    package var recordPath: String { directory + "record.json" }
     package var description: String { "\(cluster) \(ClusterIDText.text(id))" }
 
     package static func < (a: BackupTimeline, b: BackupTimeline) -> Bool { (a.cluster, a.id) < (b.cluster, b.id) }
@@ -140,6 +142,7 @@ package enum BackupObjectName: Equatable, Sendable {
     case pin(BackupName)
     case changes(ChangeFileName)
     case heartbeat(BackupTimeline)
+    case record(BackupTimeline)
 
     /// This file belongs to no timeline, and is never pruned.
     package static func sharedCAs(of cluster: String, uid: String) -> String { "\(cluster)/cas-\(uid).age" }
@@ -147,12 +150,13 @@ package enum BackupObjectName: Equatable, Sendable {
     /// Nil if the file is no part of a backup; such files are left alone.
     package init?(_ name: String) {
         let parts = name.split(separator: "/", omittingEmptySubsequences: false)
-        guard parts.count == 4, !parts[0].isEmpty, let id = ClusterIDText.id(parts[1]) else { return nil }
+        guard parts.count >= 3, !parts[0].isEmpty, let id = ClusterIDText.id(parts[1]) else { return nil }
         let timeline = BackupTimeline(cluster: String(parts[0]), id: id)
-        if parts[2] == "changes" && parts[3] == "known.json" {
-            self = .heartbeat(timeline)
+        if name == timeline.heartbeatPath || name == timeline.recordPath {
+            self = name == timeline.recordPath ? .record(timeline) : .heartbeat(timeline)
             return
         }
+        guard parts.count == 4 else { return nil }
         let dot = parts[3].firstIndex(of: ".") ?? parts[3].endIndex
         let (stem, suffix) = (parts[3][..<dot].split(separator: "-"), parts[3][dot...])
         if parts[2] == "changes", let file = ChangeFileName(timeline, stem, suffix) {

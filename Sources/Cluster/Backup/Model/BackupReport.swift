@@ -19,6 +19,7 @@ package struct BackupReport: Equatable, Sendable {
         package var failure: String?
         /// Why change segments cannot be uploaded to this target; nil if they can.
         package var changesFailure: String?
+        package var recordFailure: String?
         /// What was found damaged or missing in the target, by the last verification or since.
         package var damage: String?
         /// How many files the last pruning kept because they are not authenticated.
@@ -97,6 +98,7 @@ extension BackupReport.Target {
         if let changesMoment { members.append(.init("changesMoment", .string("\(changesMoment)"))) }
         if let failure { members.append(.init("failure", .string(failure))) }
         if let changesFailure { members.append(.init("changesFailure", .string(changesFailure))) }
+        if let recordFailure { members.append(.init("recordFailure", .string(recordFailure))) }
         if let request { members.append(.init("request", .number(request))) }
         if unauthenticatedFiles > 0 { members.append(.init("unauthenticatedFiles", .number(unauthenticatedFiles))) }
         if let damage { members.append(.init("damage", .string(damage))) }
@@ -119,6 +121,7 @@ extension BackupReport.Target {
         changesMoment = json["changesMoment"]?.string.flatMap(BackupTimestamp.parse)
         failure = json["failure"]?.string
         changesFailure = json["changesFailure"]?.string
+        recordFailure = json["recordFailure"]?.string
         (damage, hasCAKeys) = (json["damage"]?.string, json["hasCAKeys"]?.bool == true)
         unauthenticatedFiles = json["unauthenticatedFiles"]?.int64 ?? 0
         failures = json["failures"]?.int64 ?? 0

@@ -17,7 +17,7 @@ enum BackupHealthCheck: HostHealthCheck {
         let isStale = now.seconds - report.written.seconds > BackupWorkerCheck.silenceSecondsMax
         if isStale, member.secondsWithBackups <= BackupWorkerCheck.silenceSecondsMax { return nil }
         let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup has been verified yet"
-        let problem = report.targets.lazy.compactMap { $0.failure ?? $0.changesFailure }.first
+        let problem = report.targets.lazy.compactMap { $0.failure ?? $0.changesFailure ?? $0.recordFailure }.first
         switch report.health(backupSettings.schedule, now: now).level {
         case .missedTwo: return HealthFinding(problem: .backups, evidence: last + (problem.map { "; \($0)" } ?? ""))
         case .missedOne: return HealthFinding(problem: .backup, evidence: last + (problem.map { "; \($0)" } ?? ""))

@@ -36,15 +36,6 @@ extension Subcommand {
 }
 
 extension OperatorSession {
-    /// Only a full backup has the cluster record, and with it the revocations. They are in effect even if this fails.
-    func backUpRevocations(_ command: ClusterCommand) async {
-        guard reader.record?.inventory.inventory.backup != nil else { return }
-        do throws(OperationError) { try await backUp(command) { Int64(reader.storeTimeout(seconds: 120)) } } catch {
-            let again = Remedy.backUpNow.command(file: command.file.path)
-            console.log("! no backup has the revocation yet, so a restore from scratch would undo it: \(error.text)\nRun: \(again)")
-        }
-    }
-
     /// `seconds` gives the timeout, once the size of the store is known.
     fileprivate func backUp(_ command: ClusterCommand, seconds: () -> Int64) async throws(OperationError) {
         for _ in 0..<5 {

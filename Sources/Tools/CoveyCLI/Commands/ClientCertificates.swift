@@ -37,9 +37,7 @@ extension Subcommand {
         let (owners, view) = (CertificateOwners(session: session), await session.reader.observe(.full))
         let theirs = try owners.certificates(
             of: CertificateOwners.applicationPrefix + name, unknown: "no certificate was issued to \(name)", view)
-        let code = try await owners.revoke(theirs, of: name, commandName: command.name, view)
-        await session.backUpRevocations(command)
-        return code
+        return try await owners.revoke(theirs, of: name, commandName: command.name, view)
     }
 }
 

@@ -54,7 +54,6 @@ private struct Departure {
         }
         let code = try await owners.revoke(theirs, of: name, exposing: hadCAs ? currentCAs(view) : [], commandName: command.name, view)
         guard hadCAs else {
-            await session.backUpRevocations(command)
             let again = Remedy.revokeOperator(name, rotatingCAs: true).command(file: file)
             show(["If \(name) could decrypt a recovery kit or a backup, they have the CA keys: \(again)"], hadCAs: false)
             return code
