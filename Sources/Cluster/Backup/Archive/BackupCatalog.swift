@@ -24,8 +24,12 @@ package final class BackupCatalog {
     package var sources: [Source] = []
     /// Why other targets cannot be listed.
     package var failures: [String] = []
+    /// The timeline of the last record that this machine has seen.
+    package var knownTimeline: BackupTimeline?
 
     package init() {}
+
+    package var activity: TimelineActivity { TimelineActivity(sources.map(\.listing)) }
 
     /// Includes backups that are not authenticated, so that an older timeline is never taken for the newest one without notice.
     package var history: TimelineHistory {
@@ -95,15 +99,22 @@ package final class BackupCatalog {
         return found.sorted { $0.chain.base.name > $1.chain.base.name }
     }
 
-    /// Without signatures, a cluster cannot be distinguished from a copy of it.
     private func checkIsUnambiguous(_ timeline: BackupTimeline, _ point: RestoreChain.RestorePoint) throws(ArchiveError) {
-        if case .backup = point { return }
-        guard sources.contains(where: \.archive.trust.acceptsUnsigned), let other = history.timeline(concurrentWith: timeline) else {
-            return
+        var other: BackupTimeline?
+        switch point {
+        case .backup: return
+        case .newest: other = activity.alternative(to: timeline, at: nil)
+        case .moment(let moment): other = activity.alternative(to: timeline, at: moment)
+        // A successor's revisions begin far above the original's.
+        case .revision: break
         }
+        // Without signatures, a cluster cannot be distinguished from any other with a copy of its inventory.
+        if other == nil, sources.contains(where: \.archive.trust.acceptsUnsigned) { other = history.timeline(concurrentWith: timeline) }
+        guard let other else { return }
+        let known = [other, timeline].first { $0 == knownTimeline }.map { "\n--timeline \($0.short) is the one that this machine manages." }
         throw .failed(
             "timelines \(other.short) and \(timeline.short) ran at the same time, so one belongs to a copy of the cluster. "
-                + "Choose one with --timeline ID; see: \(Remedy.show(.backups))")
+                + "Choose one with --timeline ID; see: \(Remedy.show(.backups))\(known ?? "")")
     }
 
     private func whyNoBase(_ timeline: BackupTimeline, _ point: RestoreChain.RestorePoint) -> ArchiveError {

@@ -178,7 +178,10 @@ package final class BackupRunner: Sendable {
     private func work(_ group: inout DiscardingTaskGroup) async {
         reportFile.phase("idle")
         let tasks = targets.flatMap { place in
-            [Task { await record(place) }, Task { await maintain(place) }, Task { await watchBase(place) }, Task { await publish(place) }]
+            [
+                Task { await record(place) }, Task { await maintain(place) }, Task { await watchBase(place) },
+                Task { await publish(place) }, Task { await watchRivals(place) },
+            ]
         }
         defer {
             for task in tasks { task.cancel() }
@@ -278,6 +281,24 @@ package final class BackupRunner: Sendable {
             reportFile.update(place.name) { $0.recordFailure = failure }
             // Cancellation ends the loop through its condition.
             try? await Task.sleep(for: .seconds(failure == nil ? 1 : 5))
+        }
+    }
+
+    /// Listing a target costs fees, so it is done after each backup, and otherwise at intervals that grow to five minutes.
+    private func watchRivals(_ place: TargetState) async {
+        var seconds = 15
+        while !Task.isCancelled {
+            let backup = reportFile.targetReport(place.name).verified
+            do throws(ArchiveError) {
+                let rival = try await place.maintainer.conflict(with: timeline)
+                reportFile.update(place.name) { $0.rival = rival?.directory }
+                if rival != nil { seconds = 30 }
+            } catch { log("\(place.name): cannot check whether another cluster uses it: \(error)") }
+            for _ in 0..<seconds where !Task.isCancelled && reportFile.targetReport(place.name).verified == backup {
+                // Cancellation ends both loops through their conditions.
+                try? await Task.sleep(for: .seconds(1))
+            }
+            seconds = min(2 * seconds, 300)
         }
     }
 

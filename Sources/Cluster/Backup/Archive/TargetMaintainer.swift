@@ -35,14 +35,15 @@ actor TargetMaintainer {
     func run(after backup: BackupManifest, recorded: Range<Int64>, log: @Sendable (String) -> Void) async throws(ArchiveError) -> [String] {
         let (settings, base, now) = (settings, previous, ClusterRevisionClock.now)
         previous = backup
-        let found = try await listing()
+        let all = try await listing()
+        let found = all.withoutRivals(of: backup.name.timeline)
         let (scrubbed, problems) = try await thread.run { [scrubber] target throws(ArchiveError) in
             var scrubber = scrubber
             let problems = try scrubber.run(BackupArchive(target, settings.credentials.trust), found, bytesMax: Self.scrubBytesMax)
             return (scrubber, problems)
         }
         scrubber = scrubbed
-        var damage = problems + vanished(from: found, now: now)
+        var damage = problems + vanished(from: all, now: now)
         if let base, recorded.contains(base.facts.revision), recorded.contains(backup.facts.revision),
             let difference = try await replay(from: base, to: backup, found, log)
         {
@@ -56,13 +57,18 @@ actor TargetMaintainer {
         if !verdict.backups.isEmpty { log("\(verdict.backups.count) old backups were pruned") }
         unauthenticatedFiles = verdict.unauthenticated.count
         if unauthenticatedFiles > 0 { log(BackupReport.notice(unauthenticatedFiles: Int64(unauthenticatedFiles))) }
-        let left = try await listing()
+        let left = try await listing().withoutRivals(of: backup.name.timeline)
         try await thread.run { target throws(ArchiveError) in
             try BackupPruner.merge(BackupArchive(target, settings.credentials.trust), left, before: backup)
         }
         kept = left
         defer { reported.formUnion(damage) }
         return damage.filter { !reported.contains($0) }
+    }
+
+    /// The timeline of another cluster with this identity that uses the target.
+    func conflict(with timeline: BackupTimeline) async throws(ArchiveError) -> BackupTimeline? {
+        TimelineActivity([try await listing()]).conflict(with: timeline, now: ClusterRevisionClock.now)
     }
 
     private func listing() async throws(ArchiveError) -> BackupListing {

@@ -76,6 +76,18 @@ package struct BackupListing: Sendable {
         let named = allManifests.filter { !$0.uid.isEmpty }
         let foreign = Set(named.map(\.name.timeline)).subtracting(named.filter { $0.uid == uid }.map(\.name.timeline))
         otherClusters = Set(named.filter { foreign.contains($0.name.timeline) }.map(\.uid))
+        leaveOut(foreign)
+    }
+
+    /// What the cluster that is on this timeline may prune. If that is unknown, all timelines that have a rival are left out.
+    package func withoutRivals(of timeline: BackupTimeline?) -> BackupListing {
+        let possible = timeline.map { [$0] } ?? manifests.map(\.name.timeline)
+        var listing = self
+        listing.leaveOut(Set(possible.flatMap(TimelineActivity([self]).rivals)))
+        return listing
+    }
+
+    private mutating func leaveOut(_ foreign: Set<BackupTimeline>) {
         manifests.removeAll { foreign.contains($0.name.timeline) }
         rejected.removeAll { foreign.contains($0.manifest.name.timeline) }
         changeFiles.removeAll { foreign.contains($0.timeline) }

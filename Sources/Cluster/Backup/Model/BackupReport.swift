@@ -20,6 +20,8 @@ package struct BackupReport: Equatable, Sendable {
         /// Why change segments cannot be uploaded to this target; nil if they can.
         package var changesFailure: String?
         package var recordFailure: String?
+        /// The directory of another cluster that has this one's identity.
+        package var rival: String?
         /// What was found damaged or missing in the target, by the last verification or since.
         package var damage: String?
         /// How many files the last pruning kept because they are not authenticated.
@@ -99,6 +101,7 @@ extension BackupReport.Target {
         if let failure { members.append(.init("failure", .string(failure))) }
         if let changesFailure { members.append(.init("changesFailure", .string(changesFailure))) }
         if let recordFailure { members.append(.init("recordFailure", .string(recordFailure))) }
+        if let rival { members.append(.init("rival", .string(rival))) }
         if let request { members.append(.init("request", .number(request))) }
         if unauthenticatedFiles > 0 { members.append(.init("unauthenticatedFiles", .number(unauthenticatedFiles))) }
         if let damage { members.append(.init("damage", .string(damage))) }
@@ -122,6 +125,7 @@ extension BackupReport.Target {
         failure = json["failure"]?.string
         changesFailure = json["changesFailure"]?.string
         recordFailure = json["recordFailure"]?.string
+        rival = json["rival"]?.string
         (damage, hasCAKeys) = (json["damage"]?.string, json["hasCAKeys"]?.bool == true)
         unauthenticatedFiles = json["unauthenticatedFiles"]?.int64 ?? 0
         failures = json["failures"]?.int64 ?? 0

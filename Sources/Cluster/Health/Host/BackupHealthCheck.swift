@@ -25,6 +25,12 @@ enum BackupHealthCheck: HostHealthCheck {
         }
         if isStale { return nil }
         if let problem { return HealthFinding(problem: .backupTarget, evidence: problem) }
+        if let target = report.targets.first(where: { $0.rival != nil }), let rival = target.rival {
+            return HealthFinding(
+                problem: .backupRival,
+                evidence: "a second cluster with this identity has written \(rival) in \(target.name), because one was restored as the "
+                    + "other's successor. Switch one off. If that is the successor, move its directory out of the target")
+        }
         if let target = report.targets.first(where: { $0.damage != nil }), let damage = target.damage {
             return HealthFinding(
                 problem: .backupDamage,

@@ -231,7 +231,8 @@ private struct BackupCommand {
         for target in catalog.sources {
             let result: RetentionPolicy.Verdict
             do {
-                result = try BackupPruner.prune(target.archive, target.listing, uid: uid, retention, now: now, reallyRemoves: !dryRun)
+                let listing = target.listing.withoutRivals(of: catalog.knownTimeline)
+                result = try BackupPruner.prune(target.archive, listing, uid: uid, retention, now: now, reallyRemoves: !dryRun)
             } catch {
                 catalog.failures.append("\(error)")
                 continue

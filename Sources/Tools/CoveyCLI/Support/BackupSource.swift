@@ -135,6 +135,7 @@ struct BackupSource: Sendable {
     /// Lists all targets. A directory that has no backups on this machine is looked for on each host.
     func catalog() throws -> BackupCatalog {
         let catalog = BackupCatalog()
+        catalog.knownTimeline = currentTimeline
         func add(_ name: String, _ open: () throws -> any BackupTarget) {
             do {
                 let target = try open()
