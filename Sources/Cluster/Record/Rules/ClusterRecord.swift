@@ -139,6 +139,17 @@ package struct ClusterRecord: Sendable, Equatable {
         revoked.removeAll { $0.notAfter < horizon }
     }
 
+    /// Takes over who is trusted from a newer record that only a backup target has kept.
+    package mutating func inheritTrust(from stored: ClusterRecord, now: Int64) {
+        let known = Set(issued.map(\.serial))
+        issued += stored.issued.filter { !known.contains($0.serial) }
+        evicted += stored.evicted.filter { !evicted.contains($0) }
+        revoke(stored.revoked + issued.filter { evicted.contains($0.owner) }, now: now)
+        exposedRecipients = Set(exposedRecipients + stored.exposedRecipients).sorted()
+        exposedCAs = stored.exposedCAs
+        sharedCAs = stored.sharedCAs
+    }
+
     /// What would let a host reach the members although neither `inventory` nor the membership lists it. An agent's own certificate is not
     /// among them, because a host that returns needs it to learn that its member was removed.
     package func certificatesOfHosts(absentFrom inventory: Inventory) -> [AgentPB.IssuedCertificate] {

@@ -21,9 +21,12 @@ package struct DisasterRecovery: EmergencyProcedure {
     private let spec: ClusterRebuildSpec
     /// The backup on this machine. A fetched one lasts only as long as its command, so its path is not recorded, and empty after that.
     private let backupPath: String
+    /// The newest verified record in the backup targets.
+    private let storedRecord: ClusterRecord?
 
-    package init(_ spec: ClusterRebuildSpec, fetchedTo path: String? = nil) {
+    package init(_ spec: ClusterRebuildSpec, fetchedTo path: String? = nil, storedRecord: ClusterRecord? = nil) {
         self.spec = spec
+        self.storedRecord = storedRecord
         backupPath = path ?? spec.backup?.path ?? ""
     }
 
@@ -78,15 +81,39 @@ package struct DisasterRecovery: EmergencyProcedure {
         if view.members.values.contains(where: { !RevisionBump.isPlausible($0.facts?.revision ?? 0) }) {
             coordinator.console.show("  - A member reports a forged revision. The new ones are LOWER, so restart all clients afterwards.\n")
         }
-        if view.record == nil {
+        if let stored = newerStoredRecord(view) {
+            if let name = hosts.first(where: stored.evicted.contains) { throw OperationError(.evicted(name), file: coordinator.file) }
+            proposal.change = { [now = coordinator.environment.runtime.now] in $0.inheritTrust(from: stored, now: now) }
+        } else if view.record == nil {
             coordinator.console.show(
                 "  - No host has the cluster record. Certificates that were issued after the recovery kit or backup was written are\n"
                     + "    unknown, and stay valid. If a host was compromised since then, rotate all CAs: \(Remedy.rotateCA(role: nil))\n")
         }
+        try await showChangeOfRelease(coordinator, view)
         proposal.impact.losses += casToReplace(coordinator.inventory, view, coordinator.environment).map(Loss.replaceCA)
         proposal.acceptors = hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true || $0 == spec.host }
         (proposal.isEmergency, proposal.requiresAllHosts) = (true, true)
         return proposal
+    }
+
+    /// Another chain's record says nothing about the cluster that the hosts know.
+    private func newerStoredRecord(_ view: ClusterView) -> ClusterRecord? {
+        guard let storedRecord, let known = view.record?.content, known.membership != nil || known.origin == storedRecord.origin else {
+            return storedRecord
+        }
+        return known.origin == storedRecord.origin && storedRecord.order(relativeTo: known) == .newer ? storedRecord : nil
+    }
+
+    /// A backup has no binary, so new hosts run the one that they were installed with.
+    private func showChangeOfRelease(_ coordinator: Coordinator, _ view: ClusterView) async throws(OperationError) {
+        guard let release = (newerStoredRecord(view) ?? view.record?.content)?.release(for: coordinator.inventory),
+            view.record == nil || view.hosts(with: release).isEmpty
+        else { return }
+        let host: AgentPB.DescribeResponse = try await coordinator.agents.call(spec.host, RPC.Agent.describe, AgentPB.DescribeRequest())
+        guard try coordinator.artifact(of: coordinator.inventory)?.manifest.sha256 ?? host.binaryDigest != release.sha256 else { return }
+        coordinator.console.show(
+            "  - The cluster ran \(release.directoryName), which these hosts do not have, so it gets ANOTHER RELEASE. To keep that one,\n"
+                + "    name its binary in spec.server.artifact, or switch to it afterwards: \(Remedy.upgradeToBinary)\n")
     }
 
     /// A rotation needs a running cluster, so the recovery itself replaces a lost CA if its first member needs a certificate.

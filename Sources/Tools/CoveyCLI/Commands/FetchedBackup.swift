@@ -29,6 +29,8 @@ struct FetchedBackup: Sendable {
     var operatorFiles: [OperatorBundleFile]?
     /// The highest revision of a full backup of any timeline.
     var highestRevision: Int64
+    /// The newest record in the targets; nil unless it is verified, and of the cluster that is restored.
+    var record: ClusterRecord?
 
     /// The token of the timeline that the restore ends; empty when unknown.
     var token: String {
@@ -55,6 +57,8 @@ struct BackupDownloader {
     private let events: ProgressLog
     /// Whether a majority of the voters' hosts have agents of the backup's CA. Nothing else shows that the CA is not a forgery.
     private var areCAsConfirmed = false
+    /// The newest record in the targets. It is verified if this machine had an identity before the restore.
+    private var record: ClusterRecord?
     private var directory: StateDirectory { command.directory }
 
     init(_ command: ClusterCommand) {
@@ -72,16 +76,23 @@ struct BackupDownloader {
     }
 
     /// `isForAll`: the whole cluster will be rebuilt from the backup, possibly on new hosts.
-    mutating func run(isForAll: Bool) throws -> FetchedBackup {
-        let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"))
+    mutating func run(isForAll: Bool, evicted: [String] = []) throws -> FetchedBackup {
+        let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude") + evicted)
         let catalog = try source.catalog()
         // For a restore, "latest" includes all changes after the last full backup.
         let named = command.words.first { $0 != "latest" }
         let candidates = try source.candidates(catalog, named, usually: .newest)
         let (first, files) = try source.operatorFiles(candidates, catalog)
+        let isVerified = hasOperatorIdentity
+        if record == nil, !isVerified || first.chain.base.uid == command.inventory.uid {
+            record = try StoredRecordFinder(command, try source.identities(), verifying: isVerified).newest(in: catalog, startingAt: first)
+            // A host of whose eviction this machine did not know may have signed the backup.
+            if isVerified, let evicted = record?.evicted, try !Set(evicted).isSubset(of: directory.evictedHosts()) {
+                return try run(isForAll: isForAll, evicted: evicted)
+            }
+        }
         let isSameCluster = try checkOrigin(files, of: first, in: source, isForAll: isForAll)
         let file = try directory.unnamedFile()
-        if isForAll, isSameCluster, ClusterCAs.areOnThisMachine(directory) { restoreLaterRevocations(source, catalog, after: first) }
         // The hosts are enrolled during the download, unless that may yet show that this machine's CAs are compromised.
         let areCAsInDoubt = source.mayLackNewerCAs.isSet
         let enrollment = isForAll && !areCAsInDoubt ? try beginEnrollment(isSameCluster ? files : nil) : nil
@@ -111,7 +122,7 @@ struct BackupDownloader {
             file: file, arguments: arguments,
             title: "\(name.short) of timeline \(name.timeline.short) in \(used.source.archive.target.title)\(changes)",
             point: restored.point, timeline: name.timeline, operatorFiles: isSameCluster ? files : nil,
-            highestRevision: catalog.highestRevision)
+            highestRevision: catalog.highestRevision, record: isSameCluster && isVerified ? record : nil)
         events.log("fetched \(backup.title)  \(ProgressLog.seconds(Clock.monotonic() - began))")
         try enrollment?.wait()
         return backup
@@ -219,41 +230,13 @@ struct BackupDownloader {
         events.log("restored the client CA from the backup, so clients keep their certificates; the agent and peer CAs will be new")
     }
 
-    /// The CAs in a backup may be much older than its record, which knows the certificates and the evictions since then.
-    /// If the CAs come from the same backup, they cannot vouch for it.
-    private func restoreCertificateIndexes(_ files: [OperatorBundleFile]?, verifying: Bool) throws {
-        guard try PKIFileSystem.local.exists(directory.pki), let file = files?.first(where: { $0.name == OperatorBundleFile.record }) else {
-            return
-        }
-        let record: ClusterRecord
-        do {
-            let signed = try AgentPB.SignedRecord(decoding: file.bytes)
-            if verifying {
-                ClusterCAs.renewOperator(directory, command.inventory)
-                let former = try CAStore(directory.pki, .agent).backupCAs()
-                let signatures = try CertificateSignatures(CallerIdentity.toAgents(directory), formerCAs: former)
-                _ = try RecordVerifier(uid: try directory.uid(of: command.file), scheme: signatures, known: nil).verify(signed)
-            }
-            record = try ClusterRecord(payload: signed.payload)
-        } catch { return events.log("! the cluster record in the backup is ignored, with its revocations: \(error)") }
-        let now = Int64(Clock.wall() / 1_000_000_000)
+    /// Enrollment revokes a host's earlier certificates, and refuses an evicted name. A kit knows only those of its time.
+    private func restoreCertificateIndexes(withEvictions: Bool) throws {
+        guard try PKIFileSystem.local.exists(directory.pki), let record else { return }
+        let now = ClusterCAs.wallSeconds
         try IssuedCertificateIndex(directory.pki + "/issued").add(record.issued.filter(\.isSound), now: now)
         try IssuedCertificateIndex(directory.pki + "/revoked").add(record.revoked.filter(\.isSound), now: now)
-        if verifying { try directory.addEvictedHosts(record.evicted) }
-    }
-
-    /// Going back to earlier data gives nobody their access back.
-    private func restoreLaterRevocations(_ source: BackupSource, _ catalog: BackupCatalog, after used: BackupCatalog.Candidate) {
-        for target in catalog.sources {
-            guard let newest = target.listing.manifests.max(by: { $0.taken < $1.taken }), newest.name != used.chain.base.name else {
-                continue
-            }
-            do {
-                try restoreCertificateIndexes(try target.archive.operatorFiles(of: newest, with: try source.identities()), verifying: true)
-            } catch {
-                events.log("! the revocations in \(newest.name.short) cannot be read: \(error)")
-            }
-        }
+        if withEvictions { try directory.addEvictedHosts(record.evicted) }
     }
 
     /// Nil when this command enrolls no host.
@@ -264,8 +247,9 @@ struct BackupDownloader {
         try directory.markAsInherited()
         let hadCAs = ClusterCAs.areOnThisMachine(directory)
         try restoreCAs(files)
-        try restoreCertificateIndexes(files, verifying: hadCAs)
-        return isNew ? BackgroundWork("enrollment") { [self] in try enroll() } : nil
+        guard isNew else { return nil }
+        if files != nil { try restoreCertificateIndexes(withEvictions: hadCAs) }
+        return BackgroundWork("enrollment") { [self] in try enroll() }
     }
 
     private func enroll() throws {

@@ -131,7 +131,7 @@ private struct RestoreBackupCommand {
     /// Without a record, nothing else keeps an evicted host from taking part, and from receiving the data.
     private func refuseEvictedHosts() throws(OperationError) {
         guard session.reader.record == nil else { return }
-        let evicted = try command.directory.evictedHosts()
+        let evicted = try command.directory.evictedHosts() + (fetched?.record?.evicted ?? [])
         guard let host = session.inventory.hosts.first(where: { evicted.contains($0.name) }) else { return }
         throw OperationError(
             .refused,
@@ -202,11 +202,22 @@ private struct RestoreBackupCommand {
         spec.apiServers = apiServers
         (spec.parent, spec.branchRevision) = (fetched?.timeline.id ?? 0, backup.revision)
         if view.record == nil { spec.ended = fetched?.token ?? "" }
-        try await session.coordinator.run(DisasterRecovery(spec, fetchedTo: fetched?.file.path), view: view)
+        let recovery = DisasterRecovery(spec, fetchedTo: fetched?.file.path, storedRecord: try storedRecord())
+        try await session.coordinator.run(recovery, view: view)
         command.registerContext()
         session.console.log(
             "\(cluster) was restored \(ProgressLog.seconds(Clock.monotonic() - began)) after the command was started")
         return 0
+    }
+
+    /// This machine may have finished a rotation that the record has not seen.
+    private func storedRecord() throws(OperationError) -> ClusterRecord? {
+        guard var record = fetched?.record else { return nil }
+        for role in CAKind.allCases where session.identity.caSet != nil && record.exposedCAs.contains(where: { $0.role == role.rawValue }) {
+            let trusted = try CARotationProcedure.store(role, in: command.directory).all.map { Hexadecimal.encode($0.fingerprint) }
+            record.exposedCAs.removeAll { $0.role == role.rawValue && !trusted.contains($0.fingerprint) }
+        }
+        return record
     }
 
     private var isForKubernetes: Bool { command.name.hasPrefix("kubeadm") }

@@ -1,0 +1,59 @@
+// Finds the newest cluster record in the backup targets, so that restoring earlier data gives nobody their access back (ADR 50).
+
+import AgentProtocol
+import Backup
+import BackupModel
+import Crypto
+import IO
+import Protobuf
+import Rules
+
+struct StoredRecordFinder {
+    private let command: ClusterCommand
+    private let identities: [AgeIdentity]
+    /// Nil if this machine gets its CAs from the same backup, so that they cannot vouch for it.
+    private var signatures: CertificateSignatures?
+
+    init(_ command: ClusterCommand, _ identities: [AgeIdentity], verifying: Bool) throws {
+        self.command = command
+        self.identities = identities
+        guard verifying else { return }
+        ClusterCAs.renewOperator(command.directory, command.inventory)
+        let former = ClusterCAs.areOnThisMachine(command.directory) ? try CAStore(command.directory.pki, .agent).backupCAs() : []
+        signatures = try CertificateSignatures(CallerIdentity.toAgents(command.directory), formerCAs: former)
+    }
+
+    /// Looks at the backup that is restored, and at the last timeline that continues it.
+    func newest(in catalog: BackupCatalog, startingAt used: BackupCatalog.Candidate) -> ClusterRecord? {
+        var newest: VerifiedRecord?
+        func consider(_ name: String, _ read: () throws -> [UInt8]?) {
+            do {
+                guard let bytes = try read(), case let record = try verify(bytes, after: newest) else { return }
+                if newest.map({ record.content.order(relativeTo: $0.content) != .older }) ?? true { newest = record }
+            } catch { ProgressLog(command.inventory).log("! the cluster record in \(name) is ignored, with its revocations: \(error)") }
+        }
+
+        let base = used.chain.base
+        consider(base.name.short) { try record(in: base, used.source) }
+        let rivals = catalog.activity.rivals(of: base.name.timeline)
+        let history = TimelineHistory(catalog.sources.flatMap(\.listing.manifests).filter { $0.uid == base.uid }).entries.map(\.timeline)
+        let timeline = history.last { !rivals.contains($0) } ?? base.name.timeline
+        for source in catalog.sources {
+            if let last = source.listing.bases(of: timeline).last, last.name != base.name {
+                consider(last.name.short) { try record(in: last, source) }
+            }
+            consider(source.name) { try PublishedRecord.read(of: timeline, in: source.archive, with: identities) }
+        }
+        return newest?.content
+    }
+
+    private func record(in backup: BackupManifest, _ source: BackupCatalog.Source) throws -> [UInt8]? {
+        try source.archive.operatorFiles(of: backup, with: identities).first { $0.name == OperatorBundleFile.record }?.bytes
+    }
+
+    private func verify(_ bytes: [UInt8], after known: VerifiedRecord?) throws -> VerifiedRecord {
+        let signed = try AgentPB.SignedRecord(decoding: bytes)
+        guard let signatures else { return try VerifiedRecord(stored: signed) }
+        return try RecordVerifier(uid: try command.uid, scheme: signatures, known: known).verify(signed)
+    }
+}
