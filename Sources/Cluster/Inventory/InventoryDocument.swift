@@ -111,6 +111,9 @@ package struct InventoryDocument: Sendable, Equatable {
         get throws(Failure) { try applying(inventory.backup == nil ? [] : [.remove(["spec", "backup"])]) }
     }
 
+    /// Covey then generates the CAs of these roles.
+    package func withoutCAs(_ roles: [String]) throws(Failure) -> Self { try applying(roles.map { .remove(["spec", "tls", $0 + "CA"]) }) }
+
     /// Adds the settings that are not nil.
     package func with(_ ssh: SSHSettings) throws(Failure) -> Self {
         let values: [(name: String, value: YAMLEditor.Value?)] = [

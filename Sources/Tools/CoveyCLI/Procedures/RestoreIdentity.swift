@@ -109,8 +109,8 @@ struct RestoreIdentity {
     var cloneNotice: String {
         "The cluster does not run on the hosts in \(command.file.path). It stays as it is, and so do its backups.\n"
             + Impact(losses: [.newIdentity]).text
-            + CARole.allCases.filter { $0.settings(command.inventory).files != nil }.map {
-                "  ! KEEPS the CA in spec.tls.\($0.rawValue)CA: the clone's hosts get full access to every cluster that trusts it\n"
+            + CARole.inUse(command.inventory).filter { !CARole.issuedByCovey(command.inventory).contains($0) }.map {
+                "  ! KEEPS the issuer in spec.tls.\($0.rawValue)CA: the clone's hosts get full access to every cluster that trusts it\n"
             }.joined()
     }
 
@@ -122,6 +122,10 @@ struct RestoreIdentity {
 
         let existing = try FileSystem.exists(clonePath) ? InventoryFile.read(clonePath).document : nil
         var document = try command.source.withUID(existing?.inventory.uid ?? ClusterCommand.newUID())
+        // Its hosts could otherwise issue themselves certificates that the original accepts.
+        let ownCAs = CARole.allCases.filter { $0.settings(command.inventory).files != nil }.map(\.rawValue)
+        document = try document.withoutCAs(ownCAs)
+        for role in ownCAs { console.log("the clone gets a generated CA instead of the one in spec.tls.\(role)CA") }
         let taken = (targets + formerInventories.flatMap { $0.backup?.targets ?? [] }).map(\.location)
         if document.inventory.backup?.targets.contains(where: { taken.contains($0.location) }) == true {
             document = try document.withoutBackups
