@@ -29,6 +29,8 @@ struct BackupSource: Sendable {
     let mayLackNewerCAs = AtomicFlag()
     /// Nil unless this machine has the CA keys.
     private var caDirectory: StateDirectory?
+    /// A clone has the name of its original.
+    private let inventoryName: String?
     /// Nil unless this is an operator's machine and the targets are the inventory's.
     private let agents: AgentPool?
 
@@ -55,6 +57,7 @@ struct BackupSource: Sendable {
     init(_ values: OptionValues, _ file: InventoryFile?, excluded: [String] = []) throws {
         func given(_ name: String) -> String? { values.option(name) != nil && !values.text(name).isEmpty ? values.text(name) : nil }
         self.values = values
+        inventoryName = file?.inventory.name
         let isOtherCluster = given("from-cluster").map { $0 != file?.inventory.uid } ?? false
         cluster = given("cluster") ?? (isOtherCluster ? nil : file?.inventory.name)
         uid = given("from-cluster") ?? (cluster == file?.inventory.name ? file?.inventory.uid : nil)
@@ -110,7 +113,7 @@ struct BackupSource: Sendable {
 
     /// First installs the CAs that have been rotated since this machine got its own.
     private func trust(for target: any BackupTarget) throws -> BackupTrust {
-        guard let caDirectory, let cluster, let uid, !(target is HostDirectoryTarget) else { return trust }
+        guard let caDirectory, let cluster = cluster ?? inventoryName, let uid, !(target is HostDirectoryTarget) else { return trust }
         var encrypted: [UInt8] = []
         do throws(TargetError) {
             encrypted = try target.read(BackupObjectName.sharedCAs(of: cluster, uid: uid), at: 0, count: SharedCAs.bytesMax)
