@@ -7,7 +7,7 @@ package final class RestoreOutput: Sendable {
     /// It opens the file, also in a child process. For an unnamed file, it is valid only while this object exists.
     package let path: String
     /// A path in the file's directory.
-    let place: String
+    package let place: String
     /// It keeps an unnamed file alive.
     private let descriptor: Int32?
 

@@ -37,6 +37,11 @@ struct ReceiveBackupStep: SynchronousStep {
         let places = try MemberDataPaths(machine)
         try machine.makeDataDirectory(places.data)
         let file = places.received(backup.sha256)
+        // A restore that was killed and not resumed has left its backup.
+        try machine.perform {
+            let paths = try machine.disk.names(in: places.data).map { "\(places.data)/\($0)" }
+            for path in paths where path.hasPrefix(places.received("")) && path != file { try machine.disk.remove(path) }
+        }
         received = try machine.size(of: file) ?? 0
         let free = try machine.perform { try machine.disk.volume(of: places.data).freeBytes }
         let needed = backup.bytesToRestore - min(received, backup.bytes)

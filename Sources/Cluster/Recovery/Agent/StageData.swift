@@ -68,7 +68,7 @@ struct StageRecoveryDataStep: LongRunningStep {
     }
 }
 
-/// Gives up the new data before it is in use. The files stay beside the old ones but belong to no member.
+/// Gives up the new data before it is in use. It is only a copy, so it is deleted.
 struct DiscardStagedDataStep: SynchronousStep {
     static let method = RPC.Agent.discardStagedData
     static func name(_ request: AgentPB.RebuildRequest) -> String { "discard-staged-data" }
@@ -90,7 +90,7 @@ struct DiscardStagedDataStep: SynchronousStep {
                 .refused, "the new data is already active on \(machine.name); this cannot be undone automatically")
         }
         if let backup = newCluster.backup { bestEffort { try machine.disk.remove(places.received(backup.sha256)) } }
-        return try machine.discardStagedData(places) ? "the staged data was moved aside" : "no data was staged yet"
+        return try machine.discardStagedData(places) ? "the staged data was deleted" : "no data was staged yet"
     }
 }
 
@@ -99,9 +99,11 @@ extension Machine {
     fileprivate func discardStagedData(_ places: MemberDataPaths) throws(AgentError) -> Bool {
         let there = try perform { try [places.staging, places.newLog, places.stagedLog].compactMap { $0 }.filter(disk.exists) }
         for old in there {
-            var moment = now
-            while try exists("\(old)-given-up-\(moment)") { moment += 1 }
-            try move(old, to: "\(old)-given-up-\(moment)")
+            // Staged data is complete or absent, also after a crash during the deletion.
+            let discarded = old + "-discarded"
+            try perform { try disk.removeTree(discarded) }
+            try move(old, to: discarded)
+            try perform { try disk.removeTree(discarded) }
         }
         return !there.isEmpty
     }

@@ -136,10 +136,10 @@ private struct BackupCommand {
             TerminalOutput.error("\(path): \(timeline.cluster), timeline \(timeline.short), \(restored.point.withAge)\n")
             return 0
         }
-        return try source.withScratchFile { path in
-            let point = try source.restore(candidates, catalog, to: .init(named: path)).value.point
+        return try source.withScratchFile { file in
+            let point = try source.restore(candidates, catalog, to: file).value.point
             TerminalOutput.error("\(point.withAge)\n")
-            return try show(path, point.revision)
+            return try show(file.path, point.revision)
         }
     }
 

@@ -87,14 +87,14 @@ private struct BackupTrial {
             }
         }
         return try trials.compactMap { title, chain in
-            try source.withScratchFile { path -> String? in
+            try source.withScratchFile { file -> String? in
                 let subject = "\(target.name): \(title)"
-                do throws(ArchiveError) { _ = try target.archive.restore(chain, with: identities, to: .init(named: path)) } catch {
+                do throws(ArchiveError) { _ = try target.archive.restore(chain, with: identities, to: file) } catch {
                     guard try target.archive.listingIfPruned(chain, after: error) != nil else { return "\(subject): \(error.cause)" }
                     TerminalOutput.data("\(subject) was NOT test-restored; it has been pruned meanwhile\n")
                     return nil
                 }
-                if let problem = try difference(of: path, from: backup) { return "\(subject): \(problem)" }
+                if let problem = try difference(of: file, from: backup) { return "\(subject): \(problem)" }
                 let revision = backup.facts.hashRevision ?? backup.facts.revision
                 TerminalOutput.data("\(subject): a member has the cluster's \(backup.facts.keys) keys and hash at revision \(revision)\n")
                 return nil
@@ -102,22 +102,22 @@ private struct BackupTrial {
         }
     }
 
-    private func difference(of path: String, from backup: BackupManifest) throws -> String? {
+    private func difference(of file: RestoreOutput, from backup: BackupManifest) throws -> String? {
         guard let binary = MemberProcess.ownBinary() else {
             throw BackupSource.UsageError(description: "cannot find the covey binary through /proc/self/exe")
         }
-        return blockOn { await TestRestore(binary: binary, directory: path + ".trial").difference(of: path, from: backup.facts) }
+        return blockOn { await TestRestore(binary: binary, directory: file.place + ".trial").difference(of: file.path, from: backup.facts) }
     }
 
     func rehearse(_ word: String?) throws -> Int32 {
-        try source.withScratchFile { path in
+        try source.withScratchFile { file in
             let began = Clock.monotonic()
             let candidates = try source.candidates(catalog, word, usually: .newest)
             _ = try source.operatorFiles(candidates, catalog)
-            let (candidate, restored) = try source.restore(candidates, catalog, to: .init(named: path))
+            let (candidate, restored) = try source.restore(candidates, catalog, to: file)
             let fetched = Clock.monotonic()
             let base = candidate.chain.base
-            let problem = try difference(of: path, from: base)
+            let problem = try difference(of: file, from: base)
             let match = "PASS: the cluster's \(base.facts.keys) keys and hash at revision \(base.facts.hashRevision ?? base.facts.revision)"
             let (download, start) = (fetched - began, Clock.monotonic() - fetched)
             if source.values.asJSON {

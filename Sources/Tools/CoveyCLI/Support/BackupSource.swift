@@ -269,10 +269,9 @@ struct BackupSource: Sendable {
         return words.map(ShellQuoting.quoted).joined(separator: " ")
     }
 
-    func withScratchFile<Result>(_ body: (String) throws -> Result) throws -> Result {
-        let path = values.text("scratch") + "/covey-backup-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
-        defer { FileSystem.removeBestEffort(path) }
-        return try body(path)
+    func withScratchFile<Result>(_ body: (RestoreOutput) throws -> Result) throws -> Result {
+        let file = try RestoreOutput(unnamedAt: values.text("scratch") + "/covey-backup-\(Hexadecimal.encode(SecureRandom.bytes(4)))")
+        return try withExtendedLifetime(file) { try body(file) }
     }
 
     private func restorePoint() throws -> RestoreChain.RestorePoint? {
