@@ -68,6 +68,11 @@ extension ClusterCommand {
                 session.console.log("! no agent is reachable, so the kit lists only the evictions that this machine has seen")
             }
             try session.coordinator.retireReplacedCAs(session.reader.record?.content)
+            if let key = recipients.first(where: { session.reader.record?.exposedRecipients.contains($0.description) == true }) {
+                throw OperationError(
+                    .refused,
+                    text: "\(key) is exposed: it could decrypt CAs that were then replaced. Use a new key, or omit --to to generate one")
+            }
             let path = command.values.text("output-file")
             command.announce(try RecoveryKit.export(command.reloaded(), to: path.isEmpty ? nil : path, recipients: recipients))
             do throws(OperationError) { return try await Self.recordKit(session) } catch {
