@@ -136,6 +136,13 @@ package struct RollbackProcedure: Procedure {
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let voters = try coordinator.checking { try view.activeMembership() }.voters
+        if let host = arguments.first(where: { view.agents[$0] == nil }) {
+            let refusal = Refusal(
+                "AGENTS", "the agent on \(host) is unreachable, so its member cannot be rolled back",
+                "Start it. If the host is lost, replace it as the status advises", .startAgent(host: host, unit: view.instance.unit),
+                .show(.status))
+            throw OperationError(refusal, file: coordinator.file)
+        }
         return Proposal(impact: Impact(losses: Impact.restarting(among: voters.count).losses, tolerance: 0))
     }
 

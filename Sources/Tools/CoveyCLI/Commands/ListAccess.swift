@@ -57,7 +57,9 @@ private struct AccessList {
         if forAgents.contains(where: { $0.isOfFullOperator && $0.revoked == 0 }) {
             return add("operator", name, state: "active", until: nil, "full: hosts, data and CA keys")
         }
-        add("operator", name, theirs, valid(forAgents).isEmpty ? "data; needs a new grant for the hosts" : "hosts and data")
+        guard !valid(forAgents).isEmpty else { return add("operator", name, theirs, "data; needs a new grant for the hosts") }
+        let hasLostData = theirs.count > forAgents.count && valid(theirs).count == valid(forAgents).count
+        add("operator", name, theirs, hasLostData ? "hosts; needs a new grant for the data" : "hosts and data")
     }
 
     private mutating func addHost(_ name: String, _ theirs: Certificates) {

@@ -124,7 +124,8 @@ private struct Departure {
         if hadCAs { items.append("Store a new recovery kit: \(Remedy.exportRecoveryKit.command(file: file))") }
         items += [
             "Remove their SSH keys from the hosts, and their access to the inventory's repository and to the pipeline's secrets.",
-            "Replace the certificates of applications and pipelines that they have handled: \(Remedy.show(.operators).command(file: file))",
+            "Revoke the applications and pipelines whose keys they have handled, and then give them new certificates: "
+                + Remedy.show(.operators).command(file: file),
             "Review etcd's users and roles, set new passwords, and rotate the secrets that the cluster stores.",
             "Replace any webhook URL, issuer credentials and release signing key that they knew.",
         ]

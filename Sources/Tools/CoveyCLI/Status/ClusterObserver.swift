@@ -117,7 +117,7 @@ struct ClusterObserver: Sendable {
             // The commands in a host's report are for an operator's machine.
             report = ClusterReport(
                 source: file.document, view, file: isOnHost ? Remedy.defaultFile : file.path, now: Clock.wall(), isOnHost: isOnHost)
-            if view.record?.openOperation == nil { report.notes += unfinishedRotations() }
+            if view.record?.openOperation == nil { report.notes += unfinishedRotations(distrusted: view.record?.distrustedCAs ?? []) }
             if view.agents.isEmpty {
                 report.level = .unknown
                 var advice = view.isCallerRejected && !isOnHost ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"
@@ -140,10 +140,12 @@ struct ClusterObserver: Sendable {
     }
 
     /// Only the machine with the CAs knows about these.
-    private func unfinishedRotations() -> [String] {
+    private func unfinishedRotations(distrusted: [String]) -> [String] {
         return [CAKind.agent, .client, .peer].filter { FileSystem.mayExist("\(directory.pki)/\($0.rawValue)-ca.crt") }.compactMap { role in
             do throws(PKIError) {
                 guard case let store = try CAStore(directory.pki, role), store.next != nil || store.previous != nil else { return nil }
+                // Another operator may have finished it.
+                if distrusted.contains(Hexadecimal.encode((store.previous ?? store.current).fingerprint)) { return nil }
                 return "the rotation of the \(role.rawValue) CA is unfinished, so the old CA is still trusted: "
                     + "\(Remedy.rotateCA(role: role.rawValue).command(file: file.path))"
             } catch { return "the \(role.rawValue) CA cannot be read: \(error)" }
