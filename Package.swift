@@ -281,9 +281,9 @@ let package = Package(
         simulator(
             "covey-opsim", "Tests/OperationSimulation",
             [
-                "Advice", "Agent", "AgentProtocol", "BackupModel", "COpenSSL", "CoveyClient", "Crypto", "Digest", "Formats", "HTTP1",
-                "Host", "IO", "Inventory", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "RecoveryModel", "Rules",
-                "StateMachine", "Transport",
+                "Advice", "Agent", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "COpenSSL", "CoveyClient", "Crypto", "Digest",
+                "Formats", "HTTP1", "Host", "IO", "Inventory", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "RecoveryModel",
+                "Rules", "StateMachine", "Transport",
             ]),
         tool("covey-fuzz", "Tests/Fuzz/Generator", ["JSON", "Primitives", "Protobuf", "Raft", "RaftWire", "TestSupport"]),
 

@@ -2,6 +2,7 @@
 
 import Advice
 import AgentProtocol
+import BackupModel
 import Inventory
 import Operations
 import Protobuf
@@ -35,6 +36,7 @@ struct Leftovers {
         await world.scheduler.sleep(.seconds(1))
         for remedy in [Remedy.restore, world.dice.pick([.replace(host: "kv1", with: "kv4"), .restart(host: nil), .decommission])!] {
             if let error = await colleague.run(.remedy(remedy)) { return world.violation("the copy: \(copy.failure ?? "\(error)")") }
+            if remedy == .restore { try shareBackupLocation(with: copy.host("kv1")) }
         }
         world.count(copy.uid == world.uid ? "running successor" : "running clone")
 
@@ -48,6 +50,30 @@ struct Leftovers {
         where host.record != record || host.server == nil || host.disk?.cluster !== timeline || host.runsBackupWorker != takesBackups {
             world.violation("a copy of the cluster has changed \(host.name)")
         }
+    }
+
+    /// The copy has the original's backup settings, and both take backups in a random order.
+    private func shareBackupLocation(with host: SimulatedHost) throws {
+        let location = BackupLocation()
+        let original = try SimulatedBackupWorker(on: voters[0], timeline: 1, location)
+        let copy = try SimulatedBackupWorker(on: host, timeline: 2, location)
+        let isSuccessor = host.uid == world.uid
+        var time = BackupTimestamp(seconds: World.epoch)
+        for isCopy in [false, true, false] + (0..<4).map({ _ in world.dice.oneIn(2) }) {
+            time = BackupTimestamp(seconds: time.seconds + 60)
+            // A refusal of the copy is judged by the files below.
+            if isCopy { try? copy.backUp(at: time) } else { try original.backUp(at: time) }
+        }
+
+        func originalFiles() -> [String: [UInt8]] { location.files.filter { $0.key.hasPrefix(original.timeline.directory) } }
+        let before = originalFiles()
+        if (location.files != before) != isSuccessor { world.violation("exactly a successor may write to the original's backup location") }
+        if try original.restoredTimeline() == copy.timeline { world.violation("a restore of the original chooses a copy's data") }
+        if try isSuccessor != (TimelineActivity([original.listing]).conflict(with: original.timeline, now: time) != nil) {
+            world.violation("the original misjudges whether it shares its backup location")
+        }
+        try copy.prune(at: BackupTimestamp(seconds: time.seconds + 1))
+        if originalFiles() != before { world.violation("a copy has pruned the original's backups") }
     }
 
     /// Somebody enrolls other machines under the voters' names, and then manages the original from the same directory.

@@ -61,7 +61,7 @@ package final class BackupArchive {
     }
 
     /// A location has one writing cluster.
-    func checkIsFree(for cluster: String, uid: String) throws(ArchiveError) {
+    package func checkIsFree(for cluster: String, uid: String) throws(ArchiveError) {
         let listing = try listing(of: cluster, uid: uid)
         guard listing.allManifests.isEmpty, let other = listing.otherClusters.min() else { return }
         throw .failed("\(target.title) has the backups of another cluster with this name (\(other)); give this one its own location")
