@@ -1,5 +1,6 @@
 """What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
 
+import hashlib
 import json
 import pathlib
 import re
@@ -8,7 +9,7 @@ import signal
 
 import pytest
 
-from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Machine, message, until
+from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Machine, message, openssl, until
 
 pytestmark = pytest.mark.qualify("teams")
 
@@ -90,6 +91,9 @@ def test_a_revocation_does_not_end_a_colleagues_restore(env, directory):
     bob.covey("operator", "revoke", "carol", code=5)
     assert cluster.n1.record().operation.state == "open"
 
+    bob.covey("op", "abort")
+    assert len(list(cluster.n1.root.rglob("data.mdb"))) == 1 and not any(cluster.n1.root.rglob(".received-*"))
+
 
 def test_an_operator_who_cannot_verify_the_record_does_not_continue_from_an_older_one(env, directory):
     cluster = Deployment(env, directory).bootstrap()
@@ -150,11 +154,11 @@ def test_a_record_outlives_the_certificate_of_its_signer(env, directory):
 class Rehearsal:
     """A production cluster with backups, and other hosts of the same names, which the inventory of `machine` lists."""
 
-    def __init__(self, env, directory, from_kit=True):
+    def __init__(self, env, directory, from_kit=True, **settings):
         self.target = pathlib.Path(directory, "target")
         self.target.mkdir()
         backup = "{targets: {near: %s}, encryptTo: [%s]}" % (self.target, AGE_RECIPIENT)
-        self.production = Deployment(env, directory + "/production", backup=backup).bootstrap()
+        self.production = Deployment(env, directory + "/production", backup=backup, **settings).bootstrap()
         operator = self.production.operator
         until(lambda: operator.covey("backup", "now", "--timeout", "2m", code=(0, 1, 3)).code == 0, "no backup was taken")
 
@@ -163,7 +167,7 @@ class Rehearsal:
         self.command = ["restore", "-i", self.machine.directory / "key.txt"]
         if not from_kit:
             self.machine = Machine(env.covey, operator.directory, "new.yaml")
-        self.copy = Deployment(env, directory + "/copy", self.machine, self.production.n1.record().uid, backup=backup)
+        self.copy = Deployment(env, directory + "/copy", self.machine, self.production.n1.record().uid, backup=backup, **settings)
 
     def restore(self, *options):
         restore = self.machine.start(*self.command, *options, "--yes", *self.copy.remote_shell)
@@ -171,6 +175,7 @@ class Rehearsal:
             restore.wait_for(host.name + "  enrolled")
             host.start()
         restore.wait(0)
+        return restore.output
 
     def production_state(self):
         return self.production.server_pids(), [(host.record(), (host.state / "promise").read_bytes()) for host in self.production.hosts]
@@ -209,39 +214,87 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     assert rehearsal.production_state() == before and len(list(rehearsal.target.glob("main/*"))) == 1
 
 
-def test_a_restore_of_earlier_data_keeps_later_revocations(env, directory):
+def is_published(cluster, target):
+    digest = hashlib.sha256(cluster.n1.record_files[0].read_bytes()).hexdigest()
+    return any(json.loads(path.read_text())["sha256"] == digest for path in target.glob("main/*/record.json"))
+
+
+def test_a_restore_from_scratch_keeps_what_was_decided_after_the_last_backup(env, directory):
     rehearsal = Rehearsal(env, directory)
-    operator = rehearsal.production.operator
-    earlier = max(rehearsal.target.glob("main/*/full/*.json")).stem.lstrip("0")
-    operator.covey("backup", "pin", earlier)
-    operator.ctl("put", "later", "")
+    production, operator = rehearsal.production, rehearsal.production.operator
+    operator.covey("certs", "rotate-ca", "agent", "--yes")
+    bob = production.add_operator("bob")
     for name in ("shop", "bank"):
         operator.covey("certs", "issue", name)
     operator.covey("certs", "revoke", "shop")
-    operator.covey("certs", "rotate-ca", "agent", "--yes")
-    shared = [rehearsal.production.n1.record().shared_cas]
-    until(lambda: [path.read_bytes() for path in rehearsal.target.glob("main/cas-*")] == shared, "the CAs do not reach the target")
-    for host in rehearsal.production.hosts:
+    discarded = production.n4.intermediate("client").issue(production.directory / "root", "/CN=root")
+    operator.covey("host", "evict", "n4", "--yes")
+    newer = pathlib.Path(shutil.copy(env.covey, production.directory / "newer"))
+    with newer.open("ab") as file:
+        file.write(b"\n")
+    until(lambda: is_published(production, rehearsal.target), "the record does not reach the target")
+    release = production.n1.release()
+    for host in production.hosts:
         host.kill()
 
-    rehearsal.restore(earlier, "--successor")
-    accepted = [name for name in ("shop", "bank") if rehearsal.copy.n1.accepts("client", Credentials.at(operator.directory / name / "client"))]
-    assert accepted == ["bank"]
+    assert "n4 was evicted" in rehearsal.machine.covey(*rehearsal.command, "--successor", "--yes", *rehearsal.copy.remote_shell, code=3)
+    rehearsal.machine.edit("    n4: {%s, role: spare}\n" % rehearsal.copy.n4.inventory_entry, "")
+    rehearsal.copy.hosts.remove(rehearsal.copy.n4)
+    for host in rehearsal.copy.hosts:
+        host.binary = newer
+    assert "The cluster ran " + release in rehearsal.restore("--successor")
+
+    shop, bank = (Credentials.at(operator.directory / name / "client") for name in ("shop", "bank"))
+    assert [rehearsal.copy.n1.accepts("client", client) for client in (shop, discarded, bank)] == [False, False, True]
+    assert rehearsal.copy.n1.accepts("agent", key_of(bob))
+    rehearsal.machine.covey("operator", "revoke", "bob")
 
 
-def test_an_original_that_returns_does_not_restore_its_successors_data(env, directory):
+def test_an_original_that_returns_beside_its_successor_is_reported_and_keeps_its_backups(env, directory):
     rehearsal = Rehearsal(env, directory)
-    production = rehearsal.production
+    production, successor = rehearsal.production, rehearsal.machine
     for host in production.hosts:
         host.kill()
     rehearsal.restore("--successor")
-    rehearsal.machine.covey("backup", "now")
+    successor.ctl("put", "who", "successor")
+    successor.covey("backup", "now")
     for host in production.hosts:
         host.start()
     until(lambda: production.operator.status()["votersHealthy"] == 3, "the original does not return")
+    production.operator.ctl("put", "who", "original")
+    for machine in (production.operator, successor):
+        machine.covey("backup", "now")
+        until(lambda: "backup.shared" in {finding["code"] for finding in machine.status()["findings"]}, "no finding")
 
-    refusal = production.operator.covey(*rehearsal.command, "--dry-run", code=3)
-    production.operator.covey(*rehearsal.command, "--dry-run", *re.search(r"add: (--timeline) (\w+)", refusal.output).groups())
+    get = ["backup", "get", "--key", "who", *rehearsal.command[1:]]
+    for machine, name in ((production.operator, "original"), (successor, "successor")):
+        assert "--timeline" in machine.covey(*rehearsal.command, "--dry-run", code=1)
+        own = re.search(r"(--timeline) (\w+) is the one that this machine", machine.covey(*get, code=1).output).groups()
+        assert machine.covey(*get, *own).stdout == "who\n%s\n" % name
+
+
+def test_a_clone_does_not_get_the_users_own_ca(env, directory):
+    ca = pathlib.Path(directory, "ca")
+    openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "3000", "-subj", "/CN=corp",
+            "-keyout", ca.with_suffix(".key"), "-out", ca.with_suffix(".crt"), "-addext", "keyUsage=keyCertSign,cRLSign")
+    rehearsal = Rehearsal(env, directory, voters=1, tls="{clientCA: {mode: files, certificate: %s.crt, key: {file: %s.key}}}" % (ca, ca))
+    rehearsal.restore()
+    root = rehearsal.copy.n1.intermediate("client").issue(rehearsal.copy.directory / "root", "/CN=root")
+    assert rehearsal.copy.n1.accepts("client", root) and not rehearsal.production.n1.accepts("client", root)
+
+
+def test_an_outdated_kit_enrolls_no_host(env, directory):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    production = rehearsal.production
+    production.operator.covey("certs", "rotate-ca", "agent", "--compromised", "--yes")
+    production.operator.ctl("put", "later", "")
+    production.operator.covey("backup", "now")
+    until(lambda: is_published(production, rehearsal.target), "the record does not reach the target")
+    for host in production.hosts:
+        host.kill()
+
+    result = rehearsal.machine.covey(*rehearsal.command, "--successor", "--yes", *rehearsal.copy.remote_shell, code=1)
+    assert "import a newer recovery kit" in result and "enrolled" not in result
 
 
 def test_a_retention_policy_deletes_nothing_until_it_is_applied(env, directory):
@@ -348,7 +401,20 @@ def test_a_rotation_that_a_colleague_has_finished_does_not_begin_again(env, dire
     operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
     operator.covey("certs", "rotate-ca", "client", "--yes", code=4)
     bob.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", "--yes")
+    assert "is unfinished" not in operator.covey("status")
     assert "has finished this rotation" in operator.covey("certs", "rotate-ca", "client")
+
+
+def test_a_full_operator_can_finish_a_postponed_rotation_of_the_agent_ca(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    bob = cluster.add_operator("bob", "--full")
+    cluster.add_operator("ci")
+    bob.covey("certs", "issue", "shop")
+    cluster.operator.covey("certs", "rotate-ca", "agent", "--yes", code=4)
+
+    assert "installed the CAs" in bob.covey("inventory", "pull")
+    bob.covey("certs", "rotate-ca", "agent", "--waive", "ci", "--yes")
+    cluster.operator.wait_until_healthy(["n1"])
 
 
 def test_a_kit_outlasts_routine_rotations(env, directory):
@@ -384,6 +450,7 @@ def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env,
     shutil.rmtree(thief.state)
     thief.covey("kit", "import", cluster.n1.configuration / "ca-keys.tar.age", "-i", "key.txt")
     assert ca_keys(thief).isdisjoint(ca_keys(operator))
+    assert "is exposed" in operator.covey("kit", "export", "--to", AGE_RECIPIENT, code=3)
     [new_key] = json.loads(operator.covey("kit", "export", "-o", "json").stdout)["recipients"]
     assert new_key != AGE_RECIPIENT
     operator.edit(AGE_RECIPIENT, new_key)

@@ -523,6 +523,32 @@ extension ArchiveTests {
         try BackupPruner.merge(archive, try listing, before: later)
     }
 
+    @Test func `a published record needs its key, a trusted signer and its own timeline`() throws {
+        func publish(of timeline: BackupTimeline, by signer: BackupCredentials, keys: [AgeIdentity]) throws -> [UInt8]? {
+            try target.writeAll(self.timeline.recordPath, PublishedRecord.encode([1, 2], of: timeline, to: [owner.recipient], signer))
+            return try PublishedRecord.read(of: self.timeline, in: archive, with: keys)
+        }
+        #expect(try PublishedRecord.read(of: timeline, in: archive, with: [owner]) == nil)
+        #expect(try publish(of: timeline, by: host, keys: [owner]) == [1, 2])
+        #expect(throws: ArchiveError.self) { try publish(of: timeline, by: host, keys: [.generate()]) }
+        #expect(throws: ArchiveError.self) { try publish(of: timeline, by: foreignSigner(), keys: [owner]) }
+        #expect(throws: ArchiveError.self) { try publish(of: otherTimeline.timeline, by: host, keys: [owner]) }
+    }
+
+    @Test func `a timeline is a rival only if it went on after its successor's first backup`() throws {
+        let successor = otherTimeline.timeline
+        try otherTimeline.backUp(120, host)
+        #expect(TimelineActivity([try listing]).rivals(of: successor) == [])
+
+        try otherTimeline.backUp(100, host)
+        let activity = TimelineActivity([try listing])
+        #expect(activity.alternative(to: successor, at: time(110)) == timeline)
+        #expect(activity.conflict(with: successor, now: time(130)) == timeline)
+        #expect(activity.conflict(with: successor, now: time(1000)) == nil)
+        #expect(activity.conflict(with: timeline, now: time(1000)) == successor)
+        #expect(try listing.withoutRivals(of: nil).manifests == [])
+    }
+
     @Test func `a cluster with the same UID and another CA prunes only its own backups`() throws {
         let signed = try names
         try target.writeAll(BackupName(timeline, revision: 3, taken: time(-200_000)).snapshot(isEncrypted: true), [1])
