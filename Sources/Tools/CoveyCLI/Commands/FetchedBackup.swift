@@ -83,6 +83,7 @@ struct BackupDownloader {
         let named = command.words.first { $0 != "latest" }
         let candidates = try source.candidates(catalog, named, usually: .newest)
         let (first, files) = try source.operatorFiles(candidates, catalog)
+        if source.mayLackNewerCAs.isSet { try checkNothingIsNewer(than: first.chain, in: catalog) }
         let isVerified = hasOperatorIdentity
         if record == nil, !isVerified || first.chain.base.uid == command.inventory.uid {
             record = try StoredRecordFinder(command, try source.identities(), verifying: isVerified).newest(in: catalog, startingAt: first)
@@ -108,10 +109,7 @@ struct BackupDownloader {
             // A failed enrollment cancels the download, and is the error to report.
             try enrollment?.wait()
             guard areCAsInDoubt else { throw error }
-            throw OperationError(
-                text:
-                    "\(error)\nGive up no data yet: this machine's CAs seem outdated. In an empty directory, import a newer recovery kit: "
-                    + Remedy.importRecoveryKit().description)
+            throw OperationError(text: "\(error)\n\(Self.newerKitAdvice)")
         }
         if isForAll, areCAsInDoubt { try beginEnrollment(isSameCluster ? files : nil)?.wait() }
         let (name, changes) = (used.chain.base.name, restored.changes == 0 ? "" : ", plus \(restored.changes) later changes")
@@ -126,6 +124,19 @@ struct BackupDownloader {
         events.log("fetched \(backup.title)  \(ProgressLog.seconds(Clock.monotonic() - began))")
         try enrollment?.wait()
         return backup
+    }
+
+    private static let newerKitAdvice =
+        "Give up no data yet: this machine's CAs seem outdated. In an empty directory, import a newer recovery kit: "
+        + Remedy.importRecoveryKit().description
+
+    /// A kit from before a compromise would restore old data as the newest, and give the hosts the stolen CAs.
+    private func checkNothingIsNewer(than chain: RestoreChain, in catalog: BackupCatalog) throws(OperationError) {
+        let later = catalog.sources.flatMap(\.listing.rejected).last { !$0.isFromDistrustedHost && $0.manifest.taken > chain.base.taken }
+        guard chain.restorePoint == .newest, !command.values.isSet("timeline"), let later else { return }
+        throw OperationError(
+            text: "the later backup \(later.manifest.name.short) is not authenticated.\n\(Self.newerKitAdvice)\n"
+                + "Only if there is none, restore the earlier data with these CAs by adding: --timeline \(chain.base.name.timeline.short)")
     }
 
     /// Refuses another cluster's backup unless --from-cluster names it, and gives a new inventory its UID. Returns whether the backup
