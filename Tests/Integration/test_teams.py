@@ -250,6 +250,25 @@ def test_a_restore_from_scratch_keeps_what_was_decided_after_the_last_backup(env
     rehearsal.machine.covey("operator", "revoke", "bob")
 
 
+def test_a_recovery_on_a_host_that_was_down_keeps_the_revocations_that_it_missed(env, directory):
+    cluster = backed_up(env, directory)
+    dave, bob = cluster.add_operator("dave", "--full"), cluster.add_operator("bob")
+    (dave.directory / "key.txt").touch(0o600)
+    (dave.directory / "key.txt").write_text(AGE_IDENTITY)
+    for host in (cluster.n3, cluster.n4):
+        host.kill()
+    cluster.operator.covey("operator", "revoke", "bob", code=1)
+    until(lambda: is_published(cluster, cluster.target), "the record does not reach the target")
+    for host in (cluster.n1, cluster.n2):
+        host.kill()
+    cluster.n3.start()
+
+    plan = re.search(r"recover apply (\S+)", dave.covey("recover", "plan", "--ignore-backups").output)[1]
+    assert "LOST: any revocations" in dave.covey("recover", "apply", plan, code=3)
+    dave.covey("recover", "apply", plan, "-i", "key.txt", "--yes")
+    assert not cluster.n3.accepts("agent", key_of(bob))
+
+
 def test_an_original_that_returns_beside_its_successor_is_reported_and_keeps_its_backups(env, directory):
     rehearsal = Rehearsal(env, directory)
     production, successor = rehearsal.production, rehearsal.machine

@@ -70,6 +70,9 @@ package struct ClusterView: Sendable {
                 + "If the cluster's CAs were lost and replaced, take the cluster over: \(Remedy.enroll(host: nil, .reclaiming))")
     }
 
+    /// Otherwise a newer record may have been decided without any of these hosts.
+    package var hasMajorityOfRecords: Bool { record?.acceptors.isMajority { records[$0] != nil } == true }
+
     /// Throws if the host's agent is enrolled at another address.
     package func checkAddress(of host: Inventory.Host) throws(Refusal) {
         guard let address = agents[host.name]?.address, address != host.address else { return }

@@ -22,7 +22,7 @@ package struct DisasterRecovery: EmergencyProcedure {
     /// The backup on this machine. A fetched one lasts only as long as its command, so its path is not recorded, and empty after that.
     private let backupPath: String
     /// The newest verified record in the backup targets.
-    private let storedRecord: ClusterRecord?
+    package var storedRecord: ClusterRecord?
 
     package init(_ spec: ClusterRebuildSpec, fetchedTo path: String? = nil, storedRecord: ClusterRecord? = nil) {
         self.spec = spec
@@ -88,6 +88,13 @@ package struct DisasterRecovery: EmergencyProcedure {
             coordinator.console.show(
                 "  - No host has the cluster record. Certificates that were issued after the recovery kit or backup was written are\n"
                     + "    unknown, and stay valid. If a host was compromised since then, rotate all CAs: \(Remedy.rotateCA(role: nil))\n")
+        } else if storedRecord == nil, !view.hasMajorityOfRecords {
+            let key =
+                coordinator.inventory.backup?.recipients.isEmpty == false && spec.copiesMemberData
+                ? " (a backup key, -i FILE, restores them)" : ""
+            coordinator.console.show(
+                "  - LOST: any revocations and grants that neither these hosts nor this machine have seen\(key).\n"
+                    + "    Afterwards, check: \(Remedy.show(.operators).command(file: coordinator.file))\n")
         }
         try await showChangeOfRelease(coordinator, view)
         proposal.impact.losses += casToReplace(coordinator.inventory, view, coordinator.environment).map(Loss.replaceCA)
