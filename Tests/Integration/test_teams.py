@@ -559,6 +559,7 @@ def test_an_old_checkout_is_refused_without_any_generation(env, directory):
     assert "UNDOES" in bob.covey("apply", "--save-plan", "plan.json")
 
     bob.edit("quietTime: 1s", "quietTime: 2s")
+    assert "changes spec.storage.maxFsyncP99" in bob.covey("member", "replace", "n2", "n4", code=3)
     bob.covey("apply")
     bob.edit("maxFsyncP99: 900ms", "maxFsyncP99: 1s")
     assert "UNDOES" in bob.covey("apply")

@@ -83,7 +83,11 @@ package final class ApplyProcedure: Procedure {
             let saved = SavedPlan(plan, file: coordinator.source.inventory, changes: changes, view.record?.content)
             try coordinator.checking { try options.approved?.check(allows: saved) }
             describeFile(coordinator)
-            if options.isDryRun || coordinator.undoesChanges { coordinator.console.show(changes.map { "  * \($0)\n" }.joined()) }
+            if options.isDryRun || coordinator.undoesChanges {
+                coordinator.console.show(changes.map { "  * \($0)\n" }.joined())
+            } else if !(options.adding + options.removing + options.rebuilding).isEmpty {
+                showPendingEdits(coordinator, view)
+            }
             if plan.kind == .nothing, coordinator.operationToContinue(view) == nil {
                 coordinator.console.show(plan, target.inventory)
                 coordinator.noteIfFileIsCurrent()
@@ -143,6 +147,12 @@ package final class ApplyProcedure: Procedure {
             let joining = options.adding.isEmpty ? [] : voters.filter { !members.contains($0) }.sorted()
             return try coordinator.document.withVoters(voters).withoutAdoptedUnits(on: options.rebuilding + joining)
         }
+    }
+
+    /// A repair may be run from a checkout that has unrelated work.
+    private static func showPendingEdits(_ coordinator: Coordinator, _ view: ClusterView) {
+        guard let edits = view.record?.content.changes(by: coordinator.inventory), !edits.isEmpty else { return }
+        coordinator.console.show("This ALSO applies the edits in \(coordinator.file):\n" + edits.map { "  * \($0)\n" }.joined())
     }
 
     private static func describeFile(_ coordinator: Coordinator) {
