@@ -277,7 +277,7 @@ def test_status_and_listing_claim_only_what_the_backups_have(env, directory):
     victim.parent.mkdir()
     victim.touch()
     os.utime(victim, (0, 0))
-    (next(cluster.target.glob("main/*")) / "link").symlink_to(victim.parent)
+    (next(cluster.target.glob("main/*/full")).parent / "link").symlink_to(victim.parent)
     operator.covey("backup", "prune")
     assert victim.exists()
 
@@ -618,7 +618,7 @@ def test_new_hosts_of_an_imported_kit_are_not_bootstrapped_by_mistake(env, direc
         host.start()
 
     until(lambda: "restore it: covey restore latest" in laptop.covey("status", code=(3, 14)), "status does not advise a restore")
-    assert "--yes" in laptop.covey("apply", code=3)
+    assert "covey restore latest" in laptop.covey("apply", "--yes", code=3)
     laptop.covey("restore", "latest", "--identity", "key.txt", "--yes")
     assert cluster.hosts[0].server_pid()
 
@@ -687,6 +687,7 @@ def test_an_eviction_outlasts_the_loss_of_all_hosts(env, directory, kit):
     add_key(laptop)
     laptop.covey("kit", "import", kit, "-i", "key.txt")
     if kit == "new":
+        laptop.file.write_text(owner.file.read_text())
         assert evicted.name + " was evicted" in laptop.covey("restore", "snapshot.db", "--yes", code=3)
     laptop.edit("    %s: {%s}\n" % (evicted.name, evicted.inventory_entry), "")
     assert ("signed by %s, which is evicted" % evicted.name in laptop.covey("backup", "ls")) == (kit == "new")
