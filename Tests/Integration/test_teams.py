@@ -12,6 +12,7 @@ import pytest
 from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Machine, message, openssl, until
 
 pytestmark = pytest.mark.qualify("teams")
+OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
 
 
 def import_kit(cluster, machine):
@@ -314,6 +315,41 @@ def test_an_outdated_kit_enrolls_no_host(env, directory):
 
     result = rehearsal.machine.covey(*rehearsal.command, "--successor", "--yes", *rehearsal.copy.remote_shell, code=1)
     assert "import a newer recovery kit" in result and "enrolled" not in result
+
+
+def test_an_old_kit_brings_back_neither_a_stolen_ca_nor_old_settings(env, directory):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    production, operator, machine = rehearsal.production, rehearsal.production.operator, rehearsal.machine
+    stolen = Credentials.at(operator.state / "main/pki/client-ca").issue(production.directory / "root", "/CN=root")
+    operator.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
+    operator.edit("targets: {", "retention: {monthly: 99}, targets: {")
+    operator.covey("apply")
+    until(lambda: is_published(production, rehearsal.target), "the record does not reach the target")
+    for host in production.hosts:
+        host.kill()
+
+    command = [*rehearsal.command, "--successor", "--yes"]
+    option = re.search(r"a new CA created by adding: (.*)", machine.covey(*command, code=3).output)[1].split()
+    assert "would undo changes of spec.backup.retention.monthly" in machine.covey(*command, *option, code=3)
+    rehearsal.machine = Machine(env.covey, machine.directory, "new-latest.yaml")
+    for old, new in zip(production.hosts, rehearsal.copy.hosts):
+        rehearsal.machine.edit(old.inventory_entry, new.inventory_entry)
+    rehearsal.restore("--successor", *option)
+    assert "monthly: 99" in rehearsal.copy.n1.record().inventory and not rehearsal.copy.n1.accepts("client", stolen)
+    rehearsal.machine.expect_keys()
+
+
+def test_a_retired_backup_key_is_listed_and_gets_no_new_kit(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
+    operator.edit(AGE_RECIPIENT, OTHER_RECIPIENT)
+    operator.covey("apply")
+    assert ("former backup key", AGE_RECIPIENT) in access(bob)
+    assert json.loads(bob.covey("kit", "export", "-o", "json").stdout)["recipients"] == [OTHER_RECIPIENT]
+
+    operator.covey("certs", "rotate-ca", "agent", "--compromised", "--keep-backup-keys", "--yes")
+    assert ("former backup key", AGE_RECIPIENT) not in access(operator)
+    operator.covey("kit", "export", "--to", AGE_RECIPIENT, code=3)
 
 
 def test_a_retention_policy_deletes_nothing_until_it_is_applied(env, directory):

@@ -278,6 +278,7 @@ package enum AgentPB {
         package var sharedCas: Bytes = []
         package var exposedRecipients: [String] = []
         package var exposedCas: [AgentPB.ExposedCA] = []
+        package var formerRecipients: [String] = []
 
         package init() {}
         package init(
@@ -288,7 +289,8 @@ package enum AgentPB {
             origin: UInt64 = 0, revisionFloor: Int64 = 0, caHistory: [AgentPB.CertificateFile] = [], distrusted: [String] = [],
             joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = [], deviations: AgentPB.InventoryDeviations? = nil,
             appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
-            releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = []
+            releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = [],
+            formerRecipients: [String] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -320,6 +322,7 @@ package enum AgentPB {
             self.sharedCas = sharedCas
             self.exposedRecipients = exposedRecipients
             self.exposedCas = exposedCas
+            self.formerRecipients = formerRecipients
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -355,12 +358,14 @@ package enum AgentPB {
                 case 28: try reader.read(&sharedCas)
                 case 29: try reader.read(&exposedRecipients)
                 case 30: try reader.read(&exposedCas)
+                case 31: try reader.read(&formerRecipients)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(31, formerRecipients)
             writer.field(30, exposedCas)
             writer.field(29, exposedRecipients)
             writer.field(28, sharedCas)
@@ -426,6 +431,7 @@ package enum AgentPB {
                 FieldDescriptor(28, "shared_cas", .bytes),
                 FieldDescriptor(29, "exposed_recipients", .string, .repeated),
                 FieldDescriptor(30, "exposed_cas", .message({ AgentPB.ExposedCA.descriptor }), .repeated),
+                FieldDescriptor(31, "former_recipients", .string, .repeated),
             ])
     }
 

@@ -109,8 +109,10 @@ package struct CARotationProcedure: Procedure {
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised
         if isCompromised, !areBackupKeysSafe, !isResuming {
-            let exposed = (inventory.backup?.caRecipients ?? []).map { $0.lowercased() }
-            proposal.change = { $0.exposedRecipients = Set($0.exposedRecipients + exposed).sorted() }
+            let exposed = inventory.backup?.caRecipients ?? []
+            proposal.change = { $0.expose(exposed + $0.formerRecipients) }
+        } else if isCompromised, !isResuming {
+            proposal.change = { $0.expose($0.formerRecipients) }
         }
         return proposal
     }
@@ -225,9 +227,11 @@ private struct CARotationSteps: Sendable {
                 try await revokeGrants(ofPrevious: store)
                 let old = try operation.record.replacedCAs(role) + store.inherited + [store.previous].compactMap(\.self)
                 let fingerprints = Set(old.map { Hexadecimal.encode($0.fingerprint) })
+                let isEndOfFormerKeys = role == .agent && rotation.isCompromised
                 try await operation.commit { record in
                     record.distrustedCAs += fingerprints.subtracting(record.distrustedCAs).sorted()
                     record.exposedCAs.removeAll { fingerprints.contains($0.fingerprint) }
+                    if isEndOfFormerKeys { record.formerRecipients = [] }
                 }
                 try store.distrust(Array(fingerprints))
                 try reloadCredentials()

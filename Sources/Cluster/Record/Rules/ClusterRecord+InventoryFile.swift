@@ -54,6 +54,16 @@ extension ClusterRecord {
         return changes.sorted()
     }
 
+    /// The settings that the file takes back to what an earlier one had.
+    package func settings(revertedBy file: Inventory) -> [String] {
+        let current = CanonicalInventory.settings(inventory.inventory.resolved)
+        let wanted = CanonicalInventory.settings(file.resolved)
+        let reverted = Set(current.keys).union(wanted.keys).filter { path in
+            current[path] != wanted[path] && appliedFiles.contains { $0.has(wanted[path], at: path) }
+        }
+        return reverted.map { String($0.dropFirst().replacing("/", with: ".")) }.sorted()
+    }
+
     /// Changes whenever another file is applied.
     package var fileVersion: String { InventoryHash.of("\(appliedFiles.map(\.settings))") }
 
@@ -62,6 +72,8 @@ extension ClusterRecord {
             if appliedFiles.isEmpty { appliedFiles = [.init(inventory.inventory)] }
             if appliedFiles.last != fingerprint { appliedFiles = appliedFiles.suffix(Self.appliedFilesMax - 1) + [fingerprint] }
             deviations = source.deviations ?? .init()
+            let keys = formerRecipients + caRecipients(of: inventory.inventory)
+            formerRecipients = Set(keys).subtracting(caRecipients(of: target.inventory)).sorted()
         }
         if target.inventory.generation != inventory.inventory.generation { isGenerationAutomatic = false }
         inventory = target
@@ -70,8 +82,14 @@ extension ClusterRecord {
 
 extension AgentPB.InventoryFingerprint {
     package init(_ inventory: Inventory) {
-        func hash(_ text: String) -> UInt64 { UInt64(InventoryHash.of(text).prefix(4), radix: 16) ?? 0 }
-        self.init(settings: CanonicalInventory.settings(inventory.resolved).map { hash($0) << 16 | hash($1) }.sorted())
+        self.init(settings: CanonicalInventory.settings(inventory.resolved).map { Self.hash($0) << 16 | Self.hash($1) }.sorted())
+    }
+
+    private static func hash(_ text: String) -> UInt64 { UInt64(InventoryHash.of(text).prefix(4), radix: 16) ?? 0 }
+
+    /// Nil stands for the default.
+    fileprivate func has(_ value: String?, at path: String) -> Bool {
+        settings.first { $0 >> 16 == Self.hash(path) }.map { $0 & 0xffff } == value.map(Self.hash)
     }
 
     /// The number of settings that differ.

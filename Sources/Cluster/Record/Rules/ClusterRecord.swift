@@ -49,6 +49,8 @@ package struct ClusterRecord: Sendable, Equatable {
     package var sharedCAs: [UInt8] = []
     /// The backup keys that could decrypt CAs which were then rotated for a compromise. They get no later ones.
     package var exposedRecipients: [String] = []
+    /// The backup keys that have left the inventory. They still open older kits and backups, and so have the CAs.
+    package var formerRecipients: [String] = []
     /// An entry ends when its CA is distrusted.
     package var exposedCAs: [AgentPB.ExposedCA] = []
     /// The names of hosts that are no longer trusted.
@@ -145,9 +147,12 @@ package struct ClusterRecord: Sendable, Equatable {
         issued += stored.issued.filter { !known.contains($0.serial) }
         evicted += stored.evicted.filter { !evicted.contains($0) }
         revoke(stored.revoked + issued.filter { evicted.contains($0.owner) }, now: now)
-        exposedRecipients = Set(exposedRecipients + stored.exposedRecipients).sorted()
+        expose(stored.exposedRecipients)
         exposedCAs = stored.exposedCAs
         sharedCAs = stored.sharedCAs
+        formerRecipients = stored.formerRecipients
+        distrustedCAs += stored.distrustedCAs.filter { !distrustedCAs.contains($0) }
+        caHistory = caHistory.filter { CARole(rawValue: $0.name) == nil } + stored.caHistory.filter { CARole(rawValue: $0.name) != nil }
     }
 
     /// What would let a host reach the members although neither `inventory` nor the membership lists it. An agent's own certificate is not
@@ -178,6 +183,8 @@ package struct ClusterRecord: Sendable, Equatable {
         let entries = [old, new].map { AgentPB.CertificateFile(name: role, pem: $0) }
         caHistory = caHistory.filter { !entries.contains($0) } + entries
     }
+
+    package mutating func expose(_ keys: [String]) { exposedRecipients = Set(exposedRecipients + keys.map { $0.lowercased() }).sorted() }
 
     /// The keys to which kits and backups may encrypt the CAs.
     package func caRecipients(of inventory: Inventory) -> [String] {
@@ -268,7 +275,7 @@ package struct ClusterRecord: Sendable, Equatable {
             caHistory: caHistory, distrusted: distrustedCAs, joining: joining, lastReplacement: lastReplacement, drained: drained,
             deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
             previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs,
-            exposedRecipients: exposedRecipients, exposedCas: exposedCAs
+            exposedRecipients: exposedRecipients, exposedCas: exposedCAs, formerRecipients: formerRecipients
         ).encoded()
     }
 
@@ -290,6 +297,7 @@ package struct ClusterRecord: Sendable, Equatable {
             sharedCAs = wire.sharedCas
             exposedRecipients = wire.exposedRecipients
             exposedCAs = wire.exposedCas
+            formerRecipients = wire.formerRecipients
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)

@@ -56,6 +56,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             return Proposal(impact: Impact(losses: roles.map(Loss.replaceCA)))
         }
         try coordinator.checkFileIsCurrent()
+        try coordinator.retireReplacedCAs(newerStoredRecord(view))
         let hosts = participants(coordinator.inventory, view)
         guard hosts.contains(spec.host) else {
             throw OperationError(
@@ -73,11 +74,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         if !spec.ended.isEmpty, spec.ended != view.ledger?.token, view.record?.content.hasEnded(spec.ended) != true {
             proposal.impact.losses.append(.endTimeline(token: spec.ended))
         }
-        if let current = view.record?.inventory.inventory, current.digest != coordinator.inventory.digest {
-            let pull = Remedy.pull.command(file: coordinator.file)
-            coordinator.console.show(
-                "  - \(coordinator.file) differs from the inventory in effect, and REPLACES it. To keep that one: \(pull)\n")
-        }
+        showChangeOfInventory(coordinator, view)
         if view.members.values.contains(where: { !RevisionBump.isPlausible($0.facts?.revision ?? 0) }) {
             coordinator.console.show("  - A member reports a forged revision. The new ones are LOWER, so restart all clients afterwards.\n")
         }
@@ -109,6 +106,15 @@ package struct DisasterRecovery: EmergencyProcedure {
             return storedRecord
         }
         return known.origin == storedRecord.origin && storedRecord.order(relativeTo: known) == .newer ? storedRecord : nil
+    }
+
+    private func showChangeOfInventory(_ coordinator: Coordinator, _ view: ClusterView) {
+        guard let last = newerStoredRecord(view) ?? view.record?.content, last.inventory.inventory.digest != coordinator.inventory.digest
+        else { return }
+        let pull = last == view.record?.content ? " To keep that one: \(Remedy.pull.command(file: coordinator.file))" : ""
+        coordinator.console.show(
+            "  - \(coordinator.file) differs from the inventory in effect, and REPLACES it.\(pull)\n"
+                + last.changes(by: coordinator.inventory).map { "      * \($0)\n" }.joined())
     }
 
     /// A backup has no binary, so new hosts run the one that they were installed with.

@@ -93,6 +93,12 @@ struct BackupDownloader {
             }
         }
         let isSameCluster = try checkOrigin(files, of: first, in: source, isForAll: isForAll)
+        // A machine that has seen a record is checked against that of the hosts.
+        if isForAll, isSameCluster, isVerified, let record, try command.flag("successor") || directory.knownRecord() == nil {
+            let check = OutdatedKitCheck(command: command, record: record)
+            if !command.values.isSet("timeline") { try check.checkCAs(otherwise: "--timeline \(first.chain.base.name.timeline.short)") }
+            try check.checkInventory()
+        }
         let file = try directory.unnamedFile()
         // The hosts are enrolled during the download, unless that may yet show that this machine's CAs are compromised.
         let areCAsInDoubt = source.mayLackNewerCAs.isSet
@@ -126,9 +132,7 @@ struct BackupDownloader {
         return backup
     }
 
-    private static let newerKitAdvice =
-        "Give up no data yet: this machine's CAs seem outdated. In an empty directory, import a newer recovery kit: "
-        + Remedy.importRecoveryKit().description
+    private static let newerKitAdvice = "Give up no data yet: " + OutdatedKitCheck.advice
 
     /// A kit from before a compromise would restore old data as the newest, and give the hosts the stolen CAs.
     private func checkNothingIsNewer(than chain: RestoreChain, in catalog: BackupCatalog) throws(OperationError) {

@@ -71,6 +71,10 @@ private struct AccessList {
     }
 
     private mutating func addBackupKeys() {
+        for key in record.formerRecipients {
+            let remedy = Remedy.rotateCA(role: nil, isCompromised: true)
+            add("former backup key", key, state: "active", until: nil, "CA keys, from older kits and backups; to end that: \(remedy)")
+        }
         guard case let inventory = record.inventory.inventory, let backup = inventory.backup else { return }
         for key in Set(backup.recipients + backup.caRecipients).sorted() {
             let parts = [

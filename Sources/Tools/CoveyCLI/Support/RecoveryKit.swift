@@ -44,8 +44,11 @@ struct RecoveryKit {
 
     /// The backup keys, without those that a compromise has exposed.
     static func usualRecipients(_ command: ClusterCommand) throws(OperationError) -> [AgeRecipient] {
-        let listed = command.inventory.backup?.caRecipients ?? []
-        let trusted = try command.directory.knownRecord()?.content.caRecipients(of: command.inventory) ?? listed
+        // An old checkout may still have a key that was retired.
+        let record = try command.directory.knownRecord()?.content
+        let inventory = record?.inventory.inventory ?? command.inventory
+        let listed = inventory.backup?.caRecipients ?? []
+        let trusted = record?.caRecipients(of: inventory) ?? listed
         for key in listed where !trusted.contains(key) {
             TerminalOutput.error("! \(key) gets no CA keys, because it could decrypt the compromised ones. Replace it in spec.backup.\n")
         }
