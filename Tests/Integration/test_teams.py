@@ -425,6 +425,31 @@ def backed_up(env, directory, **settings):
     return cluster
 
 
+def test_a_cluster_that_is_reverted_to_a_snapshot_does_not_continue_its_backups(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, host = cluster.operator, cluster.n1
+    host.kill()
+    snapshot = shutil.copytree(host.root, cluster.directory / "snapshot", symlinks=True)
+    host.start()
+    operator.wait_until_healthy(["n1"])
+    operator.ctl("put", "key", "lost")
+    operator.covey("backup", "now")
+    host.kill()
+    shutil.rmtree(host.root)
+    snapshot.rename(host.root)
+    host.start()
+
+    until(lambda: "ROLLED BACK" in json.dumps(operator.status()), "the rollback is not reported")
+    for _ in range(3):
+        operator.ctl("put", "key", "other history")
+    assert "ROLLED BACK" in operator.covey("backup", "now", code=1)
+    (operator.directory / "key.txt").touch(0o600)
+    (operator.directory / "key.txt").write_text(AGE_IDENTITY)
+    operator.covey("restore", "-i", "key.txt", "--yes")
+    assert "lost" in operator.ctl("get", "key")
+    operator.covey("backup", "now")
+
+
 def test_a_backup_location_has_one_writer(env, directory):
     production = backed_up(env, directory, voters=1)
     production.n1.kill()

@@ -34,6 +34,7 @@ package final class BackupRunner: Sendable {
     private let log: @Sendable (String) -> Void
     private let reportFile: BackupReportFile
     private let poller: BackupMemberPoller
+    private let rollbackDetector: RollbackDetector
     /// Polled if the change stream lacks users and roles. Nil while it is unknown.
     private let access = Mutex<AccessControl?>(nil)
 
@@ -105,6 +106,7 @@ package final class BackupRunner: Sendable {
         self.timeline = timeline
         self.log = log
         poller = BackupMemberPoller(client, host: settings.host, timeline)
+        rollbackDetector = RollbackDetector(client, settings, timeline)
         let ownKey = AgeIdentity.generate()
         fullBackup = FullBackup(
             to: settings.backup.recipients.compactMap { AgeRecipient($0) }, ownKey: ownKey, settings.credentials,
@@ -223,6 +225,8 @@ package final class BackupRunner: Sendable {
                 try BackupArchive(target, settings.credentials.trust).listing(of: settings.cluster, uid: settings.uid)
             }
             let (verified, chain) = (listing.bases(of: timeline).last, listing.chains(to: .newest, in: timeline).first)
+            if let chain { try await rollbackDetector.compare(with: chain, in: place.thread) }
+            try rollbackDetector.check()
             reportFile.update(place.name) { target in
                 (target.taken, target.verified, target.hasCAKeys) = (verified?.name, verified?.name, verified?.hasCAKeys == true)
                 target.snapshotBytes = verified?.snapshot.bytes ?? 0
@@ -449,6 +453,7 @@ package final class BackupRunner: Sendable {
     }
 
     private func stage(_ copy: LocalCopy) async throws(ArchiveError) -> (StagedSnapshot, VoterHashVerifier) {
+        try rollbackDetector.check()
         let (path, reservation) = (copy.path, try await reserveSpace())
         copy.reservation.withLock { $0 = reservation }
         reportFile.phase("copying the store of \(settings.host)")
