@@ -81,7 +81,7 @@ def revoked_key(cluster):
 
 def test_a_revocation_does_not_end_a_colleagues_restore(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
-    operator, bob = cluster.operator, cluster.add_operator("bob")
+    operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
     cluster.add_operator("carol")
     operator.covey("certs", "issue", "shop")
     operator.ctl("snapshot", "save", "saved.db", host=cluster.n1)
@@ -90,9 +90,11 @@ def test_a_revocation_does_not_end_a_colleagues_restore(env, directory):
 
     bob.covey("certs", "revoke", "shop", code=5)
     bob.covey("operator", "revoke", "carol", code=5)
+    bob.covey("host", "evict", "n4", "--yes", code=5)
     assert cluster.n1.record().operation.state == "open"
 
     bob.covey("op", "abort")
+    assert not cluster.n1.record().revoked
     assert len(list(cluster.n1.root.rglob("data.mdb"))) == 1 and not any(cluster.n1.root.rglob(".received-*"))
 
 

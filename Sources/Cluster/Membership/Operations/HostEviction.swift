@@ -56,7 +56,8 @@ package struct HostEviction: EmergencyProcedure {
         }
         var proposal = Proposal(impact: impact, target: target)
         let (now, local) = (coordinator.environment.runtime.now, try coordinator.environment.certificates?.issued() ?? [])
-        proposal.isEmergency = true
+        // Ending a recovery would leave the cluster down. One that the host obstructs is started again without it.
+        proposal.isEmergency = record.openOperation?.isRecovery != true
         proposal.change = { [name] record in
             if !record.evicted.contains(name) { record.evicted.append(name) }
             record.revoke((record.issued + local).filter { $0.owner == name }, now: now)

@@ -55,7 +55,9 @@ private struct Departure {
         let code = try await owners.revoke(theirs, of: name, exposing: hadCAs ? currentCAs(view) : [], commandName: command.name, view)
         guard hadCAs else {
             let again = Remedy.revokeOperator(name, rotatingCAs: true).command(file: file)
-            show(["If \(name) could decrypt a recovery kit or a backup, they have the CA keys: \(again)"], hadCAs: false)
+            show(
+                ["If \(name) could decrypt a recovery kit or a backup, or may have copied keys from a host, rotate the CAs: \(again)"],
+                hadCAs: false)
             return code
         }
 
@@ -169,14 +171,23 @@ struct CertificateOwners {
     )
         async throws(OperationError) -> Int32
     {
-        // If the update below fails, the next operation from this machine commits the revocation.
         let now = session.runtime.now
-        do { try session.identity.caSet?.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch { throw OperationError(error) }
+        func remember() throws(OperationError) {
+            do { try session.identity.caSet?.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch {
+                throw OperationError(error)
+            }
+        }
         let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: mayInterrupt(theirs, view)) {
             $0.revoke(theirs, now: now)
             $0.exposedCAs = $0.exposedCAs.filter { !cas.contains($0) } + cas
         }
-        try await session.coordinator.run(update, view: view)
+        do throws(OperationError) { try await session.coordinator.run(update, view: view) } catch var error {
+            guard error.kind != .locked, session.identity.caSet != nil else { throw error }
+            try remember()
+            error.text += "\nThe revocation is PENDING: the next operation from this machine carries it out."
+            throw error
+        }
+        try remember()
         if let open = view.record?.openOperation {
             session.console.log("! this ended the open operation \(open.id) of \(open.owner); check the cluster: \(Remedy.show(.status))")
         }
