@@ -304,6 +304,10 @@ def test_a_clone_does_not_get_the_users_own_ca(env, directory):
     root = rehearsal.copy.n1.intermediate("client").issue(rehearsal.copy.directory / "root", "/CN=root")
     assert rehearsal.copy.n1.accepts("client", root) and not rehearsal.production.n1.accepts("client", root)
 
+    bob = rehearsal.production.add_operator("bob", "--full")
+    ca.with_suffix(".key").unlink()
+    assert "a grant does not include" in bob.covey("op", "pause", "--reason", "test")
+
 
 def test_an_outdated_kit_enrolls_no_host(env, directory):
     rehearsal = Rehearsal(env, directory, voters=1)
@@ -497,6 +501,15 @@ def test_a_full_operator_can_finish_a_postponed_rotation_of_the_agent_ca(env, di
     assert "installed the CAs" in bob.covey("inventory", "pull")
     bob.covey("certs", "rotate-ca", "agent", "--waive", "ci", "--yes")
     cluster.operator.wait_until_healthy(["n1"])
+
+
+def test_a_rotation_of_the_client_ca_names_idle_holders_and_their_status_says_what_to_do(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    bob = cluster.add_operator("bob", "--full")
+    cluster.operator.covey("certs", "issue", "weekly")
+    assert "client weekly, operator bob" in cluster.operator.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", "--yes")
+    bob.follow(re.search(r"To get a new one: (.*)", bob.covey("status").output)[1])
+    bob.expect_keys()
 
 
 def test_a_kit_outlasts_routine_rotations(env, directory):

@@ -401,8 +401,11 @@ private struct CARotationSteps: Sendable {
     private func revokeGrants(ofPrevious store: CAStore) async throws {
         let old = try store.previousOperatorSerials()
         let own = ClusterCAs.grantedName(issuer.cas.directory) ?? OperatorCertificateGrant.root
-        let ended = operation.record.issued.filter {
-            old.contains($0.serial) && $0.operatorName != own && (rotation.isCompromised || !$0.isOfFullOperator)
+        let others = operation.record.issued.filter { old.contains($0.serial) && $0.operatorName != own }
+        let ended = others.filter { rotation.isCompromised || !$0.isOfFullOperator }
+        let renewed = try operatorCertificates().filter { !old.contains($0.serial) }.map(\.owner)
+        if case let owners = Set(others.map(\.owner)).subtracting(renewed).sorted(), !owners.isEmpty {
+            operation.console.log("! these have only certificates of the old CA, and need new ones: \(owners.joined(separator: ", "))")
         }
         if !ended.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(ended, now: now) } }
     }

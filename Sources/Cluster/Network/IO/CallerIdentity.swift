@@ -4,6 +4,7 @@ import Crypto
 import Glibc
 import Inventory
 import Linux
+import Rules
 
 package struct CallerIdentity: Sendable {
     /// The owner that operations record.
@@ -29,7 +30,13 @@ package struct CallerIdentity: Sendable {
     package static func ofOperator(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) -> CallerIdentity {
         var caSet: ClusterCAs?
         let hasGrant = try PKIFileSystem.local.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
-        if ClusterCAs.areOnThisMachine(directory) || !hasGrant {
+        let ownCAFiles = CARole.allCases.compactMap { $0.settings(inventory).files }.flatMap { [$0.certificate, $0.key] }
+        if ClusterCAs.areOnThisMachine(directory), ClusterCAs.grantedName(directory) != nil,
+            let missing = ownCAFiles.first(where: { !directory.disk.mayExist($0) })
+        {
+            TerminalOutput.error("! a grant does not include \(missing). Until you copy it here, you work without the CA keys\n")
+            try OperatorCertificateGrant.check(directory, inventory)
+        } else if ClusterCAs.areOnThisMachine(directory) || !hasGrant {
             caSet = try ClusterCAs(directory, inventory)
         } else {
             try OperatorCertificateGrant.check(directory, inventory)

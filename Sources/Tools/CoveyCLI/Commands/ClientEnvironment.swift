@@ -21,6 +21,9 @@ package struct ClientEnvironment {
     /// With the certificate that this machine has: an operator's, or on a host the host's.
     init(_ file: InventoryFile, _ directory: StateDirectory) throws(OperationError) {
         let members = try directory.memberHosts(file)
+        if let notice = directory.outdatedClientNotice(try directory.knownRecord(), file: file.path) {
+            TerminalOutput.error("! \(notice)\n")
+        }
         ClusterCAs.renewOperator(directory, file.inventory)
         let credentials = ClusterObserver(file, directory).credentials
         guard credentials.isPlaintext || FileSystem.isAccessible(credentials.certificate) else {

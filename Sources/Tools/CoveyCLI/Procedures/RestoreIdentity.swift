@@ -135,7 +135,8 @@ struct RestoreIdentity {
             throw OperationError(
                 .refused,
                 text: "\(clonePath) exists, and differs from \(command.file.path). For a new clone, move it aside.\n"
-                    + "To restore that clone again, use: --to \(clonePath) --from-cluster \(command.inventory.uid ?? "UID")")
+                    + "To restore that clone again, use: --to \(clonePath) --from-cluster \(command.inventory.uid ?? "UID") "
+                    + "--target \(targets.first?.url ?? "LOCATION")")
         }
         try PKIFileSystem.local.write(Array(document.text.utf8), to: clonePath, mode: 0o644)
         CommandFailure.note(.preparations)

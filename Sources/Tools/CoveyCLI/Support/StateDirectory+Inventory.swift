@@ -1,9 +1,11 @@
 // Matches inventory files with state directories by UID, because two clusters may have the same name.
 
 import Advice
+import Crypto
 import IO
 import Inventory
 import Operations
+import Primitives
 import Rules
 
 extension StateDirectory {
@@ -34,6 +36,17 @@ extension StateDirectory {
             .refused,
             text: "HOSTS: cluster \(record.uid) was last seen on \(voters.map(\.address).joined(separator: ", ")), which \(file.path) "
                 + "does not list. The file may be a copy that has kept the UID.\nSee: \(Remedy.show(.status).command(file: file.path))")
+    }
+
+    /// Nil unless the members no longer trust any CA that this machine knows for its client certificate.
+    func outdatedClientNotice(_ record: VerifiedRecord?, file: String) -> String? {
+        // Whatever needs the file reports why it is unreadable.
+        guard let record, let cas = try? Certificate.load(client + "/ca.crt"),
+            cas.allSatisfy({ record.distrustedCAs.contains(Hexadecimal.encode($0.fingerprint)) })
+        else { return nil }
+        let remedy: Remedy = ClusterCAs.areOnThisMachine(self) ? .pull : .requestGrant(name: ClusterCAs.grantedName(self))
+        return
+            "the client CA was rotated, so the members reject this machine's certificate. To get a new one: \(remedy.command(file: file))"
     }
 
     func missingUID(in file: InventoryFile) -> OperationError {
