@@ -389,7 +389,12 @@ def test_hosts_that_were_enrolled_with_a_kit_do_not_take_over_by_mistake(env, di
     rehearsal = Rehearsal(env, directory)
     machine = rehearsal.machine
     rehearsal.production.operator.ctl("snapshot", "save", machine.directory / "snapshot.db", host=rehearsal.production.n1)
+    assert "would trust these hosts" in machine.covey("host", "enroll", *rehearsal.copy.remote_shell, code=3)
+    for host in rehearsal.production.voters:
+        host.agent.send(signal.SIGSTOP)
     rehearsal.copy.enroll()
+    for host in rehearsal.production.voters:
+        host.agent.send(signal.SIGCONT)
     for command in (rehearsal.command, ["restore", "snapshot.db"]):
         assert "--successor" in machine.covey(*command, "--yes", code=3)
     assert "has the backups of another cluster" in machine.covey("apply", "--yes", code=3)

@@ -51,7 +51,8 @@ package enum Loss: Sendable, Hashable {
         case .quarantine(let host): "QUARANTINES the data on \(host)"
         case .outage: "STOPS the quorum: the cluster is unavailable meanwhile"
         case .endTimeline(let token): "ENDS timeline \(token): its members are stopped and can never rejoin"
-        case .emptyCluster: "creates a NEW, EMPTY cluster in place of one that had data"
+        case .emptyCluster:
+            "creates a NEW, EMPTY cluster in place of one that had data. If that one still exists, these hosts get full access to it"
         case .lowerTolerance(let count): "LOWERS the fault tolerance to \(count), below the plan that was confirmed"
         case .replaceCA(let role):
             "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"

@@ -121,6 +121,7 @@ struct EnrollCommand: Sendable {
                 throw OperationError(.usage, text: "--release applies to exactly one host; specify it")
             }
             try checkNotEnrolledElsewhere(wanted)
+            try checkClusterIsNotElsewhere()
             // The hosts are contacted first, so that no CA is created for a cluster that already has one.
             if token == nil { try HostInstaller(ssh: ssh, binaries: binaries, events: events).install(on: wanted) }
             let responses = token == nil ? try wanted.mapOnThreads(request).values() : []
@@ -182,6 +183,25 @@ struct EnrollCommand: Sendable {
                     To replace the host, give the new one another name. If it is the same host, stop its agent first.
                     """)
         }
+    }
+
+    /// The running cluster would trust such hosts, but could neither list nor revoke them.
+    private func checkClusterIsNotElsewhere() throws {
+        guard try directory.knownRecord() == nil, let bytes = try FileSystem.readIfExists(directory.inheritedVoters) else { return }
+        let voters = String(decoding: bytes, as: UTF8.self).split(separator: "\n").map(String.init)
+        let unlisted = voters.filter { address in !file.inventory.hosts.contains { $0.address == address } }
+        let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", usesHTTP2: true, verifies: false)
+        let alive = try unlisted.mapOnThreads { address -> String? in
+            // A host that is lost does not respond.
+            let shown = try? probe.handshake(address, file.inventory.instance.agentPort, name: address, confirmed: false)
+            return shown?.clusterUID == file.inventory.uid ? address : nil
+        }.values().compactMap(\.self)
+        guard voters.isMajority(alive.contains) else { return }
+        throw OperationError(
+            .refused,
+            text: "the cluster runs at \(alive.joined(separator: ", ")), which \(file.path) does not list, and would trust these hosts.\n"
+                + "For a copy, give the file another metadata.uid, such as \(ClusterCommand.newUID()). Otherwise use the cluster's inventory"
+        )
     }
 
     /// A running agent on any host of the inventory means that the cluster already has CAs, even if only new hosts are enrolled.
