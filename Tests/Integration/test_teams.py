@@ -607,6 +607,18 @@ def test_a_full_operator_outlasts_rotations_repairs_a_host_and_removes_the_found
     bob.wait_until_healthy()
 
 
+def test_a_routine_rotation_does_not_complete_the_departure_of_somebody_who_has_used_the_kit(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, bob = cluster.operator, cluster.add_operator("bob")
+    import_kit(cluster, bob)
+    bob.covey("certs", "issue", "shop")
+    cluster.n4.kill()
+    assert "bob STILL HAS the agent CA" in operator.covey("operator", "revoke", "bob", "--yes", code=4)
+    cluster.n4.start()
+    for role in ("agent", "peer"):
+        assert "covey operator revoke bob" in operator.covey("certs", "rotate-ca", role, "--yes", code=3)
+
+
 def test_only_listed_operators_have_access_and_one_command_lists_all_access(env, directory):
     cluster = backed_up(env, directory, voters=1)
     operator, bob = cluster.operator, cluster.add_operator("bob")

@@ -76,6 +76,12 @@ package struct CARotationProcedure: Procedure {
         guard coordinator.environment.certificates != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let membership = try coordinator.checking { try view.activeMembership() }
         let inventory = view.record?.inventory.inventory ?? coordinator.inventory
+        if !isCompromised, let holder = view.record?.exposedCAs.first(where: { $0.role == CAKind.agent.rawValue })?.holder {
+            let refusal = Refusal(
+                "ACCESS", "a routine rotation would pass the new CA on to the former operator \(holder)", "Finish that departure",
+                .revokeOperator(holder, rotatingCAs: true))
+            throw OperationError(refusal, file: coordinator.file)
+        }
         // A host that does not learn of the new CA would reject all others.
         let unreachable = (role == .agent ? coordinator.agents.hosts : membership.members.map(\.name)).filter { view.agents[$0] == nil }
         guard unreachable.isEmpty else {

@@ -200,7 +200,7 @@ struct EnrollCommand: Sendable {
         throw OperationError(
             .refused,
             text: "the cluster runs at \(alive.joined(separator: ", ")), which \(file.path) does not list, and would trust these hosts.\n"
-                + "For a copy, give the file another metadata.uid, such as \(ClusterCommand.newUID()). Otherwise use the cluster's inventory"
+                + "For a copy, give the file another metadata.uid, such as \(ClusterCommand.newUID())."
         )
     }
 
