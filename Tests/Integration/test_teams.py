@@ -212,6 +212,9 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     clone.expect_keys()
     clone.covey(*rehearsal.command, "--target", rehearsal.target, "--from-cluster", production.n1.record().uid, "--dry-run")
 
+    clone.configure(backup="{targets: {near: %s}}" % rehearsal.target)
+    assert "has the backups of another cluster" in clone.covey("apply", code=3)
+
     shutil.copy(production.operator.file, machine.file)
     machine.covey("apply", "--yes")
     assert rehearsal.production_state() == before and len(list(rehearsal.target.glob("main/*"))) == 1
@@ -307,6 +310,9 @@ def test_a_clone_does_not_get_the_users_own_ca(env, directory):
     bob = rehearsal.production.add_operator("bob", "--full")
     ca.with_suffix(".key").unlink()
     assert "a grant does not include" in bob.covey("op", "pause", "--reason", "test")
+
+    rehearsal.production.n1.kill()
+    assert "these hosts run the clone" in rehearsal.machine.covey(*rehearsal.command, "--successor", "--yes", code=3)
 
 
 def test_an_outdated_kit_enrolls_no_host(env, directory):

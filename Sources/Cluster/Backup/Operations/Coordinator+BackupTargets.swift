@@ -26,7 +26,10 @@ extension Coordinator {
             }
             // The hosts may get the credentials only later. The failure is reported below.
             let writers = results.compactMap { try? $0.get() }
-            if let other = writers.first(where: { !own.contains($0.clusterId) }) { throw refusal(of: target, usedBy: other.uid.reported) }
+            // A clone's timeline has the original's as its parent.
+            if let other = writers.first(where: { !own.contains($0.clusterId) || !["", agents.uid].contains($0.uid) }) {
+                throw refusal(of: target, usedBy: other.uid.reported)
+            }
             if writers.isEmpty, case .failure(let error)? = results.first {
                 console.log("! no host could check that \(target.name) is free, so that is done before the first backup: \(error.text)")
             }

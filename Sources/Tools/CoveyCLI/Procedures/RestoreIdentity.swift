@@ -1,5 +1,6 @@
 // Decides whether a restore continues its cluster or creates a clone, so that a rehearsal cannot take the original's place (ADR 50).
 
+import Advice
 import Backup
 import BackupModel
 import CLI
@@ -37,6 +38,7 @@ struct RestoreIdentity {
         // The cluster may have moved to these hosts since.
         if command.inventory.voters.contains(where: { hasAgent(of: uid, $0) }) { return false }
         guard try mayKeepIdentity(uid) else { return true }
+        if command.flag("successor") { try checkCloneIsGone() }
         guard try areBackupsAdvancing(uid) else { return false }
         guard command.flag("successor") else { return true }
         throw OperationError(
@@ -105,6 +107,17 @@ struct RestoreIdentity {
     // MARK: The clone
 
     private var clonePath: String { ClusterLocation.clonePath(for: command.file.path) }
+
+    /// The hosts of the last rehearsal are the natural ones for a real recovery.
+    private func checkCloneIsGone() throws(OperationError) {
+        // Without that file, the enrollment refuses hosts that belong to another cluster.
+        guard let uid = try? InventoryFile.read(clonePath).inventory.uid, command.inventory.hosts.contains(where: { hasAgent(of: uid, $0) })
+        else { return }
+        throw OperationError(
+            .refused,
+            text: "these hosts run the clone in \(clonePath). End it, delete that file, and repeat this command: "
+                + Remedy.decommission.command(file: clonePath) + " --uninstall")
+    }
 
     var cloneNotice: String {
         "The cluster does not run on the hosts in \(command.file.path). It stays as it is, and so do its backups.\n"
