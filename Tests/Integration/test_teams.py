@@ -351,6 +351,15 @@ def test_an_old_kit_brings_back_neither_a_stolen_ca_nor_old_settings(env, direct
     rehearsal.machine.expect_keys()
 
 
+def test_a_restore_from_scratch_needs_the_key_of_the_latest_revocations(env, directory):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    production = rehearsal.production
+    production.operator.edit(AGE_RECIPIENT, OTHER_RECIPIENT)
+    production.operator.covey("apply")
+    command = [*rehearsal.command, max(rehearsal.target.glob("main/*/full/*.json")).stem.lstrip("0"), "--successor"]
+    until(lambda: "Put both keys" in rehearsal.machine.covey(*command, code=3), "the record is read with the retired key")
+
+
 def test_a_retired_backup_key_is_listed_and_gets_no_new_kit(env, directory):
     cluster = backed_up(env, directory, voters=1)
     operator, bob = cluster.operator, cluster.add_operator("bob", "--full")

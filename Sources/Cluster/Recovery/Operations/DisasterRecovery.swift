@@ -83,8 +83,9 @@ package struct DisasterRecovery: EmergencyProcedure {
             proposal.change = { [now = coordinator.environment.runtime.now] in $0.inheritTrust(from: stored, now: now) }
         } else if view.record == nil {
             coordinator.console.show(
-                "  - No host has the cluster record. Certificates that were issued after the recovery kit or backup was written are\n"
-                    + "    unknown, and stay valid. If a host was compromised since then, rotate all CAs: \(Remedy.rotateCA(role: nil))\n")
+                "  - No host has the cluster record, so grants, revocations, rotations and settings since the recovery kit or backup was\n"
+                    + "    written may be LOST. If anybody or any host has left since then, rotate all CAs: \(Remedy.rotateCA(role: nil))\n"
+            )
         } else if storedRecord == nil, !view.hasMajorityOfRecords {
             let key =
                 coordinator.inventory.backup?.recipients.isEmpty == false && spec.copiesMemberData

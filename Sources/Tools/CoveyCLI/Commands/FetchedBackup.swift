@@ -85,16 +85,18 @@ struct BackupDownloader {
         let (first, files) = try source.operatorFiles(candidates, catalog)
         if source.mayLackNewerCAs.isSet { try checkNothingIsNewer(than: first.chain, in: catalog) }
         let isVerified = hasOperatorIdentity
+        // A machine that has seen a record is checked against that of the hosts.
+        let isFromScratch = try isForAll && (command.flag("successor") || directory.knownRecord() == nil)
         if record == nil, !isVerified || first.chain.base.uid == command.inventory.uid {
-            record = try StoredRecordFinder(command, try source.identities(), verifying: isVerified).newest(in: catalog, startingAt: first)
+            let finder = try StoredRecordFinder(command, try source.identities(), verifying: isVerified)
+            record = try finder.newest(in: catalog, startingAt: first, needsKey: isFromScratch && !command.flag("accept-unverified"))
             // A host of whose eviction this machine did not know may have signed the backup.
             if isVerified, let evicted = record?.evicted, try !Set(evicted).isSubset(of: directory.evictedHosts()) {
                 return try run(isForAll: isForAll, evicted: evicted)
             }
         }
         let isSameCluster = try checkOrigin(files, of: first, in: source, isForAll: isForAll)
-        // A machine that has seen a record is checked against that of the hosts.
-        if isForAll, isSameCluster, isVerified, let record, try command.flag("successor") || directory.knownRecord() == nil {
+        if isFromScratch, isSameCluster, isVerified, let record {
             let check = OutdatedKitCheck(command: command, record: record)
             if !command.values.isSet("timeline") { try check.checkCAs(otherwise: "--timeline \(first.chain.base.name.timeline.short)") }
             try check.checkInventory()

@@ -76,7 +76,8 @@ extension ClusterCommand {
                 let source = try BackupSource(values, file, excluded: values.list("exclude"))
                 let catalog = try source.catalog()
                 let newest = try catalog.candidates(.newest, in: BackupTimeline(cluster: inventory.name, id: id))[0]
-                return try StoredRecordFinder(self, try source.identities(), verifying: true).newest(in: catalog, startingAt: newest)
+                return try StoredRecordFinder(self, try source.identities(), verifying: true).newest(
+                    in: catalog, startingAt: newest, needsKey: true)
             } catch {
                 ProgressLog(inventory).log("! the cluster record in the backup targets cannot be read: \(error)")
                 return nil

@@ -84,7 +84,7 @@ extension Subcommand {
         let backup: FetchedBackup
         do { backup = try downloader.run(isForAll: isForAll) } catch { return command.report(OperationError(error)) }
         defer { withExtendedLifetime(backup) {} }
-        if command.values.bool("dry-run"), !downloader.hasOperatorIdentity || downloader.clonedCluster != nil {
+        if command.values.bool("dry-run"), !downloader.hasOperatorIdentity || downloader.clonedCluster != nil || command.flag("successor") {
             // This machine cannot query the hosts yet.
             if TerminalOutput.isJSONMode.isSet {
                 TerminalOutput.json([

@@ -311,7 +311,7 @@ extension CommonOptions {
     static let backupPointInTime = [
         Option("at", .text, "Recover the data as of this point in time, for example 2026-12-18T14:03:20Z."),
         Option("revision", .integer(bits: 64), "Recover the data as of this revision."),
-        Option("accept-unverified", .bool, "Accept a backup that has not been verified by a test restore."),
+        Option("accept-unverified", .bool, "Accept a backup that no test restore has verified, or whose later revocations cannot be read."),
         backupTimeline,
     ]
 }

@@ -5,6 +5,7 @@ import Backup
 import BackupModel
 import Crypto
 import IO
+import Operations
 import Protobuf
 import Rules
 
@@ -23,14 +24,19 @@ struct StoredRecordFinder {
         signatures = try CertificateSignatures(CallerIdentity.toAgents(command.directory), formerCAs: former)
     }
 
-    /// Looks at the backup that is restored, and at the last timeline that continues it.
-    func newest(in catalog: BackupCatalog, startingAt used: BackupCatalog.Candidate) -> ClusterRecord? {
+    /// Looks at the backup that is restored, and at the last timeline that continues it. With `needsKey`, a record that is encrypted
+    /// to another key is an error.
+    func newest(in catalog: BackupCatalog, startingAt used: BackupCatalog.Candidate, needsKey: Bool) throws -> ClusterRecord? {
+        var lacksKey = false
         var newest: VerifiedRecord?
         func consider(_ name: String, _ read: () throws -> [UInt8]?) {
             do {
                 guard let bytes = try read(), case let record = try verify(bytes, after: newest) else { return }
                 if newest.map({ record.content.order(relativeTo: $0.content) != .older }) ?? true { newest = record }
-            } catch { ProgressLog(command.inventory).log("! the cluster record in \(name) is ignored, with its revocations: \(error)") }
+            } catch {
+                if case .decryption? = error as? ArchiveError { lacksKey = true }
+                ProgressLog(command.inventory).log("! the cluster record in \(name) is ignored, with its revocations: \(error)")
+            }
         }
 
         let base = used.chain.base
@@ -44,7 +50,11 @@ struct StoredRecordFinder {
             }
             consider(source.name) { try PublishedRecord.read(of: timeline, in: source.archive, with: identities) }
         }
-        return newest?.content
+        guard lacksKey, needsKey else { return newest?.content }
+        throw OperationError(
+            .refused,
+            text: "the backup key was replaced, and the latest revocations need the other one. Put both keys into the file that -i names.\n"
+                + "Only if that key is lost, give those revocations up by adding: --accept-unverified")
     }
 
     private func record(in backup: BackupManifest, _ source: BackupCatalog.Source) throws -> [UInt8]? {
