@@ -30,6 +30,7 @@ def test_the_newest_kit_has_the_usual_name_and_shows_its_fingerprint(env, direct
     assert (operator.directory / "main-recovery-kit.old-1.age").read_bytes() == first
     assert fingerprint in import_kit(cluster, laptop) and fingerprint not in cluster.first_apply
     laptop.wait_until_healthy(["n1"])
+    assert ("kit key", AGE_RECIPIENT) in access(laptop)
 
 
 def test_a_host_that_is_deleted_from_the_inventory_loses_its_access(env, directory):
@@ -369,6 +370,8 @@ def test_a_retired_backup_key_is_listed_and_gets_no_new_kit(env, directory):
     assert json.loads(bob.covey("kit", "export", "-o", "json").stdout)["recipients"] == [OTHER_RECIPIENT]
 
     operator.covey("certs", "rotate-ca", "agent", "--compromised", "--keep-backup-keys", "--yes")
+    assert "client" in access(operator)["former backup key", AGE_RECIPIENT]["access"]
+    rotate_all(operator)
     assert ("former backup key", AGE_RECIPIENT) not in access(operator)
     operator.covey("kit", "export", "--to", AGE_RECIPIENT, code=3)
 

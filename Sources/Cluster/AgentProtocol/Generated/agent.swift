@@ -278,7 +278,7 @@ package enum AgentPB {
         package var sharedCas: Bytes = []
         package var exposedRecipients: [String] = []
         package var exposedCas: [AgentPB.ExposedCA] = []
-        package var formerRecipients: [String] = []
+        package var keysWithCas: [AgentPB.KeyWithCAs] = []
 
         package init() {}
         package init(
@@ -290,7 +290,7 @@ package enum AgentPB {
             joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = [], deviations: AgentPB.InventoryDeviations? = nil,
             appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
             releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = [],
-            formerRecipients: [String] = []
+            keysWithCas: [AgentPB.KeyWithCAs] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -322,7 +322,7 @@ package enum AgentPB {
             self.sharedCas = sharedCas
             self.exposedRecipients = exposedRecipients
             self.exposedCas = exposedCas
-            self.formerRecipients = formerRecipients
+            self.keysWithCas = keysWithCas
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -358,14 +358,14 @@ package enum AgentPB {
                 case 28: try reader.read(&sharedCas)
                 case 29: try reader.read(&exposedRecipients)
                 case 30: try reader.read(&exposedCas)
-                case 31: try reader.read(&formerRecipients)
+                case 31: try reader.read(&keysWithCas)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(31, formerRecipients)
+            writer.field(31, keysWithCas)
             writer.field(30, exposedCas)
             writer.field(29, exposedRecipients)
             writer.field(28, sharedCas)
@@ -431,7 +431,53 @@ package enum AgentPB {
                 FieldDescriptor(28, "shared_cas", .bytes),
                 FieldDescriptor(29, "exposed_recipients", .string, .repeated),
                 FieldDescriptor(30, "exposed_cas", .message({ AgentPB.ExposedCA.descriptor }), .repeated),
-                FieldDescriptor(31, "former_recipients", .string, .repeated),
+                FieldDescriptor(31, "keys_with_cas", .message({ AgentPB.KeyWithCAs.descriptor }), .repeated),
+            ])
+    }
+
+    /// A key that opens a recovery kit or a backup with CAs that are still trusted.
+    package struct KeyWithCAs: WireMessage {
+        package var key: String = ""
+        package var roles: [String] = []
+        package var isOfKit: Bool = false
+        package var isCutOff: Bool = false
+
+        package init() {}
+        package init(
+            key: String = "", roles: [String] = [], isOfKit: Bool = false, isCutOff: Bool = false
+        ) {
+            self.key = key
+            self.roles = roles
+            self.isOfKit = isOfKit
+            self.isCutOff = isCutOff
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&key)
+                case 2: try reader.read(&roles)
+                case 3: try reader.read(&isOfKit)
+                case 4: try reader.read(&isCutOff)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(4, isCutOff)
+            writer.field(3, isOfKit)
+            writer.field(2, roles)
+            writer.field(1, key)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.KeyWithCAs",
+            [
+                FieldDescriptor(1, "key", .string),
+                FieldDescriptor(2, "roles", .string, .repeated),
+                FieldDescriptor(3, "is_of_kit", .bool),
+                FieldDescriptor(4, "is_cut_off", .bool),
             ])
     }
 

@@ -114,12 +114,7 @@ package struct CARotationProcedure: Procedure {
         if !isCompromised, try dropsUnknownClientCA(coordinator, view) { impact.losses.append(.distrustUnknownCA) }
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised
-        if isCompromised, !areBackupKeysSafe, !isResuming {
-            let exposed = inventory.backup?.caRecipients ?? []
-            proposal.change = { $0.expose(exposed + $0.formerRecipients) }
-        } else if isCompromised, !isResuming {
-            proposal.change = { $0.expose($0.formerRecipients) }
-        }
+        if isCompromised, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }
         return proposal
     }
 
@@ -233,12 +228,7 @@ private struct CARotationSteps: Sendable {
                 try await revokeGrants(ofPrevious: store)
                 let old = try operation.record.replacedCAs(role) + store.inherited + [store.previous].compactMap(\.self)
                 let fingerprints = Set(old.map { Hexadecimal.encode($0.fingerprint) })
-                let isEndOfFormerKeys = role == .agent && rotation.isCompromised
-                try await operation.commit { record in
-                    record.distrustedCAs += fingerprints.subtracting(record.distrustedCAs).sorted()
-                    record.exposedCAs.removeAll { fingerprints.contains($0.fingerprint) }
-                    if isEndOfFormerKeys { record.formerRecipients = [] }
-                }
+                try await operation.commit { $0.distrust(fingerprints, of: role) }
                 try store.distrust(Array(fingerprints))
                 try reloadCredentials()
             case .done:

@@ -72,8 +72,7 @@ extension ClusterRecord {
             if appliedFiles.isEmpty { appliedFiles = [.init(inventory.inventory)] }
             if appliedFiles.last != fingerprint { appliedFiles = appliedFiles.suffix(Self.appliedFilesMax - 1) + [fingerprint] }
             deviations = source.deviations ?? .init()
-            let keys = formerRecipients + caRecipients(of: inventory.inventory)
-            formerRecipients = Set(keys).subtracting(caRecipients(of: target.inventory)).sorted()
+            addKeysWithCAs(caRecipients(of: inventory.inventory).filter { !caRecipients(of: target.inventory).contains($0) }, ofKit: false)
         }
         if target.inventory.generation != inventory.inventory.generation { isGenerationAutomatic = false }
         inventory = target

@@ -49,8 +49,8 @@ package struct ClusterRecord: Sendable, Equatable {
     package var sharedCAs: [UInt8] = []
     /// The backup keys that could decrypt CAs which were then rotated for a compromise. They get no later ones.
     package var exposedRecipients: [String] = []
-    /// The backup keys that have left the inventory. They still open older kits and backups, and so have the CAs.
-    package var formerRecipients: [String] = []
+    /// Besides the inventory's backup keys, which need no entry until they are exposed or retired.
+    package var keysWithCAs: [AgentPB.KeyWithCAs] = []
     /// An entry ends when its CA is distrusted.
     package var exposedCAs: [AgentPB.ExposedCA] = []
     /// The names of hosts that are no longer trusted.
@@ -147,10 +147,10 @@ package struct ClusterRecord: Sendable, Equatable {
         issued += stored.issued.filter { !known.contains($0.serial) }
         evicted += stored.evicted.filter { !evicted.contains($0) }
         revoke(stored.revoked + issued.filter { evicted.contains($0.owner) }, now: now)
-        expose(stored.exposedRecipients)
+        exposedRecipients = Set(exposedRecipients + stored.exposedRecipients).sorted()
         exposedCAs = stored.exposedCAs
         sharedCAs = stored.sharedCAs
-        formerRecipients = stored.formerRecipients
+        keysWithCAs = stored.keysWithCAs
         distrustedCAs += stored.distrustedCAs.filter { !distrustedCAs.contains($0) }
         caHistory = caHistory.filter { CARole(rawValue: $0.name) == nil } + stored.caHistory.filter { CARole(rawValue: $0.name) != nil }
     }
@@ -184,7 +184,27 @@ package struct ClusterRecord: Sendable, Equatable {
         caHistory = caHistory.filter { !entries.contains($0) } + entries
     }
 
-    package mutating func expose(_ keys: [String]) { exposedRecipients = Set(exposedRecipients + keys.map { $0.lowercased() }).sorted() }
+    package mutating func addKeysWithCAs(_ keys: [String], ofKit: Bool) {
+        let managed = CARole.issuedByCovey(inventory.inventory).filter { $0.settings(inventory.inventory).files == nil }
+        let roles = [CAKind.agent.rawValue] + managed.map(\.rawValue)
+        keysWithCAs = keysWithCAs.filter { !keys.contains($0.key) } + keys.map { .init(key: $0, roles: roles, isOfKit: ofKit) }
+    }
+
+    /// After a compromise. The inventory's backup keys are spared if they are known to be safe.
+    package mutating func cutOffKeys(sparingCurrent: Bool) {
+        let current = caRecipients(of: inventory.inventory)
+        if sparingCurrent { keysWithCAs.removeAll { current.contains($0.key) } } else { addKeysWithCAs(current, ofKit: false) }
+        for index in keysWithCAs.indices { keysWithCAs[index].isCutOff = true }
+        exposedRecipients = Set(exposedRecipients + keysWithCAs.filter { !$0.isOfKit }.map { $0.key.lowercased() }).sorted()
+    }
+
+    /// Ends a rotation.
+    package mutating func distrust(_ fingerprints: Set<String>, of role: CAKind) {
+        distrustedCAs += fingerprints.subtracting(distrustedCAs).sorted()
+        exposedCAs.removeAll { fingerprints.contains($0.fingerprint) }
+        for index in keysWithCAs.indices where keysWithCAs[index].isCutOff { keysWithCAs[index].roles.removeAll { $0 == role.rawValue } }
+        keysWithCAs.removeAll(where: \.roles.isEmpty)
+    }
 
     /// The keys to which kits and backups may encrypt the CAs.
     package func caRecipients(of inventory: Inventory) -> [String] {
@@ -275,7 +295,7 @@ package struct ClusterRecord: Sendable, Equatable {
             caHistory: caHistory, distrusted: distrustedCAs, joining: joining, lastReplacement: lastReplacement, drained: drained,
             deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
             previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs,
-            exposedRecipients: exposedRecipients, exposedCas: exposedCAs, formerRecipients: formerRecipients
+            exposedRecipients: exposedRecipients, exposedCas: exposedCAs, keysWithCas: keysWithCAs
         ).encoded()
     }
 
@@ -297,7 +317,7 @@ package struct ClusterRecord: Sendable, Equatable {
             sharedCAs = wire.sharedCas
             exposedRecipients = wire.exposedRecipients
             exposedCAs = wire.exposedCas
-            formerRecipients = wire.formerRecipients
+            keysWithCAs = wire.keysWithCas
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)

@@ -74,8 +74,9 @@ extension ClusterCommand {
                     text: "\(key) is exposed: it could decrypt CAs that were then replaced. Use a new key, or omit --to to generate one")
             }
             let path = command.values.text("output-file")
-            command.announce(try RecoveryKit.export(command.reloaded(), to: path.isEmpty ? nil : path, recipients: recipients))
-            do throws(OperationError) { return try await Self.recordKit(session) } catch {
+            let kit = try RecoveryKit.export(command.reloaded(), to: path.isEmpty ? nil : path, recipients: recipients)
+            command.announce(kit)
+            do throws(OperationError) { return try await Self.recordKit(session, keys: kit.recipients.map(\.description)) } catch {
                 let confirm = Remedy.exportRecoveryKit.command(file: command.file.path) + " --stored"
                 session.console.log("! the kit was written, but the cluster has not recorded that. Run later: \(confirm)\n\(error.text)")
                 return 0
@@ -99,10 +100,14 @@ extension ClusterCommand {
                 + "Keep it off this machine. To use it: \(Remedy.importRecoveryKit(path: kit.path, identity: "KEY"))\n")
     }
 
-    private static func recordKit(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+    private static func recordKit(_ session: OperatorSession, keys: [String] = []) async throws(OperationError) -> Int32 {
         let view = await session.reader.observe(.hosts)
         _ = try session.coordinator.checking { try view.activeMembership() }
-        if view.record?.hasRecoveryKit != true {
+        let listed = view.record.map {
+            $0.content.caRecipients(of: $0.inventory.inventory) + $0.keysWithCAs.filter { !$0.isCutOff }.map(\.key)
+        }
+        let new = keys.filter { listed?.contains($0) != true }
+        if view.record?.hasRecoveryKit != true || !new.isEmpty {
             try session.coordinator.retireReplacedCAs(view.record?.content)
             let lost = (session.coordinator.environment.certificates?.lostCAs ?? []).map(\.rawValue)
             guard lost.isEmpty else {
@@ -111,7 +116,11 @@ extension ClusterCommand {
                     text: "the current \(lost.joined(separator: " and ")) CA's key is not on this machine, so no kit from here has it. "
                         + "Export the kit where the key is, or replace the CA: \(Remedy.rotateCA(role: lost[0]))")
             }
-            try await session.coordinator.run(RecordUpdate(["kit", "stored"]) { $0.hasRecoveryKit = true }, view: view)
+            let update = RecordUpdate(["kit", "stored"]) {
+                $0.hasRecoveryKit = true
+                $0.addKeysWithCAs(new, ofKit: true)
+            }
+            try await session.coordinator.run(update, view: view)
         }
         session.console.log("the cluster records that its recovery kit is stored")
         return 0

@@ -71,14 +71,17 @@ private struct AccessList {
     }
 
     private mutating func addBackupKeys() {
-        for key in record.formerRecipients {
-            let remedy = Remedy.rotateCA(role: nil, isCompromised: true)
-            add("former backup key", key, state: "active", until: nil, "CA keys, from older kits and backups; to end that: \(remedy)")
+        let listed = record.inventory.inventory.backup?.caRecipients ?? []
+        for entry in record.keysWithCAs where !listed.contains(entry.key) {
+            let remedy = Remedy.rotateCA(role: entry.roles.first, isCompromised: !entry.isCutOff || entry.roles.first != "client")
+            let access = "CA keys (\(entry.roles.joined(separator: ", "))); to end that, begin with: \(remedy)"
+            add(entry.isOfKit ? "kit key" : "former backup key", entry.key, state: "active", until: nil, access)
         }
         guard case let inventory = record.inventory.inventory, let backup = inventory.backup else { return }
         for key in Set(backup.recipients + backup.caRecipients).sorted() {
             let parts = [
-                backup.recipients.contains(key) ? "data" : nil, record.caRecipients(of: inventory).contains(key) ? "CA keys" : nil,
+                backup.recipients.contains(key) ? "data" : nil,
+                (record.caRecipients(of: inventory) + record.keysWithCAs.map(\.key)).contains(key) ? "CA keys" : nil,
             ]
             let state = record.exposedRecipients.contains(key.lowercased()) ? "exposed" : "active"
             add("backup key", key, state: state, until: nil, parts.compactMap(\.self).joined(separator: " and "))
