@@ -456,13 +456,16 @@ def backed_up(env, directory, **settings):
 
 def test_a_cluster_that_is_reverted_to_a_snapshot_does_not_continue_its_backups(env, directory):
     cluster = backed_up(env, directory, voters=1)
-    operator, host = cluster.operator, cluster.n1
-    host.kill()
+    operator, host, bob = cluster.operator, cluster.n1, cluster.add_operator("bob")
+    carol = cluster.add_operator("carol")
+    for one in cluster.hosts:
+        one.kill()
     snapshot = shutil.copytree(host.root, cluster.directory / "snapshot", symlinks=True)
     host.start()
-    operator.wait_until_healthy(["n1"])
+    until(lambda: operator.status()["votersHealthy"] == 1, "the member does not return")
     operator.ctl("put", "key", "lost")
-    operator.covey("backup", "now")
+    carol.covey("operator", "revoke", "bob", code=1)
+    carol.covey("backup", "now")
     host.kill()
     shutil.rmtree(host.root)
     snapshot.rename(host.root)
@@ -471,11 +474,18 @@ def test_a_cluster_that_is_reverted_to_a_snapshot_does_not_continue_its_backups(
     until(lambda: "ROLLED BACK" in json.dumps(operator.status()), "the rollback is not reported")
     for _ in range(3):
         operator.ctl("put", "key", "other history")
+    host.kill()
+    shutil.rmtree(host.root / "var/lib/covey-backup")
+    host.start()
+    until(lambda: "ROLLED BACK" in json.dumps(operator.status()), "a new worker does not know of the rollback")
     assert "ROLLED BACK" in operator.covey("backup", "now", code=1)
     (operator.directory / "key.txt").touch(0o600)
     (operator.directory / "key.txt").write_text(AGE_IDENTITY)
-    operator.covey("restore", "-i", "key.txt", "--yes")
-    assert "lost" in operator.ctl("get", "key")
+    assert "after the cluster was rolled back" in operator.covey("restore", "-i", "key.txt", "--dry-run")
+    operator.ctl("snapshot", "save", "present.db", host=host)
+    assert host.accepts("agent", key_of(bob))
+    operator.covey("restore", "present.db", "-i", "key.txt", "--yes")
+    assert not host.accepts("agent", key_of(bob))
     operator.covey("backup", "now")
 
 

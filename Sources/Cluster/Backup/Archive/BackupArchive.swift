@@ -82,7 +82,7 @@ package final class BackupArchive {
             case .pin(let name): listing.pinned.insert(name)
             case .changes(let name): listing.changeFiles.append(name)
             case .heartbeat(let timeline): listing.heartbeats[timeline] = try heartbeat(of: timeline)
-            case .operatorBundle, .record, nil: break
+            case .operatorBundle, .record, .rollbackMarker, nil: break
             }
         }
         listing.incomplete = snapshots.filter { listing.sizes[$0.manifest] == nil }.sorted()

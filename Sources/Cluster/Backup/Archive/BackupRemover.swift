@@ -52,7 +52,8 @@ package struct BackupRemover {
 
     /// A later timeline's record has everything that this one has decided.
     func removeRecord(of timeline: BackupTimeline) throws(ArchiveError) {
-        if timelines.contains(timeline), listing.sizes[timeline.recordPath] != nil { try delete(timeline.recordPath) }
+        guard timelines.contains(timeline) else { return }
+        for name in [timeline.recordPath, timeline.rollbackMarkerPath] where listing.sizes[name] != nil { try delete(name) }
     }
 
     package func unpin(_ backup: BackupName) throws(ArchiveError) {

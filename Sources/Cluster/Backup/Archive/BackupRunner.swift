@@ -226,7 +226,7 @@ package final class BackupRunner: Sendable {
             }
             let (verified, chain) = (listing.bases(of: timeline).last, listing.chains(to: .newest, in: timeline).first)
             if let chain { try await rollbackDetector.compare(with: chain, in: place.thread) }
-            try rollbackDetector.check()
+            try await rollbackDetector.check(place.thread)
             reportFile.update(place.name) { target in
                 (target.taken, target.verified, target.hasCAKeys) = (verified?.name, verified?.name, verified?.hasCAKeys == true)
                 target.snapshotBytes = verified?.snapshot.bytes ?? 0
@@ -453,7 +453,6 @@ package final class BackupRunner: Sendable {
     }
 
     private func stage(_ copy: LocalCopy) async throws(ArchiveError) -> (StagedSnapshot, VoterHashVerifier) {
-        try rollbackDetector.check()
         let (path, reservation) = (copy.path, try await reserveSpace())
         copy.reservation.withLock { $0 = reservation }
         reportFile.phase("copying the store of \(settings.host)")
@@ -508,6 +507,7 @@ package final class BackupRunner: Sendable {
         let source = poller.current.own
         let version = (try? await client.maintenance.status(StatusRequest(), CallOptions(endpoint: source)))?.version ?? ""
         let isFirst = place.chain.withLock { $0 == nil }
+        try await rollbackDetector.check(place.thread)
         let manifest = try await place.thread.run { target throws(ArchiveError) in
             if isFirst { try BackupArchive(target, settings.credentials.trust).checkIsFree(for: settings.cluster, uid: settings.uid) }
             let manifest = try backup.take(staged, in: timeline, into: target, host: settings.host, operatorFiles: settings.operatorFiles())

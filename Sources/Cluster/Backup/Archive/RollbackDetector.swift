@@ -3,21 +3,21 @@
 
 import Advice
 import BackupModel
+import BackupTargets
 import CoveyClient
-import Linux
 import Primitives
 import Protobuf
 
 struct RollbackDetector: Sendable {
     private let client: Client
     private let trust: BackupTrust
-    /// It has the evidence, which is gone once the cluster has reached that revision again.
-    private let file: String
+    /// The rollback cannot be seen once the cluster has reached that revision again, so it is noted in the target, for all hosts.
+    private let marker: String
 
     init(_ client: Client, _ settings: BackupRunner.Settings, _ timeline: BackupTimeline) {
         self.client = client
         trust = settings.credentials.trust
-        file = "\(settings.directory)/rolled-back-\(ClusterIDText.text(timeline.id))"
+        marker = timeline.rollbackMarkerPath
     }
 
     /// The chain must have been listed before this is called.
@@ -25,19 +25,21 @@ struct RollbackDetector: Sendable {
         guard try await chain.reach.revision > revision() else { return }
         // The names of files could be forged.
         let signed = try await thread.run { [trust] target throws(ArchiveError) in try BackupArchive(target, trust).reach(of: chain) }
-        guard case let current = try await revision(), signed.point.revision > current, !FileSystem.mayExist(file) else { return }
-        let evidence = "it was at revision \(current) when \(thread.settings.name) already had \(signed.point.revision)"
-        do throws(SystemError) { try FileSystem.write(Array(evidence.utf8), to: file, mode: 0o600) } catch { throw .disk(error) }
+        guard try await signed.point.revision > revision() else { return }
+        try await thread.run { [marker] target throws(ArchiveError) in
+            try onTarget { () throws(TargetError) in try target.writeAll(marker, [0x0a]) }
+        }
     }
 
-    func check() throws(ArchiveError) {
-        let evidence: [UInt8]?
-        do throws(SystemError) { evidence = try FileSystem.readIfExists(file) } catch { throw .disk(error) }
-        guard let evidence else { return }
+    func check(_ thread: BackupTargetThread) async throws(ArchiveError) {
+        let found = try await thread.run { [marker] target throws(ArchiveError) in
+            try onTarget { () throws(TargetError) in try target.list(marker) }
+        }
+        guard !found.isEmpty else { return }
         throw .failed(
-            "the cluster was ROLLED BACK: \(String(decoding: evidence, as: UTF8.self)). It takes no backups until it is restored. "
-                + "To get the lost writes back: \(Remedy.restoreBackup("latest")). To keep its present data instead, save a snapshot, "
-                + "and run: \(Remedy.restoreBackup("FILE"))")
+            "the cluster was ROLLED BACK behind its backups in \(thread.settings.name), and takes none until it is restored. Later "
+                + "revocations are undone too. To return to the lost data: \(Remedy.restoreBackup("latest")). To keep the present data, "
+                + "save a snapshot, and run: \(Remedy.restoreBackup("FILE")). With encrypted backups, add -i KEY to either")
     }
 
     /// Waits for a quorum, because a single member may merely be behind.

@@ -35,6 +35,8 @@ package struct BackupListing: Sendable {
 
     package init() {}
 
+    package func isRolledBack(_ timeline: BackupTimeline) -> Bool { sizes[timeline.rollbackMarkerPath] != nil }
+
     package var allManifests: [BackupManifest] { manifests + rejected.map(\.manifest) }
 
     /// Up to when the newest changes or heartbeat of an authenticated timeline reach.

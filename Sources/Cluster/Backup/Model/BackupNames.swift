@@ -7,6 +7,7 @@
 //     main/4f1c9a0b7d2e6c35/changes/0000000000000918205-0000000000000918777-20261218T140005Z-9c41e07b-0-0.changes
 //     main/4f1c9a0b7d2e6c35/changes/known.json                                              heartbeat of an idle cluster
 //     main/4f1c9a0b7d2e6c35/record.json                                                     the newest cluster record
+//     main/4f1c9a0b7d2e6c35/rolled-back                                                     the cluster has left this history
 //     main/cas-UID.age                                                                      rotated CAs, for older recovery kits
 //
 // The second path component is the cluster ID. Each bootstrap and each restore generates a new ID, so revisions of different timelines are
@@ -28,6 +29,7 @@ package struct BackupTimeline: Hashable, Sendable, Comparable, CustomStringConve
     /// The beginning of the ID, as tables show it.
     package var short: String { String(ClusterIDText.text(id).prefix(8)) }
     package var heartbeatPath: String { directory + "changes/known.json" }
+    package var rollbackMarkerPath: String { directory + "rolled-back" }
     package var recordPath: String { directory + "record.json" }
     package var description: String { "\(cluster) \(ClusterIDText.text(id))" }
 
@@ -143,6 +145,7 @@ package enum BackupObjectName: Equatable, Sendable {
     case changes(ChangeFileName)
     case heartbeat(BackupTimeline)
     case record(BackupTimeline)
+    case rollbackMarker(BackupTimeline)
 
     /// This file belongs to no timeline, and is never pruned.
     package static func sharedCAs(of cluster: String, uid: String) -> String { "\(cluster)/cas-\(uid).age" }
@@ -152,8 +155,11 @@ package enum BackupObjectName: Equatable, Sendable {
         let parts = name.split(separator: "/", omittingEmptySubsequences: false)
         guard parts.count >= 3, !parts[0].isEmpty, let id = ClusterIDText.id(parts[1]) else { return nil }
         let timeline = BackupTimeline(cluster: String(parts[0]), id: id)
-        if name == timeline.heartbeatPath || name == timeline.recordPath {
-            self = name == timeline.recordPath ? .record(timeline) : .heartbeat(timeline)
+        let fixed: [String: Self] = [
+            "changes/known.json": .heartbeat(timeline), "record.json": .record(timeline), "rolled-back": .rollbackMarker(timeline),
+        ]
+        if let file = fixed[parts[2...].joined(separator: "/")] {
+            self = file
             return
         }
         guard parts.count == 4 else { return nil }

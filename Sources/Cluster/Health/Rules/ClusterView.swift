@@ -70,8 +70,11 @@ package struct ClusterView: Sendable {
                 + "If the cluster's CAs were lost and replaced, take the cluster over: \(Remedy.enroll(host: nil, .reclaiming))")
     }
 
-    /// Otherwise a newer record may have been decided without any of these hosts.
-    package var hasMajorityOfRecords: Bool { record?.acceptors.isMajority { records[$0] != nil } == true }
+    /// Whether a record may have been decided that none of these hosts has. Only failing backups show that all hosts were rolled back.
+    package var mayLackRecords: Bool {
+        record?.acceptors.isMajority { records[$0] != nil } != true
+            || agents.values.contains { $0.has(.backupTarget) || $0.has(.backup) || $0.has(.backups) }
+    }
 
     /// Throws if the host's agent is enrolled at another address.
     package func checkAddress(of host: Inventory.Host) throws(Refusal) {

@@ -86,9 +86,12 @@ package struct DisasterRecovery: EmergencyProcedure {
                 "  - No host has the cluster record, so grants, revocations, rotations and settings since the recovery kit or backup was\n"
                     + "    written may be LOST. If anybody or any host has left since then, rotate all CAs: \(Remedy.rotateCA(role: nil))\n"
             )
-        } else if storedRecord == nil, !view.hasMajorityOfRecords {
+        } else if let storedRecord, storedRecord.origin == view.record?.origin {
+            // After a rollback of all hosts, their record can be the later one and still lack these.
+            proposal.change = { [now = coordinator.environment.runtime.now] in $0.revoke(storedRecord.revoked, now: now) }
+        } else if view.mayLackRecords {
             let key =
-                coordinator.inventory.backup?.recipients.isEmpty == false && spec.copiesMemberData
+                coordinator.inventory.backup?.recipients.isEmpty == false && spec.quarantined.isEmpty
                 ? " (a backup key, -i FILE, restores them)" : ""
             coordinator.console.show(
                 "  - LOST: any revocations and grants that neither these hosts nor this machine have seen\(key).\n"

@@ -31,6 +31,8 @@ struct FetchedBackup: Sendable {
     var highestRevision: Int64
     /// The newest record in the targets; nil unless it is verified, and of the cluster that is restored.
     var record: ClusterRecord?
+    /// The cluster has reused revisions of this timeline.
+    var isRolledBack: Bool
 
     /// The token of the timeline that the restore ends; empty when unknown.
     var token: String {
@@ -128,7 +130,8 @@ struct BackupDownloader {
             file: file, arguments: arguments,
             title: "\(name.short) of timeline \(name.timeline.short) in \(used.source.archive.target.title)\(changes)",
             point: restored.point, timeline: name.timeline, operatorFiles: isSameCluster ? files : nil,
-            highestRevision: catalog.highestRevision, record: isSameCluster && isVerified ? record : nil)
+            highestRevision: catalog.highestRevision, record: isSameCluster && isVerified ? record : nil,
+            isRolledBack: catalog.sources.contains { $0.listing.isRolledBack(name.timeline) })
         events.log("fetched \(backup.title)  \(ProgressLog.seconds(Clock.monotonic() - began))")
         try enrollment?.wait()
         return backup

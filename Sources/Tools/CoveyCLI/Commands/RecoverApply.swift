@@ -41,7 +41,7 @@ extension Subcommand {
             + UnreachableHostsNotice.confirmationText(view)
         guard let backup = plan.backup else {
             var recovery = try await planner.recovery(plan, view)
-            recovery.storedRecord = await command.storedRecord(view)
+            recovery.storedRecord = await StoredRecordFinder.record(missedBy: view, command)
             session.console.show(notice)
             try await session.coordinator.run(recovery, view: view)
             return 0
@@ -58,31 +58,10 @@ extension Subcommand {
         spec.backup = .init(sha256: snapshot.sha256, bytes: snapshot.bytes, fetchArguments: arguments)
         spec.parent = backup.timeline.rawValue
         spec.branchRevision = backup.revision
-        let recovery = DisasterRecovery(spec, fetchedTo: file.path, storedRecord: await command.storedRecord(view))
+        let recovery = DisasterRecovery(spec, fetchedTo: file.path, storedRecord: await StoredRecordFinder.record(missedBy: view, command))
         session.console.show(notice)
         try await session.coordinator.run(recovery, view: view)
         return 0
-    }
-}
-
-extension ClusterCommand {
-    /// The survivors may have been down while trust was changed. The plan says so if this finds nothing.
-    fileprivate func storedRecord(_ view: ClusterView) async -> ClusterRecord? {
-        guard !view.hasMajorityOfRecords, let backup = inventory.backup, backup.recipients.isEmpty || values.isSet("identity"),
-            let id = view.ledger?.timeline.clusterId
-        else { return nil }
-        return await runBlocking {
-            do {
-                let source = try BackupSource(values, file, excluded: values.list("exclude"))
-                let catalog = try source.catalog()
-                let newest = try catalog.candidates(.newest, in: BackupTimeline(cluster: inventory.name, id: id))[0]
-                return try StoredRecordFinder(self, try source.identities(), verifying: true).newest(
-                    in: catalog, startingAt: newest, needsKey: true)
-            } catch {
-                ProgressLog(inventory).log("! the cluster record in the backup targets cannot be read: \(error)")
-                return nil
-            }
-        }
     }
 }
 

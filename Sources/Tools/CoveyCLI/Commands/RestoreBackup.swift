@@ -202,7 +202,7 @@ private struct RestoreBackupCommand {
         spec.apiServers = apiServers
         (spec.parent, spec.branchRevision) = (fetched?.timeline.id ?? 0, backup.revision)
         if view.record == nil { spec.ended = fetched?.token ?? "" }
-        let recovery = DisasterRecovery(spec, fetchedTo: fetched?.file.path, storedRecord: try storedRecord())
+        let recovery = DisasterRecovery(spec, fetchedTo: fetched?.file.path, storedRecord: try await storedRecord(view))
         try await session.coordinator.run(recovery, view: view)
         command.registerContext()
         session.console.log(
@@ -211,8 +211,9 @@ private struct RestoreBackupCommand {
     }
 
     /// This machine may have finished a rotation that the record has not seen.
-    private func storedRecord() throws(OperationError) -> ClusterRecord? {
-        guard var record = fetched?.record else { return nil }
+    private func storedRecord(_ view: ClusterView) async throws(OperationError) -> ClusterRecord? {
+        guard let fetched else { return await StoredRecordFinder.record(missedBy: view, command) }
+        guard var record = fetched.record else { return nil }
         for role in CAKind.allCases where session.identity.caSet != nil && record.exposedCAs.contains(where: { $0.role == role.rawValue }) {
             let trusted = try CARotationProcedure.store(role, in: command.directory).all.map { Hexadecimal.encode($0.fingerprint) }
             record.exposedCAs.removeAll { $0.role == role.rawValue && !trusted.contains($0.fingerprint) }
@@ -299,7 +300,11 @@ private struct RestoreBackupCommand {
         var lines = [
             "\(fetched?.title ?? path) holds revision \(backup.revision), \(backup.records) records, \(backup.bytes >> 10) KiB; \(age)."
         ]
-        if let seen, seen - backup.revision >= RevisionBump.distance {
+        if fetched?.isRolledBack == true {
+            lines.append("LOST: everything since then, and everything that was written after the cluster was rolled back.")
+        } else if let seen, seen < backup.revision, view.leader != nil {
+            lines.append("LOST: all present data that the backup lacks. The cluster is at revision \(seen), so it has another history.")
+        } else if let seen, seen - backup.revision >= RevisionBump.distance {
             lines.append(
                 "LOST: everything since then. The cluster was restored or recovered after this backup, and is at revision \(seen).")
         } else if let seen, seen > backup.revision {

@@ -3,8 +3,10 @@
 import AgentProtocol
 import Backup
 import BackupModel
+import CLI
 import Crypto
 import IO
+import Inventory
 import Operations
 import Protobuf
 import Rules
@@ -55,6 +57,24 @@ struct StoredRecordFinder {
             .refused,
             text: "the backup key was replaced, and the latest revocations need the other one. Put both keys into the file that -i names.\n"
                 + "Only if that key is lost, give those revocations up by adding: --accept-unverified")
+    }
+
+    /// For a recovery whose data does not come with a record. Its plan says so if this finds nothing.
+    static func record(missedBy view: ClusterView, _ command: ClusterCommand) async -> ClusterRecord? {
+        guard view.mayLackRecords, let backup = command.inventory.backup, backup.recipients.isEmpty || command.values.isSet("identity")
+        else { return nil }
+        let timeline = view.ledger.map { BackupTimeline(cluster: $0.cluster, id: $0.timeline.clusterId) }
+        return await runBlocking {
+            do {
+                let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"))
+                let catalog = try source.catalog()
+                let finder = try StoredRecordFinder(command, try source.identities(), verifying: true)
+                return try finder.newest(in: catalog, startingAt: catalog.candidates(.newest, in: timeline)[0], needsKey: true)
+            } catch {
+                ProgressLog(command.inventory).log("! the cluster record in the backup targets cannot be read: \(error)")
+                return nil
+            }
+        }
     }
 
     private func record(in backup: BackupManifest, _ source: BackupCatalog.Source) throws -> [UInt8]? {
