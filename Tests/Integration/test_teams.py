@@ -244,6 +244,8 @@ def test_a_restore_from_scratch_keeps_what_was_decided_after_the_last_backup(env
     for host in production.hosts:
         host.kill()
 
+    declined = rehearsal.machine.covey(*rehearsal.command, "--successor", *rehearsal.copy.remote_shell, code=3)
+    assert "ENROLLS these hosts" in declined and not any(rehearsal.copy.directory.rglob("agent.crt"))
     assert "n4 was evicted" in rehearsal.machine.covey(*rehearsal.command, "--successor", "--yes", *rehearsal.copy.remote_shell, code=3)
     rehearsal.machine.edit("    n4: {%s, role: spare}\n" % rehearsal.copy.n4.inventory_entry, "")
     rehearsal.copy.hosts.remove(rehearsal.copy.n4)

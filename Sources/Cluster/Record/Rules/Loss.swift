@@ -24,6 +24,8 @@ package enum Loss: Sendable, Hashable {
     case leaveEtcd34
     /// A backup is restored into a clone.
     case newIdentity
+    /// New hosts are enrolled with the identity of a cluster that is declared dead.
+    case succession
     /// Somebody who had the CA keys has left.
     case allCAs
 
@@ -39,6 +41,7 @@ package enum Loss: Sendable, Hashable {
         case .replaceCA(let role): "replace \(role.rawValue) CA"
         case .distrustUnknownCA: "distrust unknown CA"
         case .newIdentity: "new identity"
+        case .succession: "succession"
         case .allCAs: "all CAs"
         case .leaveEtcd34: "leave 3.4"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
@@ -58,6 +61,9 @@ package enum Loss: Sendable, Hashable {
             "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"
                 + (role == .client ? ". Clients must then trust it" : "")
         case .newIdentity: "creates a CLONE with a new UID and new CAs. To replace a dead cluster instead, add: --successor"
+        case .succession:
+            "ENROLLS these hosts in the dead cluster's name. If it returns, it trusts them until its CAs are rotated, even if you decline "
+                + "the plan that follows"
         case .allCAs:
             "ROTATES all CAs: other operators and existing kits lose access, applications will need new certificates, "
                 + "and existing backups can be restored only with --accept-unsigned"

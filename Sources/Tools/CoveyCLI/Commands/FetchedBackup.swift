@@ -263,6 +263,7 @@ struct BackupDownloader {
     private func beginEnrollment(_ files: [OperatorBundleFile]?) throws -> BackgroundWork? {
         // For a cluster that this machine knows, hosts may be off and are then left out. New hosts must all be there.
         let isNew = !hasOperatorIdentity || command.values.isSet("to") || command.flag("successor") || clonedCluster != nil
+        if command.flag("successor"), files != nil { try confirmSuccession() }
         try directory.create()
         try directory.markAsInherited()
         let hadCAs = ClusterCAs.areOnThisMachine(directory)
@@ -270,6 +271,13 @@ struct BackupDownloader {
         guard isNew else { return nil }
         if files != nil { try restoreCertificateIndexes(withEvictions: hadCAs) }
         return BackgroundWork("enrollment") { [self] in try enroll() }
+    }
+
+    /// The plan of the restore needs the agents, so it comes too late for this.
+    private func confirmSuccession() throws {
+        let console = TerminalConsole(command.inventory, hooks: nil, confirmation: command.flag("yes") ? .assumeYes : .prompt)
+        console.show(Impact(losses: [.succession]).text)
+        try blockOn { try await console.confirm(Impact(losses: [.succession])) }
     }
 
     private func enroll() throws {
