@@ -552,6 +552,7 @@ def test_a_kit_outlasts_routine_rotations(env, directory):
     operator, first, second = cluster.operator, Machine(env.covey, directory + "/first"), Machine(env.covey, directory + "/second")
     for _ in range(2):
         rotate_all(operator)
+    assert "not authenticated" not in cluster.add_operator("ci").covey("backup", "ls")
     import_kit(cluster, first)
     assert ca_keys(first) == ca_keys(operator)
     first.ctl("put", "late", "change")

@@ -55,6 +55,8 @@ package struct OperatorCertificateGrant: Equatable {
     package var clientCA: String
     /// For a full operator: a recovery kit that is encrypted to the request's key, in base64.
     package var kit = ""
+    /// The earlier agent CAs that still verify backups, in PEM form.
+    package var backupCAs = ""
 
     package init?(_ json: JSONValue) {
         guard let name = json["operator"]?.string, let cluster = json["cluster"]?.string, let agent = json["agent"]?.string,
@@ -64,13 +66,14 @@ package struct OperatorCertificateGrant: Equatable {
         (self.name, self.cluster, self.agent, self.agentCA) = (name, cluster, agent, agentCA)
         (self.client, self.clientCA) = (client, clientCA)
         kit = json["kit"]?.string ?? ""
+        backupCAs = json["backupCAs"]?.string ?? ""
     }
 
     package var json: JSONValue {
         .object([
             .init("operator", .string(name)), .init("cluster", .string(cluster)), .init("agent", .string(agent)),
             .init("agentCA", .string(agentCA)), .init("client", .string(client)),
-            .init("clientCA", .string(clientCA)), .init("kit", .string(kit)),
+            .init("clientCA", .string(clientCA)), .init("kit", .string(kit)), .init("backupCAs", .string(backupCAs)),
         ])
     }
 
@@ -82,6 +85,15 @@ package struct OperatorCertificateGrant: Equatable {
     package static let root = "root"
 
     package static func commonName(_ name: String) -> String { "operator:\(name)" }
+
+    package static func backupCAsPath(_ directory: StateDirectory) -> String { ClusterCAs.operatorDirectory(directory) + "/backup-cas.crt" }
+
+    /// Those that this machine has, with its CAs or from its grant.
+    package static func backupCAs(in directory: StateDirectory) throws(PKIError) -> [Certificate] {
+        if ClusterCAs.areOnThisMachine(directory) { return try CAStore(directory.pki, .agent).backupCAs() }
+        guard let pem = try directory.disk.pki.readIfExists(backupCAsPath(directory)), !pem.isEmpty else { return [] }
+        return try Certificate.chain(pem: pem, source: backupCAsPath(directory))
+    }
 
     // MARK: Messages
 

@@ -95,6 +95,7 @@ extension ClusterCommand {
         try session.coordinator.retireReplacedCAs(view.record?.content)
         let caSet = try ClusterCAs(directory, inventory)
         var grant = try OperatorCertificateGrant(request, by: caSet, seconds: seconds, isFull: isFull)
+        grant.backupCAs = String(decoding: try OperatorCertificateGrant.backupCAs(in: directory).flatMap(\.pem), as: UTF8.self)
         if isFull { grant.kit = Base64.encode(RecoveryKit.encrypted(try RecoveryKit.files(of: directory), to: [recipient])) }
         // Every operation adds this machine's new certificates to the record, as the first one of a new cluster will.
         if view.record != nil {
@@ -135,6 +136,7 @@ extension ClusterCommand {
         }
         try directory.create()
         try grant.accept(directory)
+        try FileSystem.write(Array(grant.backupCAs.utf8), to: OperatorCertificateGrant.backupCAsPath(directory), mode: 0o644)
         // Outdated CAs would replace the new certificates with their own.
         if try FileSystem.exists(directory.pki) {
             let aside = "\(directory.pki).old-\(Hexadecimal.encode(SecureRandom.bytes(4)))"

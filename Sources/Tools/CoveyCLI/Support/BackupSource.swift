@@ -72,7 +72,7 @@ struct BackupSource: Sendable {
                 caDirectory = directory
                 cas = try Self.agentCAs(in: directory)
             } else if FileSystem.mayExist(own.trustedCA) {
-                cas = try Certificate.load(own.trustedCA)
+                cas = try Certificate.load(own.trustedCA) + OperatorCertificateGrant.backupCAs(in: directory)
             } else if FileSystem.isAccessible(onHost) {
                 let trust = try BackupCredentials(try FileSystem.read(onHost), source: onHost).trust
                 (cas, distrusted) = (trust.cas, distrusted + trust.distrustedHosts)

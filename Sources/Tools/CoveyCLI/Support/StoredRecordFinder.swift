@@ -22,7 +22,7 @@ struct StoredRecordFinder {
         self.identities = identities
         guard verifying else { return }
         ClusterCAs.renewOperator(command.directory, command.inventory)
-        let former = ClusterCAs.areOnThisMachine(command.directory) ? try CAStore(command.directory.pki, .agent).backupCAs() : []
+        let former = try OperatorCertificateGrant.backupCAs(in: command.directory)
         signatures = try CertificateSignatures(CallerIdentity.toAgents(command.directory), formerCAs: former)
     }
 
