@@ -650,6 +650,14 @@ def test_a_routine_rotation_does_not_complete_the_departure_of_somebody_who_has_
         assert "covey operator revoke bob" in operator.covey("certs", "rotate-ca", role, "--yes", code=3)
 
 
+def test_a_departure_does_not_cut_applications_off_for_lack_of_the_client_ca(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
+    bob.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
+    assert "this machine does not" in operator.covey("operator", "revoke", "bob", "--yes", code=4)
+    assert "CUT OFF" in operator.covey("certs", "rotate-ca", "client", code=3)
+
+
 def test_only_listed_operators_have_access_and_one_command_lists_all_access(env, directory):
     cluster = backed_up(env, directory, voters=1)
     operator, bob = cluster.operator, cluster.add_operator("bob")

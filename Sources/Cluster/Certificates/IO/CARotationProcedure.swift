@@ -112,6 +112,10 @@ package struct CARotationProcedure: Procedure {
         }
         if !restartsMembers { impact = Impact() }
         if !isCompromised, try dropsUnknownClientCA(coordinator, view) { impact.losses.append(.distrustUnknownCA) }
+        // Without the key there is no cross certificate, so clients reject the members until they have the new CA.
+        if !isCompromised, role == .client, coordinator.environment.certificates?.lostCAs.contains(.client) == true {
+            impact.losses.append(.replaceCA(.client))
+        }
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised
         if isCompromised, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }

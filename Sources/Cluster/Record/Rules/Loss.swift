@@ -59,7 +59,7 @@ package enum Loss: Sendable, Hashable {
         case .lowerTolerance(let count): "LOWERS the fault tolerance to \(count), below the plan that was confirmed"
         case .replaceCA(let role):
             "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"
-                + (role == .client ? ". Clients must then trust it" : "")
+                + (role == .client ? ". Clients are CUT OFF until they trust it" : "")
         case .newIdentity: "creates a CLONE with a new UID and new CAs. To replace a dead cluster instead, add: --successor"
         case .succession:
             "ENROLLS these hosts in the dead cluster's name. If it returns, it trusts them until its CAs are rotated, even if you decline "

@@ -100,6 +100,10 @@ private struct Departure {
         if role == .client, before.previous != nil || before.next != nil {
             return "\(name) may have both client CAs of the rotation that is under way. Finish it, and then rotate again: \(finish)"
         }
+        if role == .client, session.coordinator.environment.certificates?.lostCAs.contains(.client) == true {
+            return "\(name) has the client CA, and this machine does not. Replacing it cuts applications off until they trust the new one: "
+                + finish
+        }
         var rotation = try CARotationProcedure(role, in: command.directory, quietPeriod: 86_400, waived: [], isCompromised: role != .client)
         rotation.areBackupKeysSafe = command.flag("keep-backup-keys")
         try await session.coordinator.run(rotation)
