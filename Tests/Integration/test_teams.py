@@ -352,6 +352,20 @@ def test_an_old_kit_brings_back_neither_a_stolen_ca_nor_old_settings(env, direct
     rehearsal.restore("--successor", *option)
     assert "monthly: 99" in rehearsal.copy.n1.record().inventory and not rehearsal.copy.n1.accepts("client", stolen)
     rehearsal.machine.expect_keys()
+    assert "OUTDATED" in machine.covey("apply", code=3)
+
+
+def test_a_restore_without_the_kit_does_not_return_to_a_distrusted_client_ca(env, directory):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    production, operator = rehearsal.production, rehearsal.production.operator
+    stolen = Credentials.at(operator.state / "main/pki/client-ca").issue(production.directory / "root", "/CN=root")
+    operator.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
+    until(lambda: is_published(production, rehearsal.target), "the record does not reach the target")
+    production.n1.kill()
+    shutil.rmtree(rehearsal.machine.state)
+
+    rehearsal.restore("--successor", "--accept-unsigned")
+    assert not rehearsal.copy.n1.accepts("client", stolen)
 
 
 def test_a_restore_from_scratch_needs_the_key_of_the_latest_revocations(env, directory):

@@ -38,7 +38,9 @@ extension ClusterRecord {
         let (literal, effective) = (AgentPB.InventoryFingerprint(file), AgentPB.InventoryFingerprint(resolved))
         func distance(to other: AgentPB.InventoryFingerprint) -> Int { min(literal.distance(to: other), effective.distance(to: other)) }
         let current = min(distance(to: last), distance(to: .init(inventory.inventory)))
-        return appliedFiles.dropLast().contains { distance(to: $0) < current }
+        if appliedFiles.dropLast().contains(where: { distance(to: $0) < current }) { return true }
+        // After a restore onto other hosts, an old file with the new addresses resembles the last one most.
+        return settings(revertedBy: file).contains { $0.hasPrefix("spec.backup.") }
     }
 
     /// What putting the inventory into effect changes. Values are left out, because plans end up in logs.

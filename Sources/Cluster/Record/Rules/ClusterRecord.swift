@@ -141,7 +141,7 @@ package struct ClusterRecord: Sendable, Equatable {
         revoked.removeAll { $0.notAfter < horizon }
     }
 
-    /// Takes over who is trusted from a newer record that only a backup target has kept.
+    /// Takes over who is trusted, and which files are outdated, from a newer record that only a backup target has kept.
     package mutating func inheritTrust(from stored: ClusterRecord, now: Int64) {
         let known = Set(issued.map(\.serial))
         issued += stored.issued.filter { !known.contains($0.serial) }
@@ -150,6 +150,7 @@ package struct ClusterRecord: Sendable, Equatable {
         exposedRecipients = Set(exposedRecipients + stored.exposedRecipients).sorted()
         exposedCAs = stored.exposedCAs
         sharedCAs = stored.sharedCAs
+        appliedFiles = stored.appliedFiles
         keysWithCAs = stored.keysWithCAs
         distrustedCAs += stored.distrustedCAs.filter { !distrustedCAs.contains($0) }
         caHistory = caHistory.filter { CARole(rawValue: $0.name) == nil } + stored.caHistory.filter { CARole(rawValue: $0.name) != nil }

@@ -239,8 +239,10 @@ struct BackupDownloader {
         func chain(_ name: String) throws -> [Certificate]? {
             try files.first { $0.name == name }.map { try Certificate.chain(pem: $0.bytes, source: name) }
         }
+        let unwanted = record.map { $0.distrustedCAs + $0.exposedCAs.map(\.fingerprint) } ?? []
         if !areCAsConfirmed, let stored = try chain(OperatorBundleFile.caDirectory + "client-ca.crt")?.first,
-            let trusted = try chain(CARole.client.bundle), !trusted.contains(where: { $0.fingerprint == stored.fingerprint })
+            try chain(CARole.client.bundle)?.contains(where: { $0.fingerprint == stored.fingerprint }) == false
+                || unwanted.contains(Hexadecimal.encode(stored.fingerprint))
         {
             return events.log("the client CA in the backup was rotated away: a new one will be created, and clients need new certificates")
         }
