@@ -205,6 +205,10 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     assert not production.n1.accepts("client", clone.client_credentials())
     assert not rehearsal.copy.n1.accepts("client", production.operator.client_credentials())
 
+    request = machine.directory / "dev.request"
+    request.write_text(clone.covey("operator", "request", "dev", "--state-dir", "dev").stdout)
+    assert "another of that name" in production.operator.covey("operator", "add", request, code=2)
+
     assert "run a clone" in machine.covey("status", code=2)
     for command in (["prune"], ["unpin", "latest"]):
         assert "does not answer" in machine.covey("backup", *command, code=1)

@@ -24,6 +24,8 @@ package struct OperatorCSR: Equatable {
     package var client: String
     /// The public key to which the CAs are encrypted, if they are granted.
     package var recipient: String
+    /// A clone has its original's name. It is empty if the requester's inventory has no UID.
+    package var uid = ""
 
     package init(name: String, cluster: String, agent: String, client: String, recipient: String = "") {
         self.recipient = recipient
@@ -35,12 +37,13 @@ package struct OperatorCSR: Equatable {
             let client = json["clientRequest"]?.string, isPlainName(name)
         else { return nil }
         self.init(name: name, cluster: cluster, agent: agent, client: client, recipient: json["recipient"]?.string ?? "")
+        uid = json["uid"]?.string ?? ""
     }
 
     package var json: JSONValue {
         .object([
             .init("operator", .string(name)), .init("cluster", .string(cluster)), .init("agentRequest", .string(agent)),
-            .init("clientRequest", .string(client)), .init("recipient", .string(recipient)),
+            .init("clientRequest", .string(client)), .init("recipient", .string(recipient)), .init("uid", .string(uid)),
         ])
     }
 }

@@ -70,7 +70,8 @@ extension ClusterCommand {
                 description: "this machine has the CAs of \(inventory.name) (\(directory.pki)), so it already has access. "
                     + "If they no longer work, move that directory aside")
         }
-        let request = try OperatorCertificateGrant.request(name, inventory.name, directory)
+        var request = try OperatorCertificateGrant.request(name, inventory.name, directory)
+        request.uid = inventory.uid ?? ""
         TerminalOutput.document(request.json)
         TerminalOutput.error(
             "Send this to the person who has the CAs of \(inventory.name). They run: "
@@ -86,6 +87,11 @@ extension ClusterCommand {
         guard let request = OperatorCSR(try JSONValue(reading: path)), request.cluster == inventory.name,
             let recipient = AgeRecipient(request.recipient)
         else { throw OperatorUsageError(description: "\(path) is not an operator request of this release for cluster \(inventory.name)") }
+        guard request.uid.isEmpty || request.uid == inventory.uid else {
+            throw OperatorUsageError(
+                description: "\(path) asks for access to cluster \(request.uid.reported), and \(file.path) describes another of that name. "
+                    + "Name its inventory with -f")
+        }
         guard request.name != OperatorCertificateGrant.root else {
             throw OperatorUsageError(description: "the operator's name must not be root")
         }
