@@ -63,7 +63,29 @@ def test_a_spare_whose_name_passes_to_another_machine_loses_its_access(env, dire
     until(lambda: not any(host.accepts("client", root) for host in cluster.voters), "a member accepts the discarded machine")
 
 
+def test_apply_revokes_the_agent_of_a_spare_that_was_reinstalled(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    cluster.n4.kill()
+    old = Credentials.at(cluster.n4.root.rename(cluster.directory / "discarded") / "etc/covey/agent/agent")
+    cluster.operator.covey("host", "enroll", "n4", *cluster.remote_shell)
+    cluster.n4.start()
+    assert cluster.n1.accepts("agent", old)
+    cluster.operator.covey("apply")
+    until(lambda: not cluster.n1.accepts("agent", old), "the discarded machine is still accepted")
+
+
 # Former operators
+
+
+def test_a_revocation_that_fails_leaves_nothing_pending(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    cluster.add_operator("bob", "--full")
+    for host in cluster.hosts:
+        host.kill()
+    cluster.operator.covey("operator", "revoke", "bob", "--yes", code=3)
+    cluster.n1.start()
+    cluster.operator.covey("op", "pause", "--reason", "test")
+    assert access(cluster.operator)["operator", "bob"]["state"] == "active"
 
 
 def key_of(machine):

@@ -31,6 +31,8 @@ package struct DesiredState: Sendable, Equatable {
     package var hadData = false
     /// Only an operator may change who is trusted.
     package var mayRevoke = false
+    /// What this machine has revoked without the lock, as an enrollment does.
+    package var revoked: [AgentPB.IssuedCertificate] = []
     /// The file has caught up with a change that a command or an agent has made.
     package var endsDeviations = false
 
@@ -444,7 +446,9 @@ package struct ChangePlanner {
                         || view.lacksRevocations(name))
             }
         let unwanted = (view.record?.content.certificatesOfHosts(absentFrom: inventory) ?? []) + view.certificatesOfReplacedSpares
-        let revokes = desired.mayRevoke && !unwanted.isEmpty
+        let recorded = Set((view.record?.revoked ?? []).map(\.serial))
+        let isPending = desired.revoked.contains { !recorded.contains($0.serial) && !view.mayStillUse($0) }
+        let revokes = desired.mayRevoke && (!unwanted.isEmpty || isPending)
         if plan.kind == .change || isStale || revokes || mayRestart || plan.differences.contains(where: \.isRepaired) {
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.publish)

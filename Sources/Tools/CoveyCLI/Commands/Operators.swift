@@ -176,22 +176,13 @@ struct CertificateOwners {
         async throws(OperationError) -> Int32
     {
         let now = session.runtime.now
-        func remember() throws(OperationError) {
-            do { try session.identity.caSet?.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch {
-                throw OperationError(error)
-            }
-        }
         let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: mayInterrupt(theirs, view)) {
             $0.revoke(theirs, now: now)
             $0.exposedCAs = $0.exposedCAs.filter { !cas.contains($0) } + cas
         }
-        do throws(OperationError) { try await session.coordinator.run(update, view: view) } catch var error {
-            guard error.kind != .locked, session.identity.caSet != nil else { throw error }
-            try remember()
-            error.text += "\nThe revocation is PENDING: the next operation from this machine carries it out."
-            throw error
-        }
-        try remember()
+        try await session.coordinator.run(update, view: view)
+        // For recovery kits.
+        do { try session.identity.caSet?.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch { throw OperationError(error) }
         if let open = view.record?.openOperation {
             session.console.log("! this ended the open operation \(open.id) of \(open.owner); check the cluster: \(Remedy.show(.status))")
         }
