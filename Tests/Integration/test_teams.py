@@ -31,6 +31,8 @@ def test_the_newest_kit_has_the_usual_name_and_shows_its_fingerprint(env, direct
     assert fingerprint in import_kit(cluster, laptop) and fingerprint not in cluster.first_apply
     laptop.wait_until_healthy(["n1"])
     assert ("kit key", AGE_RECIPIENT) in access(laptop)
+    operator.covey("certs", "rotate-ca", "agent", "--compromised", "--yes")
+    assert "is exposed" in operator.covey("kit", "export", "--to", AGE_RECIPIENT, code=3)
 
 
 def test_a_host_that_is_deleted_from_the_inventory_loses_its_access(env, directory):
@@ -409,7 +411,7 @@ def test_a_retired_backup_key_is_listed_and_gets_no_new_kit(env, directory):
     operator.edit(AGE_RECIPIENT, OTHER_RECIPIENT)
     operator.covey("apply")
     assert ("former backup key", AGE_RECIPIENT) in access(bob)
-    assert json.loads(bob.covey("kit", "export", "-o", "json").stdout)["recipients"] == [OTHER_RECIPIENT]
+    assert {AGE_RECIPIENT, OTHER_RECIPIENT}.isdisjoint(json.loads(bob.covey("kit", "export", "-o", "json").stdout)["recipients"])
 
     operator.covey("certs", "rotate-ca", "agent", "--compromised", "--keep-backup-keys", "--yes")
     assert "client" in access(operator)["former backup key", AGE_RECIPIENT]["access"]

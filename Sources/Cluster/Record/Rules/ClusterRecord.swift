@@ -191,12 +191,13 @@ package struct ClusterRecord: Sendable, Equatable {
         keysWithCAs = keysWithCAs.filter { !keys.contains($0.key) } + keys.map { .init(key: $0, roles: roles, isOfKit: ofKit) }
     }
 
-    /// After a compromise. The inventory's backup keys are spared if they are known to be safe.
+    /// After a compromise. The keys of backups and kits that are in use are spared if they are known to be safe.
     package mutating func cutOffKeys(sparingCurrent: Bool) {
         let current = caRecipients(of: inventory.inventory)
         if sparingCurrent { keysWithCAs.removeAll { current.contains($0.key) } } else { addKeysWithCAs(current, ofKit: false) }
         for index in keysWithCAs.indices { keysWithCAs[index].isCutOff = true }
-        exposedRecipients = Set(exposedRecipients + keysWithCAs.filter { !$0.isOfKit }.map { $0.key.lowercased() }).sorted()
+        exposedRecipients = Set(exposedRecipients + keysWithCAs.filter { !$0.isOfKit || !sparingCurrent }.map { $0.key.lowercased() })
+            .sorted()
     }
 
     /// Ends a rotation.

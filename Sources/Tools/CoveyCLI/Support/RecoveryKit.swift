@@ -44,11 +44,15 @@ struct RecoveryKit {
 
     /// The backup keys, without those that a compromise has exposed.
     static func usualRecipients(_ command: ClusterCommand) throws(OperationError) -> [AgeRecipient] {
-        // An old checkout may still have a key that was retired.
         let record = try command.directory.knownRecord()?.content
-        let inventory = record?.inventory.inventory ?? command.inventory
-        let listed = inventory.backup?.caRecipients ?? []
-        let trusted = record?.caRecipients(of: inventory) ?? listed
+        let own = command.inventory.backup?.caRecipients ?? []
+        let inEffect = record.map { $0.inventory.inventory.backup?.caRecipients ?? [] } ?? own
+        // An old checkout may have a retired key, and an operator without the CA keys may have applied their own.
+        for key in Set(own).symmetricDifference(inEffect).sorted() {
+            TerminalOutput.error("! \(key) gets no CA keys, because \(command.file.path) and the inventory in effect disagree about it.\n")
+        }
+        let listed = own.filter(inEffect.contains)
+        let trusted = record?.caRecipients(of: command.inventory).filter(listed.contains) ?? listed
         for key in listed where !trusted.contains(key) {
             TerminalOutput.error("! \(key) gets no CA keys, because it could decrypt the compromised ones. Replace it in spec.backup.\n")
         }
