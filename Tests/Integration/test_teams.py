@@ -123,6 +123,16 @@ def test_a_revocation_does_not_end_a_colleagues_restore(env, directory):
     assert len(list(cluster.n1.root.rglob("data.mdb"))) == 1 and not any(cluster.n1.root.rglob(".received-*"))
 
 
+def test_resuming_a_colleagues_restore_of_a_serving_cluster_needs_confirmation(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, bob = cluster.operator, cluster.add_operator("bob")
+    operator.ctl("snapshot", "save", "saved.db", host=cluster.n1)
+    operator.before_step("fence", "kill -9 $PPID")
+    operator.covey("restore", "saved.db", "--yes", code=-9)
+    assert "REPLACES the data" in bob.covey("op", "resume", code=3)
+    bob.covey("op", "resume", "--yes")
+
+
 def test_an_operator_who_cannot_verify_the_record_does_not_continue_from_an_older_one(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     colleague = cluster.add_operator("carol")

@@ -26,6 +26,8 @@ package enum Loss: Sendable, Hashable {
     case newIdentity
     /// New hosts are enrolled with the identity of a cluster that is declared dead.
     case succession
+    /// Another operator's restore is resumed while the cluster still serves.
+    case presentData
     /// Somebody who had the CA keys has left.
     case allCAs
 
@@ -42,6 +44,7 @@ package enum Loss: Sendable, Hashable {
         case .distrustUnknownCA: "distrust unknown CA"
         case .newIdentity: "new identity"
         case .succession: "succession"
+        case .presentData: "present data"
         case .allCAs: "all CAs"
         case .leaveEtcd34: "leave 3.4"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
@@ -64,6 +67,7 @@ package enum Loss: Sendable, Hashable {
         case .succession:
             "ENROLLS these hosts in the dead cluster's name. If it returns, it trusts them until its CAs are rotated, even if you decline "
                 + "the plan that follows"
+        case .presentData: "REPLACES the data of the serving cluster, with everything that was written since the restore began"
         case .allCAs:
             "ROTATES all CAs: other operators and existing kits lose access, applications will need new certificates, "
                 + "and existing backups can be restored only with --accept-unsigned"

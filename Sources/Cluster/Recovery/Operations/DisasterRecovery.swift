@@ -53,7 +53,9 @@ package struct DisasterRecovery: EmergencyProcedure {
         // Another machine may resume the recovery, with fewer keys.
         if isResuming {
             let roles = casToReplace(view.record?.target.inventory ?? coordinator.inventory, view, coordinator.environment)
-            return Proposal(impact: Impact(losses: roles.map(Loss.replaceCA)))
+            let isServing = view.ledger?.token != spec.token && view.members.values.contains(where: \.isHealthy)
+            let hasSeenPlan = view.record?.ballot.coordinator == coordinator.environment.signatures.principal.description
+            return Proposal(impact: Impact(losses: roles.map(Loss.replaceCA) + (isServing && !hasSeenPlan ? [.presentData] : [])))
         }
         try coordinator.checkFileIsCurrent()
         try coordinator.retireReplacedCAs(newerStoredRecord(view))
@@ -81,7 +83,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         if let stored = newerStoredRecord(view) {
             if let name = hosts.first(where: stored.evicted.contains) { throw OperationError(.evicted(name), file: coordinator.file) }
             proposal.change = { [now = coordinator.environment.runtime.now] in $0.inheritTrust(from: stored, now: now) }
-        } else if view.record == nil {
+        } else if view.record == nil, !isClone {
             coordinator.console.show(
                 "  - No host has the cluster record, so grants, revocations, rotations and settings since the recovery kit or backup was\n"
                     + "    written may be LOST. If anybody or any host has left since then, rotate all CAs: \(Remedy.rotateCA(role: nil))\n"
@@ -89,7 +91,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         } else if let storedRecord, storedRecord.origin == view.record?.origin {
             // After a rollback of all hosts, their record can be the later one and still lack these.
             proposal.change = { [now = coordinator.environment.runtime.now] in $0.revoke(storedRecord.revoked, now: now) }
-        } else if view.mayLackRecords {
+        } else if view.mayLackRecords, !isClone {
             let key =
                 coordinator.inventory.backup?.recipients.isEmpty == false && spec.quarantined.isEmpty
                 ? " (a backup key, -i FILE, restores them)" : ""
@@ -243,6 +245,9 @@ package struct DisasterRecovery: EmergencyProcedure {
         }
         return phases
     }
+
+    /// It continues a backup's data, and ends no timeline.
+    private var isClone: Bool { spec.parent != 0 && spec.ended.isEmpty }
 
     private var reason: String { spec.backup == nil ? "recovered" : "restored" }
 
