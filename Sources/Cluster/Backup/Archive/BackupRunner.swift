@@ -194,6 +194,9 @@ package final class BackupRunner: Sendable {
             if tick % 5 == 0 { await pollAccessControl() }
             let free = targets.filter(\.isFree)
             if !free.isEmpty && !FileSystem.mayExist(settings.directory + "/" + Self.holdName) {
+                // Just after a restore, the request belongs to the next timeline's runner.
+                if FileSystem.mayExist(settings.directory + "/" + Self.requestFileName) { await poller.poll() }
+                if poller.current.isReplaced { return }
                 if let new = consumeRequest().map(Request.init) {
                     for place in targets { place.request.withLock { $0 = Request(number: new.number, pins: new.pins || $0?.pins == true) } }
                 }
