@@ -158,7 +158,7 @@ private struct KitImport {
             try PKIFileSystem.local.write(Array(document.text.utf8), to: path, mode: 0o644)
             TerminalOutput.error("Wrote \(path), without hooks. If the cluster has changed since: \(Remedy.pull.command(file: path))\n")
         }
-        // An operator with a grant is a full one from now on, which only a new certificate tells the record.
+        // An operator with a grant becomes a full operator. The record shows that only once it lists a new certificate.
         try PKIFileSystem.local.remove(ClusterCAs.operatorDirectory(directory) + "/agent.key")
         // Loading the CAs issues this machine's certificates, which read-only commands only renew.
         do { for event in try ClusterCAs(directory, document.inventory).events { TerminalOutput.error("\(event)\n") } } catch {
