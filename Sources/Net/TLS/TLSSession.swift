@@ -243,6 +243,11 @@ import Primitives
         material.configuration.verification == .required ? peerCertificate()?.issuer : nil
     }
 
+    /// The serial number of the peer's verified certificate; nil without one.
+    package var peerSerial: [UInt8]? {
+        material.configuration.verification == .required ? peerCertificate()?.serial : nil
+    }
+
     /// The cluster host that the peer's verified certificate names; nil for other certificates.
     package var peerHostName: String? {
         material.configuration.verification == .required ? peerCertificate()?.hostName : nil

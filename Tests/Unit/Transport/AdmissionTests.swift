@@ -8,6 +8,7 @@ import Transport
         let endsAtOnce: Bool
         var isEstablished = false, isRevoked = false, isDistrusted = false
         var failure, negotiatedProtocol, peerCommonName, peerIssuer, peerHostName, requestedServerName: String?
+        var peerSerial: [UInt8]?
         var verifiedCertificate: VerifiedClientCertificate?
 
         init(endsAtOnce: Bool) { self.endsAtOnce = endsAtOnce }

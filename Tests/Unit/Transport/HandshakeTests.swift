@@ -109,6 +109,7 @@ private final class SlowSecurity: TLSEngine {
     let negotiatedProtocol: String? = nil
     let peerCommonName: String? = nil
     let peerIssuer: String? = nil
+    let peerSerial: [UInt8]? = nil
     let verifiedCertificate: VerifiedClientCertificate? = nil
     let requestedServerName: String? = nil
 }

@@ -50,6 +50,8 @@ package struct PeerIdentity: Sendable, Equatable {
     package var commonName: String?
     /// The issuer of the verified client certificate; nil without one.
     package var issuer: String?
+    /// The serial number of the verified client certificate; nil without one.
+    package var serial: [UInt8]?
     /// The cluster host that the verified client certificate names; nil for other certificates.
     package var hostName: String?
     package var isTLS: Bool

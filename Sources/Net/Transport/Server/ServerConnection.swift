@@ -134,6 +134,7 @@ final class ServerConnection: SocketOwner, ManagedConnection, BufferHolder {
     private func secured(_ other: TLSHandshakeResult) {
         state.identity.peer.commonName = other.commonName
         state.identity.peer.issuer = other.issuer
+        state.identity.peer.serial = other.serial
         state.identity.peer.hostName = other.hostName
         if let certificate = other.certificate { server.verified(certificate, of: identity) }
         isKnownHTTP2 = other.applicationProtocol == "h2"

@@ -35,6 +35,7 @@ enum SocketEvent: Sendable {
 struct TLSHandshakeResult: Sendable {
     var commonName: String?
     var issuer: String?
+    var serial: [UInt8]?
     var hostName: String?
     var certificate: VerifiedClientCertificate?
     /// The protocol that both sides have agreed on (ALPN).
@@ -43,6 +44,7 @@ struct TLSHandshakeResult: Sendable {
     init(_ tls: any TLSEngine) {
         commonName = tls.peerCommonName
         issuer = tls.peerIssuer
+        serial = tls.peerSerial
         hostName = tls.peerHostName
         certificate = tls.verifiedCertificate
         applicationProtocol = tls.negotiatedProtocol

@@ -16,6 +16,7 @@ package protocol TLSEngine: AnyObject {
     var negotiatedProtocol: String? { get }
     var peerCommonName: String? { get }
     var peerIssuer: String? { get }
+    var peerSerial: [UInt8]? { get }
     /// The cluster host that the peer's verified certificate names; nil for other certificates.
     var peerHostName: String? { get }
     /// A certificate in the peer's chain was revoked after the connection began.
