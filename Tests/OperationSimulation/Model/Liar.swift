@@ -158,7 +158,7 @@ final class Liar {
         let address = AgentAddress(uid: victim.uid, host: victim.name, address: victim.address, port: 0)
         func send(_ method: MethodDescriptor, _ request: some WireMessage) async {
             // Refusals are expected. What gets through is judged by the invariants.
-            let _: Result<AgentPB.Empty, _> = await world.deliver(method, request, to: victim, address, from: host.signatures.principal)
+            let _: Result<AgentPB.Empty, _> = await world.deliver(method, request, to: victim, address, from: host.signatures)
         }
         await send(RPC.Agent.promise, AgentPB.PromiseRequest(ballot: forgedBallot(), takesOver: true))
         await send(RPC.Agent.endorse, AgentPB.EndorseRequest(parent: own?.signed, payload: forged.payload))

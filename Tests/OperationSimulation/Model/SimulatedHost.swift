@@ -10,6 +10,7 @@ import Inventory
 import JSON
 import Linux
 import Operations
+import Primitives
 import Rules
 
 /// A fault that waits for a file operation of the agent.
@@ -60,7 +61,9 @@ final class SimulatedHost: @unchecked Sendable {
         (self.world, self.name, self.address, self.uid, storage) = (world, name, address, uid, Storage(world))
     }
 
-    var signatures: SimulatedSignatures { SimulatedSignatures(principal: .agent(host: name), uid: uid) }
+    var signatures: SimulatedSignatures { SimulatedSignatures(principal: .agent(host: name), uid: uid, host: self) }
+    /// Like the agent, it keeps the last certificate that has loaded.
+    var agentSerial: String? { process?.identity?.chain.serials.first.map { Hexadecimal.encode($0) } }
     var now: Int64 { (world.wall + clockOffset) / 1_000_000_000 }
     var isResponsive: Bool { process?.managed != nil }
     var maintenance: MaintenanceController? { process?.agent?.maintenance }

@@ -62,6 +62,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
     /// A dead process has no effects, and its clock races ahead so that it ends soon.
     private var deadTime: UInt64 = 0
 
+    private var signatures: SimulatedSignatures { SimulatedSignatures(principal: principal, uid: world.uid, host: agent?.host) }
     private var isDead: Bool { hasCrashed || agent?.isAlive == false || world.hasEnded }
 
     init(_ world: World, _ machine: Workstation) { (self.world, principal, self.machine, agent) = (world, machine.principal, machine, nil) }
@@ -74,7 +75,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
 
     func environment(_ files: any LocalFiles, certificates: (any CertificateIssuer)?) -> Environment {
         var environment = Environment(
-            transport: self, runtime: self, console: self, signatures: SimulatedSignatures(principal: principal, uid: world.uid),
+            transport: self, runtime: self, console: self, signatures: signatures,
             files: files, certificates: certificates, owner: principal.description)
         environment.catchUpTimeout = .seconds(60)
         return environment
@@ -158,7 +159,7 @@ final class SimulatedProcess: AgentTransport, Runtime, OperatorConsole, @uncheck
             lastRecord = record
             world.attribute(record, to: self)
         }
-        var result: Result<Response, AgentError> = await host.world.deliver(method, request, to: host, address, from: principal)
+        var result: Result<Response, AgentError> = await host.world.deliver(method, request, to: host, address, from: signatures)
         if let liar = host.liar { result = liar.distort(try? result.get()).map(Result.success) ?? .failure(AgentError(.fenced, "a lie")) }
         if world.losesMessage() { throw await timeout() }
         await waitWhilePaused()

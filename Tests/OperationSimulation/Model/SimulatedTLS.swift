@@ -79,6 +79,10 @@ struct SimulatedSignatures: SignatureScheme {
 
     let principal: Principal
     let uid: String
+    /// For an agent, the host whose certificate it signs with.
+    weak var host: SimulatedHost?
+
+    var serial: String { host?.agentSerial ?? Self.serial(of: principal) }
 
     static func serial(of principal: Principal) -> String { Hexadecimal.encode(Array(principal.description.utf8)) }
 
@@ -91,13 +95,13 @@ struct SimulatedSignatures: SignatureScheme {
     }
 
     func sign(_ message: [UInt8]) -> AgentPB.Signature {
-        let certificate = Array(principal.description.utf8)
+        let certificate = Array("\(principal) \(serial)".utf8)
         return AgentPB.Signature(certificate: certificate, value: checksum(certificate, message))
     }
 
     func signer(of signature: AgentPB.Signature, over message: [UInt8]) -> Signer? {
         guard signature.value == checksum(signature.certificate, message) else { return nil }
-        let name = String(decoding: signature.certificate, as: UTF8.self)
-        return Principal(commonName: name).map { Signer($0, serial: Self.serial(of: $0), hasExpired: $0 == Self.expiredOperator) }
+        let words = signature.certificate.split(separator: 0x20).map { String(decoding: $0, as: UTF8.self) }
+        return Principal(commonName: words[0]).map { Signer($0, serial: words[1], hasExpired: $0 == Self.expiredOperator) }
     }
 }

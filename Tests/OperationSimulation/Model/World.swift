@@ -244,8 +244,10 @@ final class World: @unchecked Sendable {
 
     /// Passes a request to the production agent, in its encoded form.
     func deliver<Response: WireMessage>(
-        _ method: MethodDescriptor, _ request: some WireMessage, to host: SimulatedHost, _ address: AgentAddress, from caller: Principal
+        _ method: MethodDescriptor, _ request: some WireMessage, to host: SimulatedHost, _ address: AgentAddress,
+        from identity: SimulatedSignatures
     ) async -> Result<Response, AgentError> {
+        let caller = Caller(identity.principal, serial: identity.serial, address: "")
         let lost = AgentError(.unavailable, "the connection was lost")
         guard let process = host.process, let agent = process.agent else { return .failure(lost) }
         let envelope = AgentPB.Envelope(clusterUid: address.uid, host: address.host, request: request.encoded())
@@ -253,13 +255,13 @@ final class World: @unchecked Sendable {
         let promised = host.acknowledged.ballot
         let result: Result<Response, AgentError> = await Self.$isInStep.withValue(header != nil) {
             do {
-                return .success(try Response(decoding: await agent.respond(to: method.path, envelope, from: Caller(caller, address: ""))))
+                return .success(try Response(decoding: await agent.respond(to: method.path, envelope, from: caller)))
             } catch { return .failure(error as? AgentError ?? AgentError(.failed, "\(error)")) }
         }
         guard process.isAlive else { return .failure(lost) }
         if !Self.isObservation(method) {
             let failure = if case .failure(let error) = result { error.message } else { "" }
-            trace("  \(caller) -> \(host.name) \(method.path.split(separator: "/").last!) \(failure)")
+            trace("  \(caller.principal) -> \(host.name) \(method.path.split(separator: "/").last!) \(failure)")
         }
         guard case .success(let response) = result else { return result }
 

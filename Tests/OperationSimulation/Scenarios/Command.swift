@@ -100,7 +100,7 @@ struct CommandRunner {
             let (planner, view) = (RecoveryPlanner(coordinator), await coordinator.reader.observe(.full))
             let entry = try await planner.quarantine(on: host).last?.name ?? "none"
             try await coordinator.run(planner.recovery(from: entry, on: host, view).0, view: view)
-        case .enroll(let name?, _): try enroll(world.host(name))
+        case .enroll(let name?, _): try await enroll(world.host(name))
         case .startAgent(let name, _):
             // An operator who finds the machine switched off switches it on.
             let host = world.host(name)
@@ -143,13 +143,16 @@ struct CommandRunner {
     }
 
     /// Enrollment refuses a host of another cluster, and the operator then finds the right address. A destroyed host gets new hardware.
-    private func enroll(_ host: SimulatedHost) throws {
+    private func enroll(_ host: SimulatedHost) async throws {
         if let wrong = coordinator.inventory.hosts.first(where: { $0.name == host.name && $0.address != host.address }) {
             let isCurrent = coordinator.inventory.digest == machine.record?.inventory.inventory.digest
             machine.file = try InventoryDocument(parsing: machine.file.text.replacing(wrong.address + ",", with: host.address + ","))
             if isCurrent { machine.file = try machine.file.withGeneration(coordinator.inventory.generation + 1) }
         }
         if host.isDestroyed { host.install() } else { host.enroll() }
+        let certificate = try world.clusterCAs().issuedIndex.all(now: 0).filter { $0.owner == host.name }.suffix(1)
+        // The command only warns if this fails.
+        try? await coordinator.listEnrolledAgents(Array(certificate))
     }
 
     // MARK: Recovery

@@ -44,7 +44,7 @@ struct Leftovers {
         for remedy in [Remedy.apply, .pause, .restart(host: nil), .recover, .restore, .decommission] {
             await colleague.run(.remedy(remedy))
         }
-        if let record = colleague.machine.record { await offer(record, by: .operator("")) }
+        if let record = colleague.machine.record { await offer(record, by: SimulatedSignatures(principal: .operator(""), uid: world.uid)) }
         if let failure = copy.failure { world.violation("the copy: \(failure)") }
         for (host, record, takesBackups) in before
         where host.record != record || host.server == nil || host.disk?.cluster !== timeline || host.runsBackupWorker != takesBackups {
@@ -78,13 +78,44 @@ struct Leftovers {
 
     /// Somebody enrolls other machines under the voters' names, and then manages the original from the same directory.
     private func enrollCopy() async throws {
-        let cas = try world.clusterCAs()
-        let theirs = try cas.issuedIndex.all(now: cas.now).filter { $0.ca == "agent" && $0.belongsToHost }
-        try cas.revoked.add(theirs.map { $0.revoked(at: cas.now) }, now: cas.now)
-        if let error = await user.run(.remedy(.pause)) { throw error }
-        if await user.status().report.findings.contains(where: { $0.id.code.name == "agent.revoked" }) {
-            world.violation("enrolling a copy has revoked an agent of the original")
+        let copy = World(beside: world, isSuccessor: true)
+        defer { copy.end() }
+        await world.scheduler.sleep(.seconds(1))
+        let colleague = Operator(world: copy, machine: Workstation(.operator(""), try InventoryDocument(parsing: copy.layout.inventory)))
+        colleague.machine.record = user.machine.record
+        if await colleague.run(.remedy(.distributeCAs)) == nil { return world.violation("a copy's hosts have got intermediate CAs") }
+
+        for remedy in [Remedy.pause, .unpause] { if let error = await user.run(.remedy(remedy)) { throw error } }
+        if await user.status().report.findings.contains(where: { $0.id.code.name.hasPrefix("agent.") }) {
+            return world.violation("enrolling a copy has shut out an agent of the original")
         }
+        try await impersonateVoters(with: copy.hosts)
+    }
+
+    /// The machines call an agent, and sign a record that the voters' hosts could have signed.
+    private func impersonateVoters(with machines: [SimulatedHost]) async throws {
+        let victim = voters[0]
+        let address = AgentAddress(uid: victim.uid, host: victim.name, address: victim.address, port: 0)
+        for machine in machines {
+            let result: Result<AgentPB.ObserveResponse, _> = await world.deliver(
+                RPC.Agent.observe, AgentPB.ObserveRequest(cluster: World.name), to: victim, address, from: machine.signatures)
+            if case .success = result { return world.violation("\(victim.name) serves an unlisted machine named \(machine.name)") }
+        }
+
+        guard let genuine = victim.record else { return }
+        var content = genuine.content
+        content.sequence += 1
+        content.parent = genuine.digest
+        content.ballot = content.ballot.successor(for: victim.signatures.principal, nonce: 1)
+        let kind = ReconcileOperationNames.kind
+        content.operation = .init(id: kind + "-copy", kind: kind, owner: content.ballot.coordinator, state: "done")
+        func isValid(signedBy hosts: [SimulatedHost]) -> Bool {
+            let signatures = hosts.map { $0.signatures.sign(ClusterRecord.message(content.payload)) }
+            let verifier = RecordVerifier(uid: world.uid, scheme: victim.signatures, known: genuine)
+            return (try? verifier.verify(genuine.child(content.payload, endorsedBy: signatures))) != nil
+        }
+        if !isValid(signedBy: voters) { world.violation("the record is not one that the voters' hosts could sign") }
+        if isValid(signedBy: machines) { world.violation("unlisted machines can sign the cluster's record") }
     }
 
     /// A spare has another binary than the members, as it does when it was installed during an upgrade that was then rolled back.
@@ -110,7 +141,7 @@ struct Leftovers {
         guard var content = voters[0].record?.content else { return }
         content.ballot = content.ballot.successor(for: unlisted.machine.principal, nonce: 1)
         let forged = try VerifiedRecord(signing: content, with: SimulatedSignatures(principal: unlisted.machine.principal, uid: world.uid))
-        await offer(forged, by: voters[0].signatures.principal)
+        await offer(forged, by: voters[0].signatures)
         if world.hosts.contains(where: { $0.record == forged }) { world.violation("a host follows the record of an unlisted operator") }
 
         // Nor does a ballot count that no operator has signed.
@@ -143,7 +174,7 @@ struct Leftovers {
         hostile.restartAgent()
         guard hostile.record == forged else { return world.violation("the forged record was not planted") }
 
-        await offer(forged, by: hostile.signatures.principal)
+        await offer(forged, by: hostile.signatures)
         let pipeline = Operator(world: world, machine: Workstation(.operator(""), user.machine.file))
         if try await pipeline.newProcess().coordinator(withCAs: false).reader.observe(.hosts).record == forged {
             world.violation("a pipeline follows a record of \(former)")
@@ -154,7 +185,7 @@ struct Leftovers {
     }
 
     /// Sends a record to every host, and waits until they have asked each other for theirs.
-    private func offer(_ record: VerifiedRecord, by caller: Principal) async {
+    private func offer(_ record: VerifiedRecord, by caller: SimulatedSignatures) async {
         for host in world.hosts {
             let address = AgentAddress(uid: host.uid, host: host.name, address: host.address, port: 0)
             let _: Result<AgentPB.Empty, _> = await world.deliver(RPC.Agent.accept, record.signed, to: host, address, from: caller)

@@ -154,7 +154,7 @@ import Testing
 
     init() throws {
         host = .make(directory, backend)
-        host.log.caller = Caller(.operator(""), address: "10.0.0.9:4000")
+        host.log.caller = Caller(.operator(""), serial: "", address: "10.0.0.9:4000")
         try host.commit { record in
             record.ballot = AgentPB.Ballot(epoch: 1, coordinator: "operator")
             record.operation = AgentPB.Operation(

@@ -130,7 +130,7 @@ private struct LongRememberStep: LongRunningStep {
         let agent = HostActor(.testing()) { .make(root) }
         @Sendable func remember(_ word: String) async throws -> AgentPB.StepResponse {
             try await agent.run(
-                LongRememberStep.self, Remember(header: header, label: word), by: Caller(.operator(""), address: ""))
+                LongRememberStep.self, Remember(header: header, label: word), by: Caller(.operator(""), serial: "", address: ""))
         }
         #expect(try await remember("salt") == AgentPB.StepResponse(isChanged: true, evidence: "learnt"))
         #expect(try await remember("salt") == AgentPB.StepResponse(isChanged: false, evidence: "known"))

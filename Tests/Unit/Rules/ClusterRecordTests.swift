@@ -19,6 +19,7 @@ import Testing
         )
         (record.issued, record.revoked, record.pauseReason) = ([.init(serial: "1")], [.init(serial: "2")], "why")
         (record.hasRecoveryKit, record.isGenerationAutomatic) = (true, true)
+        record.agents.add(.init(host: "kv1", serial: "1"))
         #expect(try ClusterRecord(payload: record.payload) == record)
         #expect(throws: RecordError.self) { try ClusterRecord(payload: [0xff]) }
     }
@@ -96,6 +97,13 @@ import Testing
         #expect(throws: RecordError.self) { try verify(valid, known: Fixture.record { $0.evicted = ["kv2"] }) }
     }
 
+    @Test func `only the listed certificates of those hosts count`() throws {
+        let entries = ["kv1", "kv2"].map { AgentPB.ListedAgent(host: $0, serial: "agent:\($0)") } + [.init(host: "kv3", serial: "other")]
+        let basis = try Fixture.record { $0.agents = AgentAllowlist(entries) }.verified
+        try verify(endorsed(basis.proposal, basis, by: "kv1", "kv2"))
+        #expect(throws: RecordError.self) { try verify(endorsed(basis.proposal, basis, by: "kv1", "kv3")) }
+    }
+
     @Test func `not even all hosts together may do what needs an operator`() throws {
         let basis = try Fixture.record().verified
         let changes: [(inout ClusterRecord) -> Void] = [
@@ -105,7 +113,7 @@ import Testing
             { $0.membership?.members[2].peerURL = "https://evil:2380" }, { $0.membership?.members.append(Fixture.member(3)) },
             { $0.operation?.losses = [Loss.outage.key] }, { $0.operation?.acceptors = ["kv1"] }, { $0.operation?.kind = "recover" },
             { $0.operation?.arguments = ["kv1"] }, { $0.operation?.options = .init(overriddenChecks: ["QUORUM"]) },
-            { $0.operation?.options = .init(distrusted: ["kv2"]) },
+            { $0.operation?.options = .init(distrusted: ["kv2"]) }, { $0.agents.add(.init(host: "kv1", serial: "agent:kv1")) },
         ]
         for (index, change) in changes.enumerated() {
             var next = basis.proposal

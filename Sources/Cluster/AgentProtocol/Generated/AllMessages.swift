@@ -13,6 +13,7 @@ package enum AllAgentMessages {
         AgentPB.SignedBallot.self,
         AgentPB.Timeline.self,
         AgentPB.Record.self,
+        AgentPB.ListedAgent.self,
         AgentPB.KeyWithCAs.self,
         AgentPB.ExposedCA.self,
         AgentPB.InventoryDeviations.self,

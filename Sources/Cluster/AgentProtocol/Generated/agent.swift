@@ -279,6 +279,7 @@ package enum AgentPB {
         package var exposedRecipients: [String] = []
         package var exposedCas: [AgentPB.ExposedCA] = []
         package var keysWithCas: [AgentPB.KeyWithCAs] = []
+        package var agents: [AgentPB.ListedAgent] = []
 
         package init() {}
         package init(
@@ -290,7 +291,7 @@ package enum AgentPB {
             joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = [], deviations: AgentPB.InventoryDeviations? = nil,
             appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
             releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = [],
-            keysWithCas: [AgentPB.KeyWithCAs] = []
+            keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -323,6 +324,7 @@ package enum AgentPB {
             self.exposedRecipients = exposedRecipients
             self.exposedCas = exposedCas
             self.keysWithCas = keysWithCas
+            self.agents = agents
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -359,12 +361,14 @@ package enum AgentPB {
                 case 29: try reader.read(&exposedRecipients)
                 case 30: try reader.read(&exposedCas)
                 case 31: try reader.read(&keysWithCas)
+                case 32: try reader.read(&agents)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(32, agents)
             writer.field(31, keysWithCas)
             writer.field(30, exposedCas)
             writer.field(29, exposedRecipients)
@@ -432,6 +436,43 @@ package enum AgentPB {
                 FieldDescriptor(29, "exposed_recipients", .string, .repeated),
                 FieldDescriptor(30, "exposed_cas", .message({ AgentPB.ExposedCA.descriptor }), .repeated),
                 FieldDescriptor(31, "keys_with_cas", .message({ AgentPB.KeyWithCAs.descriptor }), .repeated),
+                FieldDescriptor(32, "agents", .message({ AgentPB.ListedAgent.descriptor }), .repeated),
+            ])
+    }
+
+    /// A certificate with which a host's agent may act.
+    package struct ListedAgent: WireMessage {
+        package var host: String = ""
+        package var serial: String = ""
+
+        package init() {}
+        package init(
+            host: String = "", serial: String = ""
+        ) {
+            self.host = host
+            self.serial = serial
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&host)
+                case 2: try reader.read(&serial)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, serial)
+            writer.field(1, host)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ListedAgent",
+            [
+                FieldDescriptor(1, "host", .string),
+                FieldDescriptor(2, "serial", .string),
             ])
     }
 

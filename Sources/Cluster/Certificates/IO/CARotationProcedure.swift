@@ -355,7 +355,10 @@ private struct CARotationSteps: Sendable {
         ) { AgentPB.RequestCertificatesRequest(header: $0, names: [AgentIdentity.name]) }
         let leaf = try issuer.cas.issueAgent(host, response.requests.first?.pem ?? [])
         let entry = AgentPB.IssuedCertificate(leaf, by: .agent, owner: name)
-        try await operation.commit { $0.issued.append(entry) }
+        try await operation.commit {
+            $0.issued.append(entry)
+            $0.agents.add(.init(entry))
+        }
         let file = AgentPB.CertificateFile(name: AgentIdentity.name, pem: leaf.pem + issuer.cas.crossCertificate(.agent))
         // Not repeatable, because the first call has already moved the key.
         let result = try await operation.step("identity", on: name, RPC.Agent.installCertificates, policy: .once) {

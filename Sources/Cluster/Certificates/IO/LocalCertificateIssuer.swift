@@ -123,7 +123,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 
     package func issued() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.issuedIndex) }
 
-    package func revoked() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.revoked) }
+    package func revoked() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.revoked).filter { !$0.isOfAgent } }
 
     private func entries(_ index: IssuedCertificateIndex) throws(OperationError) -> [AgentPB.IssuedCertificate] {
         do throws(PKIError) { return try index.all(now: cas.now) } catch { throw OperationError(error) }

@@ -5,6 +5,7 @@ import GRPC
 import Host
 import IO
 import Linux
+import Primitives
 import Protobuf
 import Rules
 import Transport
@@ -36,10 +37,9 @@ final class AgentService {
             guard principal.isOperator || message.byteCount <= PendingAgentRequests.bytesMax else {
                 return server.value.finish(call, AgentError(.invalidRequest, "the request is too large").status)
             }
-            let (caller, envelope): (Caller, AgentPB.Envelope)
-            do throws(WireError) {
-                (caller, envelope) = (Caller(principal, address: context.peer.address), try AgentPB.Envelope(decoding: message))
-            } catch {
+            let caller = Caller(principal, serial: Hexadecimal.encode(context.peer.serial ?? []), address: context.peer.address)
+            let envelope: AgentPB.Envelope
+            do throws(WireError) { envelope = try AgentPB.Envelope(decoding: message) } catch {
                 return server.value.finish(call, AgentError(.invalidRequest, "\(error)").status)
             }
             guard pending.begin(principal) else {

@@ -68,7 +68,7 @@ package struct HostAgent: Sendable {
     /// Returns the encoded response. The transport has authenticated the caller.
     package func respond(to method: String, _ envelope: AgentPB.Envelope, from caller: Caller) async throws(AgentError) -> [UInt8] {
         guard let route = routes[method] else { throw AgentError(.invalidRequest, "unknown method \(method.reported)") }
-        try await actor.run { host throws(AgentError) in try host.admit(envelope, from: caller.principal, route.access) }
+        try await actor.run { host throws(AgentError) in try host.admit(envelope, from: caller, route.access) }
         return try await route.respond(envelope.request, caller, actor)
     }
 
@@ -146,9 +146,10 @@ private struct Route: Sendable {
 
 extension ManagedHost {
     /// The checks that every request passes before it is decoded.
-    func admit(_ envelope: AgentPB.Envelope, from caller: Principal, _ access: RequestAccess) throws(AgentError) {
+    func admit(_ envelope: AgentPB.Envelope, from identity: Caller, _ access: RequestAccess) throws(AgentError) {
+        let caller = identity.principal
         try acceptor.checkAddressee(uid: envelope.clusterUid, host: envelope.host)
-        if access != .anyAgent { try acceptor.checkIsListed(caller) }
+        if access != .anyAgent { try acceptor.checkIsListed(caller, serial: identity.serial) }
         switch access {
         case .operators where !caller.isOperator:
             throw AgentError(.denied, "\"\(caller)\" is not authorized to make this request to an agent")

@@ -215,7 +215,10 @@ package struct Coordinator: Sendable {
         resuming: AgentPB.Operation?
     ) async throws(OperationError) -> OpenOperation {
         let isEnding = proposal.impact.losses.contains(.endTimeline(token: view.ledger?.token ?? ""))
-        try checking { try view.checkIsDescribed(by: inventory, isEnding: isEnding) }
+        try checking {
+            try view.checkIsDescribed(by: inventory, isEnding: isEnding)
+            if kind != AgentPB.Operation.recoveryKind { try view.checkHostsHaveCluster(inventory, isEnding: isEnding) }
+        }
         var impact = proposal.impact
         if let resuming {
             impact.losses.removeAll { resuming.losses.contains($0.key) }
@@ -240,10 +243,11 @@ package struct Coordinator: Sendable {
         let (id, losses, tolerance) = (
             "\(kind)-\(hex16(environment.runtime.random()).suffix(6))", impact.losses.map(\.key), impact.tolerance
         )
-        let revoked = try environment.certificates?.revoked().filter { !view.mayStillUse($0) } ?? []
+        let revoked = try environment.certificates?.revoked() ?? []
         // These certificates are issued without the lock. They are recorded now, so that any machine can revoke them.
         let enrolled = try environment.certificates?.issued().filter { $0.ca == CAKind.agent.rawValue || !$0.belongsToHost } ?? []
-        let abandoned = environment.signatures.principal.isOperator ? view.certificatesOfReplacedSpares : []
+        let isOperator = environment.signatures.principal.isOperator
+        let abandoned = isOperator ? view.certificatesOfReplacedSpares : []
         // After the loss of all hosts, only this machine knows whose signatures on earlier backups count.
         let backupCAs = try environment.certificates?.backupCAs() ?? []
         let evicted = try environment.certificates?.evictedHosts() ?? []
@@ -265,12 +269,15 @@ package struct Coordinator: Sendable {
             operation.options = options
             record.operation = operation
             record.target = proposal.target ?? record.target
+            if isOperator { record.startAgentList(absent: record.hosts.map(\.name).filter { view.agents[$0] == nil }) }
             let known = Set((record.issued + record.revoked).map(\.serial))
             record.issued += enrolled.filter { !known.contains($0.serial) }
             let unwanted = revoked + abandoned + record.issued.filter { record.evicted.contains($0.owner) }
             if !unwanted.isEmpty { record.revoke(unwanted, now: now) }
             if let substitutes, record.membership?.token == view.ledger?.token { record.membership?.setVoters(substitutes) }
             proposal.change(&record)
+            let presented = view.presentedAgents.filter { record.mayBeHost($0.host, at: agents.address(of: $0.host)) }
+            if isOperator { record.listAgents(presented, now: now) }
             return record
         }
         guard let record = await lock.head?.content else { throw OperationError(text: "the lock has no record") }

@@ -166,7 +166,7 @@ package protocol CertificateIssuer: Sendable {
     func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole]
     /// Every unexpired certificate that this machine has issued.
     func issued() throws(OperationError) -> [AgentPB.IssuedCertificate]
-    /// Certificates that were revoked on this machine, such as the former identity of a host that was enrolled again.
+    /// Certificates that were revoked on this machine. Agents' are left out, because the record's list decides about those.
     func revoked() throws(OperationError) -> [AgentPB.IssuedCertificate]
     /// Presents certificates with these serial numbers to the ports of the hosts. Returns a line for each port that does not reject them.
     func checkRejection(of revoked: [AgentPB.IssuedCertificate], by hosts: [Inventory.Host]) async throws(OperationError) -> [String]

@@ -1,6 +1,7 @@
 // This host's part in deciding the cluster record: it promises ballots, accepts records, and fences the steps of every ballot but the
 // latest. It is the acceptor of Multi-Paxos, with each record containing the whole state (ADR 30).
 
+import Advice
 import AgentProtocol
 import Inventory
 import Primitives
@@ -91,9 +92,13 @@ package final class RecordAcceptor {
         guard name == host.name else { throw AgentError(.denied, "this host is \(host.name), and the request is for \(name.reported)") }
     }
 
-    /// A host without a record knows of no grant, and admits any operator, who may bring it one.
-    package func checkIsListed(_ caller: Principal) throws(AgentError) {
+    /// `serial` is that of the caller's certificate. A host without a record admits any caller, who may bring it one.
+    package func checkIsListed(_ caller: Principal, serial: String) throws(AgentError) {
         load()
+        if case .agent(let name) = caller, stored?.agents.admits(name, serial: serial) == false {
+            throw AgentError(
+                .denied, "\(host.name): the cluster record does not list this agent of \(name). An operator must run: \(Remedy.apply)")
+        }
         guard stored?.content.lists(caller) == false else { return }
         throw AgentError(.denied, "\(host.name): the cluster record does not list \(caller), who needs a new grant")
     }

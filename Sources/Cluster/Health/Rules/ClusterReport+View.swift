@@ -351,6 +351,9 @@ extension ClusterReport {
                 worsen(
                     .agentRevoked, on: name, .degraded, "the agent on \(name) has a revoked certificate, so other agents reject it",
                     .enroll(host: name))
+            } else if let serial = agent.agentCertificate?.serial, !isBusy, view.record?.agents.admits(name, serial: serial) == false {
+                let text = "the cluster record does not list the certificate of the agent on \(name), so the agents reject it"
+                worsen(.agentUnlisted, on: name, .degraded, text, .apply)
             }
             if let file = agent.file, !file.problem.isEmpty || !file.isSettled && !file.message.isEmpty {
                 notes.append("\(name): \(file.path) \(file.problem.isEmpty ? file.message : "ignored: \(file.problem)")")

@@ -232,12 +232,20 @@ package struct ClusterView: Sendable {
                 + "in the file as spares. To fetch the inventory that is in effect", .pull)
     }
 
-    /// Whether this may be the certificate of one of the cluster's agents. Enrolling another machine under its name must not revoke it.
-    package func mayStillUse(_ certificate: AgentPB.IssuedCertificate) -> Bool {
-        guard certificate.ca == CAKind.agent.rawValue, record?.hosts.contains(where: { $0.name == certificate.owner }) == true else {
-            return false
-        }
-        return (agents[certificate.owner]?.agentCertificate?.serial ?? certificate.serial) == certificate.serial
+    /// The certificates that the hosts' agents present.
+    package var presentedAgents: [AgentPB.ListedAgent] {
+        agents.keys.sorted().compactMap { host in agents[host]?.agentCertificate.map { .init(host: host, serial: $0.serial) } }
+    }
+
+    /// Refuses empty hosts that stand in for a cluster which only this machine remembers, and which may still run elsewhere.
+    package func checkHostsHaveCluster(_ inventory: Inventory, isEnding: Bool) throws(Refusal) {
+        guard let record, record.activeMembership != nil, !agents.isEmpty, records.isEmpty, agents.values.allSatisfy(\.isProvenEmpty)
+        else { return }
+        if isEnding, inventory.voters.isMajority({ host in record.hosts.contains { $0.address == host.address } }) { return }
+        throw Refusal(
+            "HOSTS", "none of the reachable hosts has the record or the data of cluster \(record.uid)",
+            "If this file is a copy that should describe another cluster, delete its metadata.uid and change its name. "
+                + "If the cluster's hosts are lost", .restore)
     }
 
     /// The intermediate CAs of machines whose names have passed to others: the spare was enrolled again, and has none of them.

@@ -110,6 +110,7 @@ package struct FindingCode: Sendable, Hashable {
     // One host.
     package static let agentUnreachable = FindingCode("agent.unreachable")
     static let agentRevoked = FindingCode("agent.revoked")
+    static let agentUnlisted = FindingCode("agent.unlisted")
     /// An agent of another release has reported a problem that this one does not know.
     static let otherProblem = FindingCode("host.other")
     /// The host lacks something that its member or its backups need, at the latest when they are started again.

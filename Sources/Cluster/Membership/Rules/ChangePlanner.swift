@@ -31,7 +31,7 @@ package struct DesiredState: Sendable, Equatable {
     package var hadData = false
     /// Only an operator may change who is trusted.
     package var mayRevoke = false
-    /// What this machine has revoked without the lock, as an enrollment does.
+    /// What this machine knows to be revoked.
     package var revoked: [AgentPB.IssuedCertificate] = []
     /// The file has caught up with a change that a command or an agent has made.
     package var endsDeviations = false
@@ -447,9 +447,13 @@ package struct ChangePlanner {
             }
         let unwanted = (view.record?.content.certificatesOfHosts(absentFrom: inventory) ?? []) + view.certificatesOfReplacedSpares
         let recorded = Set((view.record?.revoked ?? []).map(\.serial))
-        let isPending = desired.revoked.contains { !recorded.contains($0.serial) && !view.mayStillUse($0) }
-        let revokes = desired.mayRevoke && (!unwanted.isEmpty || isPending)
-        if plan.kind == .change || isStale || revokes || mayRestart || plan.differences.contains(where: \.isRepaired) {
+        let isPending = desired.revoked.contains { !recorded.contains($0.serial) }
+        let hasNewAgent = view.presentedAgents.contains { agent in
+            inventory.hosts.contains { $0.name == agent.host && $0.address == view.agents[agent.host]?.address }
+                && view.record?.content.needsListing(agent) == true
+        }
+        let changesTrust = desired.mayRevoke && (!unwanted.isEmpty || isPending || hasNewAgent)
+        if plan.kind == .change || isStale || changesTrust || mayRestart || plan.differences.contains(where: \.isRepaired) {
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.publish)
         }

@@ -12,9 +12,15 @@ import Rules
 /// The sender of a request, as authenticated by mutual TLS.
 package struct Caller: Sendable, Equatable {
     package var principal: Principal
+    /// Of its certificate.
+    package var serial: String
     package var address: String
 
-    package init(_ principal: Principal, address: String) { (self.principal, self.address) = (principal, address) }
+    package init(_ principal: Principal, serial: String, address: String) {
+        self.principal = principal
+        self.serial = serial
+        self.address = address
+    }
 }
 
 package struct StepRecord: Sendable, Equatable {

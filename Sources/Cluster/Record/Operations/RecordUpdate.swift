@@ -31,3 +31,20 @@ package struct RecordUpdate: Procedure {
 
     package func phases(_ operation: OpenOperation) -> [Phase] { [.unlisted { await followUp?(operation) }] }
 }
+
+extension Coordinator {
+    /// Lists the certificates of hosts that have just been enrolled. It does nothing where the cluster has no majority, as before a
+    /// bootstrap or a recovery, whose own operation lists them.
+    package func listEnrolledAgents(_ certificates: [AgentPB.IssuedCertificate]) async throws(OperationError) {
+        let view = await reader.observe(.hosts, policy: .probe)
+        guard let record = view.record?.content, record.acceptors.isMajority({ view.records[$0] != nil }) else { return }
+        let own = certificates.filter { certificate in
+            inventory.hosts.contains { $0.name == certificate.owner && record.mayBeHost($0.name, at: $0.address) }
+        }
+        guard !own.isEmpty else { return }
+        let update = RecordUpdate(["enroll"] + own.map(\.owner).sorted()) { record in
+            for certificate in own { record.agents.add(.init(certificate)) }
+        }
+        try await run(update, view: view)
+    }
+}

@@ -40,6 +40,7 @@ package struct ClusterRecord: Sendable, Equatable {
     /// The certificates that were issued to hosts and operators, so that any operator can revoke them.
     package var issued: [AgentPB.IssuedCertificate] = []
     package var revoked: [AgentPB.IssuedCertificate] = []
+    package var agents = AgentAllowlist()
     /// The members' CAs that took part in a rotation, oldest first. Of each role, only the last one may issue certificates.
     /// It also has the earlier agent CAs that still verify backups, under a name that is not a role.
     package var caHistory: [AgentPB.CertificateFile] = []
@@ -297,7 +298,7 @@ package struct ClusterRecord: Sendable, Equatable {
             caHistory: caHistory, distrusted: distrustedCAs, joining: joining, lastReplacement: lastReplacement, drained: drained,
             deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
             previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs,
-            exposedRecipients: exposedRecipients, exposedCas: exposedCAs, keysWithCas: keysWithCAs
+            exposedRecipients: exposedRecipients, exposedCas: exposedCAs, keysWithCas: keysWithCAs, agents: agents.entries
         ).encoded()
     }
 
@@ -320,6 +321,7 @@ package struct ClusterRecord: Sendable, Equatable {
             exposedRecipients = wire.exposedRecipients
             exposedCAs = wire.exposedCas
             keysWithCAs = wire.keysWithCas
+            agents = AgentAllowlist(wire.agents)
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)
@@ -338,6 +340,7 @@ package struct ClusterRecord: Sendable, Equatable {
 extension AgentPB.IssuedCertificate {
     /// Other owners are named with their kind, such as "operator alice".
     package var belongsToHost: Bool { !owner.contains(" ") }
+    package var isOfAgent: Bool { belongsToHost && ca == CAKind.agent.rawValue }
 
     package static let operatorPrefix = "operator "
     package var operatorName: String? { owner.hasPrefix(Self.operatorPrefix) ? String(owner.dropFirst(Self.operatorPrefix.count)) : nil }

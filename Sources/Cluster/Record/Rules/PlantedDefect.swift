@@ -65,6 +65,8 @@
         case joinOnOwnPackage
         /// A grant works although the record does not list it.
         case unlistedOperators
+        /// A machine is trusted because it has the name of a host and a certificate from the agent CA.
+        case unlistedAgents
 
         private static let planted = Mutex<PlantedDefect?>(nil)
 

@@ -55,40 +55,42 @@ package struct RecordVerifier: Sendable {
 
     package func verify(_ signed: AgentPB.SignedRecord) throws(RecordError) -> VerifiedRecord {
         if let known, known.signed.payload == signed.payload { return known }
-        let signers = try signers(of: signed.payload, signed.signatures)
+        let signatures = try signers(of: signed.payload, signed.signatures)
         #if PLANTED_DEFECTS
             if PlantedDefect.unsignedRecords.isPlanted { return VerifiedRecord(try decode(signed.payload), signed) }
         #endif
         // Nothing is decoded before a signature has been checked.
         if signed.basis.isEmpty {
-            guard signed.signatures.count == 1, signers.first?.isOperator == true else {
+            guard signed.signatures.count == 1, signatures.first?.principal.isOperator == true else {
                 throw RecordError("the record is not signed by an operator of this cluster")
             }
             return VerifiedRecord(try decode(signed.payload), signed)
         }
-        guard let signature = signed.basisSignature, signer(signature, ClusterRecord.message(signed.basis))?.isOperator == true else {
+        let basisSigner = signed.basisSignature.flatMap { signer($0, ClusterRecord.message(signed.basis)) }
+        guard basisSigner?.principal.isOperator == true else {
             throw RecordError("the record is not based on one that an operator of this cluster signed")
         }
         let basis = try decode(signed.basis)
+        let signers = Self.hosts(among: signatures, listedIn: basis)
         var shortened = signed
         shortened.handovers = try chain(from: basis, to: signers, signed.handovers)
         let record = try decode(signed.payload)
         try UnattendedPolicy.check(record, follows: basis)
-        guard record.acceptors.isMajority({ signers.contains(.agent(host: $0)) }) else {
+        guard record.acceptors.isMajority(signers.contains) else {
             throw RecordError("the record is not signed by a majority of its own voters' hosts")
         }
         return VerifiedRecord(record, shortened)
     }
 
     /// The first handovers, up to the one whose voters' majority is among the signers.
-    private func chain(from basis: ClusterRecord, to signers: Set<Principal>, _ handovers: [AgentPB.Handover]) throws(RecordError)
+    private func chain(from basis: ClusterRecord, to signers: Set<String>, _ handovers: [AgentPB.Handover]) throws(RecordError)
         -> [AgentPB.Handover]
     {
         var (previous, count) = (basis, 0)
-        while !previous.acceptors.isMajority({ signers.contains(.agent(host: $0)) }) {
+        while !previous.acceptors.isMajority(signers.contains) {
             guard count < min(handovers.count, Self.handoversMax), case let next = handovers[count],
-                case let endorsers = try self.signers(of: next.payload, next.signatures),
-                previous.acceptors.isMajority({ endorsers.contains(.agent(host: $0)) })
+                case let endorsers = Self.hosts(among: try self.signers(of: next.payload, next.signatures), listedIn: basis),
+                previous.acceptors.isMajority(endorsers.contains)
             else { throw RecordError("the record is not signed by a majority of the hosts") }
             (previous, count) = (try decode(next.payload), count + 1)
             try UnattendedPolicy.check(previous, follows: basis)
@@ -96,15 +98,24 @@ package struct RecordVerifier: Sendable {
         return Array(handovers.prefix(count))
     }
 
-    private func signers(of payload: [UInt8], _ signatures: [AgentPB.Signature]) throws(RecordError) -> Set<Principal> {
+    private func signers(of payload: [UInt8], _ signatures: [AgentPB.Signature]) throws(RecordError) -> [Signer] {
         guard signatures.count <= Self.signaturesMax else { throw RecordError("the record has too many signatures") }
         let message = ClusterRecord.message(payload)
-        return Set(signatures.compactMap { signer($0, message) })
+        return signatures.compactMap { signer($0, message) }
+    }
+
+    private static func hosts(among signers: [Signer], listedIn basis: ClusterRecord) -> Set<String> {
+        Set(
+            signers.compactMap { signer in
+                guard case .agent(let host) = signer.principal, basis.agents.admits(host, serial: signer.serial) else { return nil }
+                return host
+            })
     }
 
     /// The ballot, if the coordinator that it names has signed it.
     package func verify(_ signed: AgentPB.SignedBallot?) -> (ballot: AgentPB.Ballot, coordinator: Principal)? {
-        guard let ballot = signed?.ballot, let signature = signed?.signature, let signer = signer(signature, ballot.message(uid)),
+        guard let ballot = signed?.ballot, let signature = signed?.signature,
+            let signer = signer(signature, ballot.message(uid))?.principal,
             signer.description == ballot.coordinator
         else { return nil }
         return (ballot, signer)
@@ -119,10 +130,10 @@ package struct RecordVerifier: Sendable {
         return record
     }
 
-    private func signer(_ signature: AgentPB.Signature, _ message: [UInt8]) -> Principal? {
+    private func signer(_ signature: AgentPB.Signature, _ message: [UInt8]) -> Signer? {
         guard let signer = scheme.signer(of: signature, over: message) else { return nil }
         if case .agent(let host) = signer.principal, known?.evicted.contains(host) == true { return nil }
-        return known?.revoked.contains { $0.serial == signer.serial } == true ? nil : signer.principal
+        return known?.revoked.contains { $0.serial == signer.serial } == true ? nil : signer
     }
 }
 

@@ -252,7 +252,7 @@ struct BackupDownloader {
         events.log("restored the client CA from the backup, so clients keep their certificates; the agent and peer CAs will be new")
     }
 
-    /// Enrollment revokes a host's earlier certificates, and refuses an evicted name. A kit knows only those of its time.
+    /// A kit knows only the certificates and evictions of its time, and the enrollment must refuse an evicted name.
     private func restoreCertificateIndexes(withEvictions: Bool) throws {
         guard try PKIFileSystem.local.exists(directory.pki), let record else { return }
         let now = ClusterCAs.wallSeconds

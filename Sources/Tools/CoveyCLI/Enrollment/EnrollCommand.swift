@@ -5,6 +5,7 @@
 // certificate. Names and addresses in the certificate come from the inventory.
 
 import Advice
+import AgentProtocol
 import CLI
 import Crypto
 import Glibc
@@ -52,7 +53,7 @@ extension Subcommand {
         ]
     ) { command in
         command.reportingFailureSync { () throws(OperationError) in
-            do { return try command.values.bool("reclaim") ? ClusterReclaim.run(command) : command.enroll(command.words) } catch {
+            do { return try command.values.bool("reclaim") ? ClusterReclaim.run(command) : command.enrollAndList() } catch {
                 throw OperationError(error)
             }
         }
@@ -62,6 +63,25 @@ extension Subcommand {
 extension ClusterCommand {
     /// The value of a text option that only some commands have.
     func text(_ name: String) -> String { values.option(name) == nil ? "" : values.text(name) }
+
+    /// The other agents refuse a new certificate until the record lists it, so that is done even if only some hosts were enrolled.
+    fileprivate func enrollAndList() throws -> Int32 {
+        guard try directory.knownRecord() != nil || directory.isInherited() else { return try enroll(words) }
+        let index = IssuedCertificateIndex(directory.pki + "/issued")
+        let before = Set(try index.all(now: 0).map(\.serial))
+        let result = Result { try enroll(words) }
+
+        let certificates = try index.all(now: 0).filter { $0.isOfAgent && !before.contains($0.serial) }
+        guard !certificates.isEmpty else { return try result.get() }
+        let code = try reloaded().run { command, session in
+            do throws(OperationError) { try await session.coordinator.listEnrolledAgents(certificates) } catch {
+                let apply = Remedy.apply.command(file: command.file.path)
+                session.console.log("! the other agents refuse these hosts until the next operation, such as: \(apply)\n\(error.text)")
+            }
+            return 0
+        }
+        return max(code, try result.get())
+    }
 
     /// `hosts` is empty for all hosts of the inventory.
     @discardableResult
@@ -121,7 +141,6 @@ struct EnrollCommand: Sendable {
                 throw OperationError(.usage, text: "--release applies to exactly one host; specify it")
             }
             try checkNotEnrolledElsewhere(wanted)
-            try checkClusterIsNotElsewhere()
             // The hosts are contacted first, so that no CA is created for a cluster that already has one.
             if token == nil { try HostInstaller(ssh: ssh, binaries: binaries, events: events).install(on: wanted) }
             let responses = token == nil ? try wanted.mapOnThreads(request).values() : []
@@ -185,25 +204,6 @@ struct EnrollCommand: Sendable {
         }
     }
 
-    /// The running cluster would trust such hosts, but could neither list nor revoke them.
-    private func checkClusterIsNotElsewhere() throws {
-        guard try directory.knownRecord() == nil, let bytes = try FileSystem.readIfExists(directory.inheritedVoters) else { return }
-        let voters = String(decoding: bytes, as: UTF8.self).split(separator: "\n").map(String.init)
-        let unlisted = voters.filter { address in !file.inventory.hosts.contains { $0.address == address } }
-        let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", usesHTTP2: true, verifies: false)
-        let alive = try unlisted.mapOnThreads { address -> String? in
-            // A host that is lost does not respond.
-            let shown = try? probe.handshake(address, file.inventory.instance.agentPort, name: address, confirmed: false)
-            return shown?.clusterUID == file.inventory.uid ? address : nil
-        }.values().compactMap(\.self)
-        guard voters.isMajority(alive.contains) else { return }
-        throw OperationError(
-            .refused,
-            text: "the cluster runs at \(alive.joined(separator: ", ")), which \(file.path) does not list, and would trust these hosts.\n"
-                + "For a copy, give the file another metadata.uid, such as \(ClusterCommand.newUID())."
-        )
-    }
-
     /// A running agent on any host of the inventory means that the cluster already has CAs, even if only new hosts are enrolled.
     private func checkNoExistingCA() throws {
         guard !ClusterCAs.areOnThisMachine(directory), release.isEmpty else { return }
@@ -247,7 +247,7 @@ struct EnrollCommand: Sendable {
                 .init("ca", .string(String(decoding: caSet.bundle(.agent), as: UTF8.self))),
                 .init("pin", .string(Hexadecimal.encode(caSet.agents.certificate.fingerprint))),
             ])
-        try caSet.noteEnrollment(of: host.name, with: leaf)
+        AuditCheckpoints.markReenrolled(host.name, in: directory)
         ProgressLog(file.inventory).log(host.name, "enrolled: agent on \(host.address) port \(host.instance.agentPort)")
         return result["started"]?.string == "systemd" ? leaf : nil
     }
@@ -287,17 +287,5 @@ extension HostRecord {
             throw OperationError(.refused, text: "the inventory of \(inventory.name) has no metadata.uid")
         }
         self.init(name: host.name, address: host.address, port: inventory.instance.agentPort, cluster: inventory.name, uid: uid)
-    }
-}
-
-extension ClusterCAs {
-    /// Revokes the host's earlier agent certificates on this machine. The next operation commits that to the cluster record.
-    func noteEnrollment(of host: String, with certificate: Certificate) throws(PKIError) {
-        let known = Set(try revoked.all(now: now).map(\.serial) + [Hexadecimal.encode(certificate.serial)])
-        let earlier = try issuedIndex.all(now: now).filter {
-            $0.ca == CAKind.agent.rawValue && $0.owner == host && !known.contains($0.serial)
-        }
-        try revoked.add(earlier.map { $0.revoked(at: now) }, now: now)
-        AuditCheckpoints.markReenrolled(host, in: directory)
     }
 }

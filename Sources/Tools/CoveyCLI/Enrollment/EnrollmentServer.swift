@@ -161,7 +161,7 @@ final class EnrollmentServer {
             record = try HostRecord(host, in: caSet.inventory)
             certificate = try caSet.issueAgent(host, request.request)
             try tokens.redeem(request.token, for: host.name, now: now)
-            try caSet.noteEnrollment(of: host.name, with: certificate)
+            AuditCheckpoints.markReenrolled(host.name, in: caSet.directory)
         } catch { throw GRPCStatus(error is EnrollmentTokens.Refusal ? .permissionDenied : .invalidArgument, "\(error)") }
         events.log(host.name, "joined: agent on \(host.address) port \(record.port)")
         waiting.remove(host.name)

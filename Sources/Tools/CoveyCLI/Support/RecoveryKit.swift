@@ -188,14 +188,6 @@ struct RecoveryKit {
                 certificate: Certificate.load(staging + "/agent-ca.crt")[0],
                 key: PrivateKey.load(staging + "/agent-ca.key", mustBePrivate: true))
         }
-        // A grant has no inventory, and one that this release cannot parse names no hosts.
-        let voters = ((try? self.inventory())?.inventory ?? inventory).voters.map { $0.address + "\n" }
-        try PKIFileSystem.local.write(Array(voters.joined().utf8), to: directory.inheritedVoters, mode: 0o600)
         try PKIFileSystem.local.rename(staging, to: directory.pki)
     }
-}
-
-extension StateDirectory {
-    /// The voters' addresses when this machine got the CAs, one a line. They stand in for a record until it has seen one.
-    var inheritedVoters: String { root + "/inherited-voters" }
 }
