@@ -1,6 +1,7 @@
 // A backup target in memory, and the decisions that a backup worker makes about it. Backups have no content, but the production code signs,
 // lists, prunes and chooses them.
 
+import AgentProtocol
 import Backup
 import BackupModel
 import BackupTargets
@@ -9,6 +10,8 @@ import Host
 import IO
 import Linux
 import Primitives
+import Protobuf
+import Rules
 
 final class BackupLocation: PrunableTarget {
     let title = "near"
@@ -69,6 +72,13 @@ struct SimulatedBackupWorker {
         manifest.uid = host.uid
         manifest.state = .verified(time)
         try FullBackup(to: [], ownKey: .generate(), credentials, rateBytesMax: 1).write(manifest, archive.target)
+    }
+
+    func publishRecord() throws {
+        guard let record = host.record, let id = record.membership?.timeline.clusterId else { return }
+        host.recordInTarget = try LocalRecord(record.signed.encoded(), timeline: id)?
+            .publish(of: timeline, in: archive, uid: host.uid, to: [AgeIdentity.generate().recipient], credentials, mayWrite: true)
+        host.writeBackupReport()
     }
 
     /// Keeps as little as a retention policy can.

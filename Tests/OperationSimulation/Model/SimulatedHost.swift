@@ -44,6 +44,8 @@ final class SimulatedHost: @unchecked Sendable {
     private(set) lazy var adoptedUnit = SimulatedUnit(self) { [unowned self] () throws(StartFailure) in try launchAdoptedServer() }
     var loadedDropIn: [UInt8]?
     var runsBackupWorker = false
+    /// The record that the backup worker has declined to replace.
+    var recordInTarget: [UInt8]?
 
     private(set) var isPoweredOn = true
     /// The hardware is gone. Only a new installation brings the host back.
@@ -95,7 +97,12 @@ final class SimulatedHost: @unchecked Sendable {
     func writeBackupReport() {
         guard isPoweredOn, runsBackupWorker else { return }
         let time = BackupTimestamp(seconds: now)
-        let report = BackupReport(cluster: World.name, since: time, written: time)
+        var report = BackupReport(cluster: World.name, since: time, written: time)
+        if let recordInTarget {
+            report.isTaking = true
+            report.targets = [.init(name: "near")]
+            report.targets[0].recordWithRevocations = recordInTarget
+        }
         // The real worker ignores a full disk too.
         try? storage.put(report.json.text().utf8, at: Self.paths.backups + "/report.json")
     }

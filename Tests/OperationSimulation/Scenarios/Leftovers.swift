@@ -20,7 +20,9 @@ struct Leftovers {
     init(_ user: Operator) { self.user = user }
 
     func run() async {
-        let episodes = [discardSpare, useExpiredKey, useRevokedKey, runCopy, useUnlistedGrant, joinWithOtherBinary, enrollCopy]
+        let episodes = [
+            discardSpare, useExpiredKey, useRevokedKey, runCopy, useUnlistedGrant, joinWithOtherBinary, enrollCopy, revertRecords,
+        ]
         do { try await episodes[world.rotating(among: episodes.count)]() } catch { world.violation("without any fault: \(error)") }
     }
 
@@ -116,6 +118,40 @@ struct Leftovers {
         }
         if !isValid(signedBy: voters) { world.violation("the record is not one that the voters' hosts could sign") }
         if isValid(signedBy: machines) { world.violation("unlisted machines can sign the cluster's record") }
+    }
+
+    /// All hosts go back to before a revocation, and a pipeline that has not seen it overtakes its ballot.
+    private func revertRecords() async throws {
+        guard world.hosts.allSatisfy(\.isResponsive) else { return }
+        let paths = [SimulatedHost.paths.record, SimulatedHost.paths.recordCopy, SimulatedHost.paths.promise]
+        let certificate = try world.grant("bob")
+        try await user.newProcess().coordinator().run(RecordUpdate(["grant"]) { _ in })
+        let snapshots = world.hosts.map { host in paths.map { host.storage.inode($0)?.bytes } }
+        try await user.newProcess().coordinator().run(RecordUpdate(["revoke"]) { $0.revoke([certificate], now: World.epoch) })
+        let worker = voters[0].runsBackupWorker ? try SimulatedBackupWorker(on: voters[0], timeline: 1, BackupLocation()) : nil
+        try worker?.publishRecord()
+
+        for host in world.hosts { host.stopAgent() }
+        for (host, files) in zip(world.hosts, snapshots) {
+            for case (let path, let bytes?) in zip(paths, files) { try host.storage.put(bytes, at: path) }
+            host.acknowledged = (.init(), nil)
+            host.restartAgent()
+        }
+        world.lock = nil
+        let pipeline = Operator(world: world, machine: Workstation(.operator(""), user.machine.file))
+        for remedy in [Remedy.pause, .unpause] { if let error = await pipeline.run(.remedy(remedy)) { throw error } }
+        try worker?.publishRecord()
+
+        let witness = worker == nil ? user : pipeline
+        guard await witness.status().report.findings.contains(where: { $0.id.code.name == "record.rolled-back" }) else {
+            return world.violation("nothing reports that a rollback has undone a revocation")
+        }
+        if let error = await witness.run(.remedy(.apply)) { throw error }
+        try worker?.publishRecord()
+        for host in voters where host.record?.content.lists(.operator("bob")) != false || host.recordInTarget != nil {
+            world.violation("\(host.name) has not repeated a revocation that was rolled back")
+        }
+        world.count(worker == nil ? "rollback seen by a machine" : "rollback seen in a target")
     }
 
     /// A spare has another binary than the members, as it does when it was installed during an upgrade that was then rolled back.

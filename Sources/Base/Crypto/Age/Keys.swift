@@ -26,7 +26,8 @@ package struct AgeIdentity: Sendable, CustomStringConvertible {
     let key: [UInt8]
     package let recipient: AgeRecipient
 
-    init(key: [UInt8]) {
+    /// Any 32 secret bytes are a key.
+    package init(key: [UInt8]) {
         self.key = key
         recipient = AgeRecipient(key: X25519.publicKey(of: key))
     }

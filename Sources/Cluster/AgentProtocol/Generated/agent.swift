@@ -1966,6 +1966,7 @@ package enum AgentPB {
         package var auditCount: UInt64 = 0
         package var auditHead: String = ""
         package var auditDamage: String = ""
+        package var targetRecords: [AgentPB.SignedRecord] = []
 
         package init() {}
         package init(
@@ -1981,7 +1982,7 @@ package enum AgentPB {
             releases: [AgentPB.ReleaseState] = [], activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false,
             isRecordDamaged: Bool = false, hearsCoordinator: Bool = false, unreachableAgents: [String] = [], hasJustStarted: Bool = false,
             unreachableClientPorts: [String] = [], unreachablePeerPorts: [String] = [], auditCount: UInt64 = 0, auditHead: String = "",
-            auditDamage: String = ""
+            auditDamage: String = "", targetRecords: [AgentPB.SignedRecord] = []
         ) {
             self.host = host
             self.address = address
@@ -2028,6 +2029,7 @@ package enum AgentPB {
             self.auditCount = auditCount
             self.auditHead = auditHead
             self.auditDamage = auditDamage
+            self.targetRecords = targetRecords
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2078,12 +2080,14 @@ package enum AgentPB {
                 case 50: try reader.read(&auditCount)
                 case 51: try reader.read(&auditHead)
                 case 52: try reader.read(&auditDamage)
+                case 53: try reader.read(&targetRecords)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(53, targetRecords)
             writer.field(52, auditDamage)
             writer.field(51, auditHead)
             writer.field(50, auditCount)
@@ -2179,6 +2183,7 @@ package enum AgentPB {
                 FieldDescriptor(50, "audit_count", .uint64),
                 FieldDescriptor(51, "audit_head", .string),
                 FieldDescriptor(52, "audit_damage", .string),
+                FieldDescriptor(53, "target_records", .message({ AgentPB.SignedRecord.descriptor }), .repeated),
             ])
     }
 

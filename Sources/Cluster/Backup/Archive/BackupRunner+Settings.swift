@@ -26,9 +26,10 @@ extension BackupRunner {
         package var inventoryGeneration: Int64
         /// Returns the files other than the data that are needed to rebuild the cluster. Called for each backup, because they change.
         package var operatorFiles: @Sendable () -> [OperatorBundleFile] = { [] }
-        /// Returns the signed cluster record, and the encrypted CAs in it, with which an older recovery kit verifies the backups. These are
-        /// empty before the first rotation.
-        package var record: @Sendable () throws -> (signed: [UInt8], sharedCAs: [UInt8]) = { ([], []) }
+        /// Returns the signed cluster record.
+        package var signedRecord: @Sendable () throws -> [UInt8] = { [] }
+        /// Decodes that; nil unless it describes the timeline with this cluster ID.
+        package var record: @Sendable ([UInt8], UInt64) throws -> LocalRecord? = { _, _ in nil }
         /// Returns when the timeline with this cluster ID began, and where it has branched off.
         package var origin: @Sendable (UInt64) -> (started: BackupTimestamp, branch: BackupManifest.Branch?)? = { _ in nil }
         /// Returns whether these settings have been replaced, so that the next backup is left to the next process.

@@ -264,30 +264,31 @@ package final class BackupRunner: Sendable {
         }
     }
 
-    /// Uploads each new cluster record. Rotated CAs come first, because a reader needs them to verify it.
+    /// Uploads each new cluster record. While the target has no usable backup of this timeline, its record is only compared.
     private func publish(_ place: TargetState) async {
-        func upload(_ bytes: [UInt8], as name: String) async throws(ArchiveError) {
-            try await place.changes.run { target throws(ArchiveError) in
-                try onTarget { () throws(TargetError) in try target.writeAll(name, bytes) }
-            }
-        }
-
-        var uploaded = (signed: [UInt8](), sharedCAs: [UInt8]())
+        var done: (signed: [UInt8], wasWritten: Bool)?
         while !Task.isCancelled {
             var failure: String?
+            let mayWrite = place.chain.withLock { $0 != nil }
             do {
-                if place.chain.withLock({ $0 != nil }), case let current = try settings.record(), current != uploaded {
-                    if current.sharedCAs != uploaded.sharedCAs {
-                        try await upload(current.sharedCAs, as: BackupObjectName.sharedCAs(of: settings.cluster, uid: settings.uid))
+                let signed = try settings.signedRecord()
+                if signed != done?.signed || mayWrite && done?.wasWritten == false {
+                    let record = try settings.record(signed, timeline.id)
+                    let kept = try await place.changes.run { [settings, timeline, fullBackup] target throws(ArchiveError) in
+                        try record?.publish(
+                            of: timeline, in: BackupArchive(target, settings.credentials.trust), uid: settings.uid,
+                            to: fullBackup.recipients, settings.credentials, mayWrite: mayWrite)
                     }
-                    let file = try PublishedRecord.encode(current.signed, of: timeline, to: fullBackup.recipients, settings.credentials)
-                    try await upload(file, as: timeline.recordPath)
-                    uploaded = current
+                    reportFile.update(place.name) { $0.recordWithRevocations = kept }
+                    done = kept == nil ? (signed, mayWrite) : nil
                 }
-            } catch { failure = "the cluster record cannot be uploaded: \(error)" }
+            } catch {
+                failure = "the cluster record cannot be uploaded: \(error)"
+                done = nil
+            }
             reportFile.update(place.name) { $0.recordFailure = failure }
             // Cancellation ends the loop through its condition.
-            try? await Task.sleep(for: .seconds(failure == nil ? 1 : 5))
+            try? await Task.sleep(for: .seconds(done == nil ? 5 : 1))
         }
     }
 

@@ -37,9 +37,10 @@ struct RollbackDetector: Sendable {
         }
         guard !found.isEmpty else { return }
         throw .failed(
-            "the cluster was ROLLED BACK behind its backups in \(thread.settings.name), and takes none until it is restored. Later "
-                + "revocations are undone too. To return to the lost data: \(Remedy.restoreBackup("latest")). To keep the present data, "
-                + "save a snapshot, and run: \(Remedy.restoreBackup("FILE")). With encrypted backups, add -i KEY to either")
+            "the cluster was ROLLED BACK behind its backups in \(thread.settings.name), and takes none until it is restored. To return "
+                + "to the lost data: \(Remedy.restoreBackup("latest")), with -i KEY if it is encrypted. To keep the present data, save a "
+                + "snapshot, and run: \(Remedy.restoreBackup("FILE")). If only a copy of the hosts was behind, switch it off, and delete "
+                + "\(marker) there")
     }
 
     /// Waits for a quorum, because a single member may merely be behind.

@@ -2,6 +2,7 @@
 // the inventory in effect, the certificate for members that every host has, and the credentials of the targets. It exits when the
 // inventory, its signing key or its login changes, and the agent starts it again.
 
+import AgentProtocol
 import Backup
 import BackupModel
 import Compatibility
@@ -9,6 +10,7 @@ import Glibc
 import IO
 import Inventory
 import Linux
+import Protobuf
 import Rules
 
 package struct BackupWorker: Sendable {
@@ -112,7 +114,8 @@ package struct BackupWorker: Sendable {
             inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)
         settings.login = try directories[cluster].login(on: LinuxDisk()).map { .init(user: $0.user, password: $0.password) }
         settings.operatorFiles = { operatorFiles }
-        settings.record = { (try FileSystem.read(paths.recordCopy), try SharedCAs.published(inRecordAt: paths.recordCopy)) }
+        settings.signedRecord = { try FileSystem.read(paths.recordCopy) }
+        settings.record = { try LocalRecord($0, timeline: $1) }
         settings.origin = { id in
             guard let ledger = Ledger(text: String(decoding: text(paths.ledgerCopy), as: UTF8.self)), ledger.timeline.clusterId == id else {
                 return nil
@@ -135,5 +138,17 @@ package struct BackupWorker: Sendable {
             return bytes.isEmpty ? nil : OperatorBundleFile(name, bytes)
         }
     }
+}
 
+extension LocalRecord {
+    /// Nil unless the signed record describes the timeline with this cluster ID.
+    package init?(_ signed: [UInt8], timeline: UInt64) throws {
+        let record = try ClusterRecord(payload: AgentPB.SignedRecord(decoding: signed).payload)
+        guard let membership = record.membership, membership.timeline.clusterId == timeline else { return nil }
+        self.init(signed: signed, sharedCAs: record.sharedCAs, secret: "\(record.origin) \(membership.token)") { stored in
+            // What cannot be decoded has no revocations.
+            guard let other = try? ClusterRecord(payload: AgentPB.SignedRecord(decoding: stored).payload) else { return false }
+            return !UndoneRevocations(in: record, accordingTo: [other]).isEmpty
+        }
+    }
 }

@@ -144,6 +144,7 @@ package final class ManagedHost {
             seen.problems = health.findings(machine.inventory, unit)
         }
         seen.problems += maintenanceFindings
+        seen.targetRecords = errors.reporting(else: []) { try machine.recordsInTargets() }
         seen.bootId = errors.reporting(else: "") { try bootID() }
         seen.inventoryDigest = rendered?.digest.hex ?? ""
         seen.configurationDigest = errors.reporting(else: "") {

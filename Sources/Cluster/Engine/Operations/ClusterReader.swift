@@ -21,12 +21,15 @@ package final class ClusterReader: Sendable {
     package let agents: AgentPool
     private let environment: Environment
     private let newest: Mutex<VerifiedRecord?>
+    /// The record that this machine had when the command began.
+    private let stored: VerifiedRecord?
     /// The largest store that a member has reported. It is kept because a member that restarts reports nothing.
     private let largestStore = Mutex<Int64?>(nil)
 
     package init(_ agents: AgentPool, _ environment: Environment) throws(OperationError) {
         (self.agents, self.environment) = (agents, environment)
-        newest = Mutex(try environment.files.knownRecord())
+        stored = try environment.files.knownRecord()
+        newest = Mutex(stored)
         if let record, record.uid != agents.uid {
             throw OperationError(.refused, text: "the state directory belongs to cluster \(record.uid), not to \(agents.uid)")
         }
@@ -44,6 +47,8 @@ package final class ClusterReader: Sendable {
                 return known != record
             })
         else { return }
+        // After a rollback of all hosts, the stored record may be the only one that has some revocations.
+        if let stored, !UndoneRevocations(in: record.content, accordingTo: [stored.content]).isEmpty { return }
         do throws(OperationError) { try environment.files.remember(record) } catch {
             environment.console.log("! cannot save the cluster record on this machine: \(error)")
         }
@@ -105,6 +110,7 @@ package final class ClusterReader: Sendable {
             view.agents[host] = nil
             if record?.hosts.contains(where: { $0.name == host }) == true { view.unreachable[host] = "it was left out" }
         }
+        view.findUndoneRevocations(verifier, stored: environment.signatures.principal.isOperator ? stored : nil)
         guard detail != .hosts else { return view }
         // A report is missing if the record has changed, or if the agent was busy and has responded only now.
         let names = view.ledger?.members.map(\.name) ?? reports.keys.sorted()

@@ -274,6 +274,7 @@ package struct Coordinator: Sendable {
             record.issued += enrolled.filter { !known.contains($0.serial) }
             let unwanted = revoked + abandoned + record.issued.filter { record.evicted.contains($0.owner) }
             if !unwanted.isEmpty { record.revoke(unwanted, now: now) }
+            if isOperator, case let kept = view.revocationsOnlyOnHosts, !kept.isEmpty { kept.apply(to: &record, now: now) }
             if let substitutes, record.membership?.token == view.ledger?.token { record.membership?.setVoters(substitutes) }
             proposal.change(&record)
             let presented = view.presentedAgents.filter { record.mayBeHost($0.host, at: agents.address(of: $0.host)) }

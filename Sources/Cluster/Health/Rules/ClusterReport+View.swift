@@ -79,6 +79,7 @@ extension ClusterReport {
         remedies = []
         let operation = assessOperation(view)
         assessRecord(inventory, view)
+        for symptom in view.rollbackSymptoms { add(symptom) }
         assessDifferences(view)
         assessHosts(inventory, view, time: time)
         assessClocks(view, time: time, own: isOnHost ? time : own)

@@ -25,6 +25,10 @@ package struct ClusterView: Sendable {
     /// The hosts whose records claim to be newer than the selected one, but have signatures that this machine cannot verify.
     package private(set) var hostsAhead: Set<String> = []
     package var members: [String: MemberView] = [:]
+    /// According to the backup targets and to this machine.
+    package private(set) var undoneRevocations = UndoneRevocations()
+    /// The hosts that have found further revocations in a backup target, in a record that cannot be verified.
+    package private(set) var hostsWithUnverifiedRevocations: [String] = []
 
     package init() {}
 
@@ -345,6 +349,30 @@ package struct ClusterView: Sendable {
             // An agent can sign any epoch, so its ballot counts only within one that an operator has started.
             if coordinator.isOperator || ballot.isSameEpoch(as: highestBallot) { highestBallot = ballot }
         }
+    }
+
+    /// Compares the selected record with the one that this machine had stored, and with those that hosts have found in backup targets.
+    package mutating func findUndoneRevocations(_ verifier: RecordVerifier, stored: VerifiedRecord?) {
+        guard let record else { return }
+        var others = stored == record ? [] : [stored?.content].compactMap(\.self)
+        for (host, report) in agents.sorted(by: { $0.key < $1.key }) {
+            // What cannot be decoded claims nothing.
+            let relevant = report.targetRecords.filter { signed in
+                (try? ClusterRecord(payload: signed.payload)).map { !UndoneRevocations(in: record.content, accordingTo: [$0]).isEmpty }
+                    == true
+            }
+            let verified = relevant.compactMap(verifier.verifyRevocations)
+            others += verified
+            if verified.count < relevant.count { hostsWithUnverifiedRevocations.append(host) }
+        }
+        undoneRevocations = UndoneRevocations(in: record.content, accordingTo: others)
+    }
+
+    /// What most voters' hosts have revoked since a rollback, if this machine's record from before it is the selected one.
+    package var revocationsOnlyOnHosts: UndoneRevocations {
+        guard let record else { return UndoneRevocations() }
+        let common = records.values.first { held in held != record && held.acceptors.isMajority { records[$0] == held } }
+        return UndoneRevocations(in: record.content, accordingTo: [common?.content].compactMap(\.self))
     }
 
     /// A record that an undoubted one of its chain supersedes is kept, because its host is merely behind.

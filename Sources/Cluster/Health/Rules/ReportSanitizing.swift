@@ -66,6 +66,7 @@ extension AgentPB.ObserveResponse {
         copy.unreachableAgents = unreachableAgents.map(\.reported)
         copy.unreachableClientPorts = unreachableClientPorts.map(\.reported)
         copy.unreachablePeerPorts = unreachablePeerPorts.map(\.reported)
+        copy.targetRecords = Array(targetRecords.prefix(8))
         copy.localSettings = localSettings.map(\.reported)
         copy.certificates = certificates.map(\.sanitized)
         copy.intermediates = intermediates.map(\.sanitized)

@@ -23,6 +23,7 @@ package struct ChangePlan: Sendable, Equatable {
     }
 
     package enum Action: Sendable, Equatable {
+        case revokeAgain(UndoneRevocations)
         /// Ends a timeline that competes with the current one.
         case endTimeline(AgentPB.Timeline)
         /// Stops a server that is no current member, and quarantines its data.
@@ -45,6 +46,7 @@ package struct ChangePlan: Sendable, Equatable {
 
         package var text: String {
             switch self {
+            case .revokeAgain: "repeat the revocations that were rolled back"
             case .endTimeline(let timeline): "end the competing timeline \(timeline.token)"
             case .clear(let name): "quarantine the old data on \(name)"
             case .bootstrap(let names): "bootstrap the cluster on \(names.joined(separator: ", "))"

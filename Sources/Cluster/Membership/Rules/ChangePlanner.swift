@@ -452,6 +452,10 @@ package struct ChangePlanner {
             inventory.hosts.contains { $0.name == agent.host && $0.address == view.agents[agent.host]?.address }
                 && view.record?.content.needsListing(agent) == true
         }
+        if desired.mayRevoke, let summary = view.undoneRevocations.summary {
+            if plan.kind == .nothing { plan.kind = .refresh }
+            append(.revokeAgain(view.undoneRevocations), losses: [.access(of: summary)])
+        }
         let changesTrust = desired.mayRevoke && (!unwanted.isEmpty || isPending || hasNewAgent)
         if plan.kind == .change || isStale || changesTrust || mayRestart || plan.differences.contains(where: \.isRepaired) {
             if plan.kind == .nothing { plan.kind = .refresh }

@@ -67,6 +67,8 @@
         case unlistedOperators
         /// A machine is trusted because it has the name of a host and a certificate from the agent CA.
         case unlistedAgents
+        /// Nothing reports that a rollback of all hosts has undone a revocation.
+        case rollbackUndoesRevocations
 
         private static let planted = Mutex<PlantedDefect?>(nil)
 

@@ -165,6 +165,16 @@ extension RecordVerifier {
         return "it is signed with the \(flaw) certificate of \(signer.principal), and most hosts do not have it"
     }
 
+    /// The content of a record from a backup target; nil if it is invalid, or may have been made with an expired key. Its signer need not
+    /// be listed, because a rollback undoes grants too.
+    func verifyRevocations(_ signed: AgentPB.SignedRecord) -> ClusterRecord? {
+        // The caller reports a record that is invalid.
+        guard let record = try? verify(signed), case let (payload, signature?) = record.operatorsDecision,
+            scheme.signer(of: signature, over: ClusterRecord.message(payload))?.hasExpired == false
+        else { return nil }
+        return record.content
+    }
+
     /// Whether the ballot's signer is no longer trusted, according to this machine's clock or to `record`.
     func isOfFormerOperator(_ signed: AgentPB.SignedBallot, _ record: VerifiedRecord?) -> Bool {
         guard let ballot = signed.ballot, let signature = signed.signature,

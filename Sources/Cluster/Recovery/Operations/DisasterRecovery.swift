@@ -99,6 +99,17 @@ package struct DisasterRecovery: EmergencyProcedure {
                 "  - LOST: any revocations and grants that neither these hosts nor this machine have seen\(key).\n"
                     + "    Afterwards, check: \(Remedy.show(.operators).command(file: coordinator.file))\n")
         }
+        // The new timeline has its own record in the targets, so this is the last chance.
+        if let summary = view.undoneRevocations.summary {
+            proposal.impact.losses.append(.access(of: summary))
+            proposal.change = { [inherit = proposal.change, now = coordinator.environment.runtime.now] in
+                inherit(&$0)
+                view.undoneRevocations.apply(to: &$0, now: now)
+            }
+        }
+        for host in view.undoneRevocations.evictedHosts {
+            coordinator.console.show("  - A rollback has undone the eviction of \(host). Afterwards, run: \(Remedy.evict(host: host))\n")
+        }
         try await showChangeOfRelease(coordinator, view)
         proposal.impact.losses += casToReplace(coordinator.inventory, view, coordinator.environment).map(Loss.replaceCA)
         proposal.acceptors = hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true || $0 == spec.host }

@@ -31,9 +31,11 @@ struct StoredRecordFinder {
     func newest(in catalog: BackupCatalog, startingAt used: BackupCatalog.Candidate, needsKey: Bool) throws -> ClusterRecord? {
         var lacksKey = false
         var newest: VerifiedRecord?
+        var all: [ClusterRecord] = []
         func consider(_ name: String, _ read: () throws -> [UInt8]?) {
             do {
                 guard let bytes = try read(), case let record = try verify(bytes, after: newest) else { return }
+                all.append(record.content)
                 if newest.map({ record.content.order(relativeTo: $0.content) != .older }) ?? true { newest = record }
             } catch {
                 if case .decryption? = error as? ArchiveError { lacksKey = true }
@@ -52,7 +54,12 @@ struct StoredRecordFinder {
             }
             consider(source.name) { try PublishedRecord.read(of: timeline, in: source.archive, with: identities) }
         }
-        guard lacksKey, needsKey else { return newest?.content }
+        guard lacksKey, needsKey else {
+            guard var record = newest?.content else { return nil }
+            // After a rollback of all hosts, the newest record can lack revocations.
+            UndoneRevocations(in: record, accordingTo: all).apply(to: &record, now: ClusterCAs.wallSeconds)
+            return record
+        }
         throw OperationError(
             .refused,
             text: "the backup key was replaced, and the latest revocations need the other one. Put both keys into the file that -i names.\n"
