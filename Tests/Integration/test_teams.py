@@ -65,15 +65,30 @@ def test_a_spare_whose_name_passes_to_another_machine_loses_its_access(env, dire
     until(lambda: not any(host.accepts("client", root) for host in cluster.voters), "a member accepts the discarded machine")
 
 
-def test_apply_revokes_the_agent_of_a_spare_that_was_reinstalled(env, directory):
+def test_any_operator_revokes_the_agent_of_a_spare_that_was_reinstalled(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
+    bob = cluster.add_operator("bob")
     cluster.n4.kill()
     old = Credentials.at(cluster.n4.root.rename(cluster.directory / "discarded") / "etc/covey/agent/agent")
     cluster.operator.covey("host", "enroll", "n4", *cluster.remote_shell)
     cluster.n4.start()
-    assert cluster.n1.accepts("agent", old)
-    cluster.operator.covey("apply")
+    assert cluster.n1.accepts("agent", old) and cluster.n1.accepts("agent", cluster.n4.credentials("agent"))
+    bob.covey("apply")
     until(lambda: not cluster.n1.accepts("agent", old), "the discarded machine is still accepted")
+
+
+def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_listed(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    bob = cluster.add_operator("bob")
+    cluster.n1.kill()
+    cluster.operator.covey("host", "enroll", "n4", *cluster.remote_shell)
+    for host in (cluster.n1, cluster.n4):
+        host.start()
+    assert not cluster.n1.accepts("agent", cluster.n4.credentials("agent"))
+    until(lambda: [finding["code"] for finding in bob.status()["findings"]] == ["agent.unlisted"], "the agent is not reported")
+    bob.covey("apply")
+    assert cluster.n1.accepts("agent", cluster.n4.credentials("agent"))
+    assert "Nothing to do" in bob.covey("apply")
 
 
 # Former operators
@@ -461,12 +476,8 @@ def test_hosts_that_were_enrolled_with_a_kit_do_not_take_over_by_mistake(env, di
     rehearsal = Rehearsal(env, directory)
     machine = rehearsal.machine
     rehearsal.production.operator.ctl("snapshot", "save", machine.directory / "snapshot.db", host=rehearsal.production.n1)
-    assert "would trust these hosts" in machine.covey("host", "enroll", *rehearsal.copy.remote_shell, code=3)
-    for host in rehearsal.production.voters:
-        host.agent.send(signal.SIGSTOP)
     rehearsal.copy.enroll()
-    for host in rehearsal.production.voters:
-        host.agent.send(signal.SIGCONT)
+    assert "full access to it" in machine.covey("certs", "distribute-cas", code=3)
     for command in (rehearsal.command, ["restore", "snapshot.db"]):
         assert "--successor" in machine.covey(*command, "--yes", code=3)
     assert "has the backups of another cluster" in machine.covey("apply", "--yes", code=3)
@@ -474,6 +485,17 @@ def test_hosts_that_were_enrolled_with_a_kit_do_not_take_over_by_mistake(env, di
     shutil.copy(rehearsal.production.operator.file, machine.file)
     machine.covey("op", "pause", "--reason", "from the same directory")
     assert not rehearsal.production.n1.record().revoked
+    assert rehearsal.production.n1.accepts("agent", rehearsal.production.n2.credentials("agent"))
+    assert not rehearsal.production.n1.accepts("agent", rehearsal.copy.n2.credentials("agent"))
+
+
+def test_a_machine_that_remembers_an_unreachable_cluster_does_not_take_empty_hosts_for_it(env, directory):
+    rehearsal = Rehearsal(env, directory, from_kit=False, voters=1)
+    for host in rehearsal.production.hosts:
+        host.kill()
+    rehearsal.copy.enroll()
+    for command in (["certs", "distribute-cas"], ["decommission"]):
+        assert "none of the reachable hosts has the record" in rehearsal.machine.covey(*command, "--yes", code=3)
 
 
 def test_a_successor_cannot_stop_an_original_that_returns(env, directory):
@@ -538,9 +560,74 @@ def test_a_cluster_that_is_reverted_to_a_snapshot_does_not_continue_its_backups(
     assert "after the cluster was rolled back" in operator.covey("restore", "-i", "key.txt", "--dry-run")
     operator.ctl("snapshot", "save", "present.db", host=host)
     assert host.accepts("agent", key_of(bob))
-    operator.covey("restore", "present.db", "-i", "key.txt", "--yes")
+    operator.covey("restore", "present.db", "--yes")
     assert not host.accepts("agent", key_of(bob))
     operator.covey("backup", "now")
+
+
+def take_snapshot(cluster):
+    """Returns a function that reverts all hosts, after which `start_all` is needed."""
+    for host in cluster.hosts:
+        host.kill()
+        shutil.copytree(host.root, host.root.with_suffix(".snapshot"), symlinks=True)
+    start_all(cluster)
+
+    def revert():
+        for host in cluster.hosts:
+            host.kill()
+            shutil.rmtree(host.root)
+            host.root.with_suffix(".snapshot").rename(host.root)
+    return revert
+
+
+def start_all(cluster):
+    for host in cluster.hosts:
+        host.start()
+    until(lambda: all(host.server_pid() for host in cluster.voters), "the members do not return")
+
+
+def test_revocations_that_a_rollback_undoes_are_found_in_the_target_and_repeated(env, directory):
+    cluster = backed_up(env, directory)
+    operator, bob, pipeline = cluster.operator, cluster.add_operator("bob"), cluster.add_operator("ci")
+    revert = take_snapshot(cluster)
+    operator.wait_until_healthy()
+    operator.covey("certs", "issue", "shop")
+    operator.covey("certs", "revoke", "shop")
+    operator.covey("operator", "revoke", "bob")
+    operator.covey("host", "evict", "n4", "--yes")
+    until(lambda: is_published(cluster, cluster.target), "the record does not reach the target")
+    [published] = cluster.target.glob("main/*/record.json")
+    before = published.read_bytes()
+    revert()
+    start_all(cluster)
+
+    for _ in range(3):
+        pipeline.covey("op", "pause", "--reason", "overtakes the lost ballots")
+        pipeline.covey("op", "unpause")
+    until(lambda: "client shop, operator bob" in json.dumps(pipeline.status()), "the rollback is not reported")
+    assert "REVOKES again" in pipeline.covey("apply", code=3) and published.read_bytes() == before
+    pipeline.covey("apply", "--yes")
+    assert not cluster.n1.accepts("agent", key_of(bob))
+    assert not cluster.n1.accepts("client", Credentials.at(operator.directory / "shop/client"))
+    pipeline.follow(re.search(r"covey host evict n4", pipeline.covey("status", code=12).output)[0])
+    until(lambda: is_published(cluster, cluster.target), "the record is not published again")
+    operator.wait_until_healthy()
+
+
+def test_without_backups_the_machine_that_has_seen_a_revocation_keeps_it(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    bob, carol, dave = (cluster.add_operator(name) for name in ("bob", "carol", "dave"))
+    revert = take_snapshot(cluster)
+    carol.covey("operator", "revoke", "bob")
+    revert()
+    start_all(cluster)
+    for command in (["pause", "--reason", "overtakes the lost ballot"], ["unpause"]):
+        cluster.operator.covey("op", *command)
+    for _ in range(2):
+        until(lambda: "these have access again: operator bob" in json.dumps(carol.status()), "the rollback is not reported")
+    until(lambda: carol.status()["votersHealthy"] == 1, "the member does not serve")
+    carol.covey("apply", "--yes")
+    assert not cluster.n1.accepts("agent", key_of(bob)) and cluster.n1.accepts("agent", key_of(dave))
 
 
 def test_a_backup_location_has_one_writer(env, directory):

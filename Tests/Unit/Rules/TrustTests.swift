@@ -1,0 +1,84 @@
+// Which agents a record lists, and which of its revocations a rollback has undone.
+
+import AgentProtocol
+import Rules
+import Testing
+
+private func certificate(_ serial: String, of owner: String, notAfter: Int64 = Fixture.now + 86_400) -> AgentPB.IssuedCertificate {
+    .init(ca: "agent", serial: serial, owner: owner, notAfter: notAfter)
+}
+
+@Suite struct AgentAllowlistTests {
+    private let (old, new) = (certificate("01", of: "kv1"), certificate("02", of: "kv1"))
+
+    @Test func `a certificate stays listed until its host presents a later one`() throws {
+        var record = try Fixture.record { $0.issued = [old, new] }
+        record.agents = AgentAllowlist([.init(old), .init(new)])
+        record.listAgents([.init(old)], now: Fixture.now)
+        #expect(record.agents.entries.count == 2 && !record.needsListing(.init(old)) && record.needsListing(.init(new)))
+
+        record.listAgents([.init(new)], now: Fixture.now)
+        #expect(record.agents.entries == [.init(new)] && record.revoked.map(\.serial) == ["01"])
+        record.listAgents([.init(old)], now: Fixture.now)
+        #expect(!record.agents.admits("kv1", serial: "01") && record.agents.admits("kv1", serial: "02"))
+    }
+
+    @Test func `a host that reports another's serial number neither becomes it nor gets it revoked`() throws {
+        var record = try Fixture.record { $0.issued = [old] }
+        record.listAgents([.init(old), .init(host: "kv2", serial: "01")], now: Fixture.now)
+        record.listAgents([.init(host: "kv2", serial: "03"), .init(host: "kv3", serial: "not a number")], now: Fixture.now)
+        #expect(record.revoked.isEmpty && record.agents.entries == [.init(old), .init(host: "kv2", serial: "03")])
+    }
+
+    @Test func `the first list keeps the hosts that are down`() throws {
+        var record = try Fixture.record { $0.issued = [old, certificate("03", of: "kv2")] }
+        #expect(record.agents.admits("kv1", serial: "ff"))
+        record.startAgentList(absent: ["kv1"])
+        #expect(record.agents.entries == [.init(old)] && !record.agents.admits("kv1", serial: "ff"))
+    }
+}
+
+@Suite struct UndoneRevocationsTests {
+    @Test func `a record lacks what another has revoked, whichever is newer`() throws {
+        let lost = try Fixture.record {
+            $0.revoked = [
+                certificate("01", of: "operator bob"), certificate("02", of: "kv1"), certificate("03", of: "kv9"),
+                certificate("04", of: "client expired", notAfter: 1),
+            ]
+            $0.evicted = ["kv2", "kv9"]
+        }
+        var record = try Fixture.record {
+            $0.ballot.epoch += 9
+            $0.operation = .init(id: "last", state: "done", changed: Fixture.now)
+        }
+        let undone = UndoneRevocations(in: record, accordingTo: [lost])
+        #expect(undone.summary == "host kv9, operator bob" && undone.evictedHosts == ["kv2"])
+        #expect(UndoneRevocations(in: lost, accordingTo: [record]).isEmpty)
+
+        undone.apply(to: &record, now: Fixture.now)
+        let rest = UndoneRevocations(in: record, accordingTo: [lost])
+        #expect(rest.summary == nil && !rest.isEmpty && record.evicted == ["kv9"])
+        record.origin += 1
+        #expect(UndoneRevocations(in: record, accordingTo: [lost]).isEmpty)
+    }
+
+    @Test func `a target's record counts only if the cluster lacks its revocations, and a current operator has signed it`() throws {
+        func view(_ current: ClusterRecord, signer: Principal) throws -> ClusterView {
+            let lost = try Fixture.record { $0.revoked = [certificate("01", of: "operator bob")] }
+            let signature = FakeSignatures(principal: signer).sign(ClusterRecord.message(lost.payload))
+            var view = ClusterView()
+            view.record = try current.verified
+            view.agents["kv1"] = .init(targetRecords: [.init(payload: lost.payload, signatures: [signature])])
+            view.findUndoneRevocations(RecordVerifier(uid: Fixture.uid, scheme: FakeSignatures.operator, known: view.record), stored: nil)
+            return view
+        }
+
+        #expect(try view(Fixture.record(), signer: .operator("carol")).undoneRevocations.summary == "operator bob")
+        for signer in [Principal.operator("expired"), .agent(host: "kv1")] {
+            let forged = try view(Fixture.record(), signer: signer)
+            #expect(forged.undoneRevocations.isEmpty && forged.hostsWithUnverifiedRevocations == ["kv1"])
+        }
+        let lagging = try view(Fixture.record { $0.revoked = [certificate("01", of: "operator bob")] }, signer: .operator("expired"))
+        #expect(lagging.undoneRevocations.isEmpty && lagging.hostsWithUnverifiedRevocations.isEmpty)
+    }
+}
