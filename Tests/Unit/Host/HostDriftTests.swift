@@ -164,8 +164,9 @@ import Testing
         #expect(try again.observe().recordProblem.contains("cannot read the cluster record"))
         #expect(failure { try again.step(RenderFilesStep.self, .init(header: header)) }?.kind == .failed)
         let envelope = AgentPB.Envelope(clusterUid: testUID, host: "kv1")
-        try again.admit(envelope, from: .agent(host: "kv2"), AcceptHandler.access)
-        #expect(failure { try again.admit(envelope, from: .agent(host: "kv2"), PromiseHandler.access) } != nil)
+        try again.admit(envelope, from: Caller(.agent(host: "kv2"), serial: "", address: ""), AcceptHandler.access)
+        #expect(
+            failure { try again.admit(envelope, from: Caller(.agent(host: "kv2"), serial: "", address: ""), PromiseHandler.access) } != nil)
         #expect(try again.accept(next).refusal.isEmpty && again.observe().recordProblem.isEmpty)
     }
 

@@ -151,7 +151,7 @@ final class RecordingBackend: ServiceBackend {
     @Test func `a request is admitted only for this cluster and host, and from a caller with access`() throws {
         try host.begin()
         func admit(_ caller: Principal, _ access: RequestAccess, uid: String = testUID, name: String = "kv1") -> AgentError.Kind? {
-            code { try host.admit(AgentPB.Envelope(clusterUid: uid, host: name), from: caller, access) }
+            code { try host.admit(AgentPB.Envelope(clusterUid: uid, host: name), from: Caller(caller, serial: "", address: ""), access) }
         }
         #expect(admit(.operator(""), .operators) == nil && admit(.agent(host: "kv2"), .operators) == .denied)
         #expect(admit(.operator(""), .anyAgent, uid: "other") == .denied && admit(.operator(""), .anyAgent, name: "kv2") == .denied)

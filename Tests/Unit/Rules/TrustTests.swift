@@ -9,7 +9,8 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
 }
 
 @Suite struct AgentAllowlistTests {
-    private let (old, new) = (certificate("01", of: "kv1"), certificate("02", of: "kv1"))
+    private let old = certificate("01", of: "kv1")
+    private let new = certificate("02", of: "kv1")
 
     @Test func `a certificate stays listed until its host presents a later one`() throws {
         var record = try Fixture.record { $0.issued = [old, new] }
