@@ -495,7 +495,7 @@ def test_a_machine_that_remembers_an_unreachable_cluster_does_not_take_empty_hos
         host.kill()
     rehearsal.copy.enroll()
     for command in (["certs", "distribute-cas"], ["decommission"]):
-        assert "none of the reachable hosts has the record" in rehearsal.machine.covey(*command, "--yes", code=3)
+        assert "neither the record nor the data" in rehearsal.machine.covey(*command, "--yes", code=3)
 
 
 def test_a_successor_cannot_stop_an_original_that_returns(env, directory):
@@ -612,6 +612,28 @@ def test_revocations_that_a_rollback_undoes_are_found_in_the_target_and_repeated
     pipeline.follow(re.search(r"covey host evict n4", pipeline.covey("status", code=12).output)[0])
     until(lambda: is_published(cluster, cluster.target), "the record is not published again")
     operator.wait_until_healthy()
+
+
+def test_a_machine_does_not_impose_its_later_record_on_hosts_that_were_rolled_back(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, bob = cluster.operator, cluster.add_operator("bob")
+    bob.covey("op", "pause", "--reason", "the hosts return to a record with this signature")
+    bob.covey("op", "unpause")
+    revert = take_snapshot(cluster)
+    operator.wait_until_healthy()
+    for name in ("n2", "n3"):
+        operator.covey("member", "rebuild", name, "--yes")
+    operator.covey("operator", "revoke", "bob")
+    revert()
+    start_all(cluster)
+    until(lambda: operator.status()["votersHealthy"] == 3, "the members do not serve")
+
+    servers = cluster.server_pids()
+    assert "these have access again: operator bob" in operator.covey("status", code=12)
+    operator.covey("apply", "--yes")
+    assert cluster.server_pids() == servers and not cluster.n1.accepts("agent", key_of(bob))
+    operator.wait_until_healthy()
+    operator.expect_keys()
 
 
 def test_without_backups_the_machine_that_has_seen_a_revocation_keeps_it(env, directory):

@@ -120,7 +120,7 @@ struct Leftovers {
         if isValid(signedBy: machines) { world.violation("unlisted machines can sign the cluster's record") }
     }
 
-    /// All hosts go back to before a revocation, and a pipeline that has not seen it overtakes its ballot.
+    /// All hosts go back to before a revocation. A pipeline that has not seen it may overtake its ballot.
     private func revertRecords() async throws {
         guard world.hosts.allSatisfy(\.isResponsive) else { return }
         let paths = [SimulatedHost.paths.record, SimulatedHost.paths.recordCopy, SimulatedHost.paths.promise]
@@ -139,7 +139,10 @@ struct Leftovers {
         }
         world.lock = nil
         let pipeline = Operator(world: world, machine: Workstation(.operator(""), user.machine.file))
-        for remedy in [Remedy.pause, .unpause] { if let error = await pipeline.run(.remedy(remedy)) { throw error } }
+        if await user.status().view.record != voters[0].record { return world.violation("a machine overrules hosts that were rolled back") }
+        for remedy in world.dice.oneIn(2) ? [Remedy.pause, .unpause] : [] {
+            if let error = await pipeline.run(.remedy(remedy)) { throw error }
+        }
         try worker?.publishRecord()
 
         let witness = worker == nil ? user : pipeline

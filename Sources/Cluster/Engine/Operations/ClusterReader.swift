@@ -21,15 +21,16 @@ package final class ClusterReader: Sendable {
     package let agents: AgentPool
     private let environment: Environment
     private let newest: Mutex<VerifiedRecord?>
-    /// The record that this machine had when the command began.
+    /// The record that an operator's machine had when the command began.
     private let stored: VerifiedRecord?
     /// The largest store that a member has reported. It is kept because a member that restarts reports nothing.
     private let largestStore = Mutex<Int64?>(nil)
 
     package init(_ agents: AgentPool, _ environment: Environment) throws(OperationError) {
         (self.agents, self.environment) = (agents, environment)
-        stored = try environment.files.knownRecord()
-        newest = Mutex(stored)
+        let known = try environment.files.knownRecord()
+        stored = environment.signatures.principal.isOperator ? known : nil
+        newest = Mutex(known)
         if let record, record.uid != agents.uid {
             throw OperationError(.refused, text: "the state directory belongs to cluster \(record.uid), not to \(agents.uid)")
         }
@@ -101,6 +102,10 @@ package final class ClusterReader: Sendable {
                 }
                 reports[host] = member
             }
+            if let stored, record == stored, view.refutes(stored) {
+                environment.console.log("! the hosts have an earlier cluster record than this machine has seen, so theirs is used")
+                newest.withLock { $0 = nil }
+            }
             view.selectRecord(verifier, known: record)
             if let record = view.record { remember(record) }
             pending = followRecord(skipping: tried)
@@ -110,7 +115,9 @@ package final class ClusterReader: Sendable {
             view.agents[host] = nil
             if record?.hosts.contains(where: { $0.name == host }) == true { view.unreachable[host] = "it was left out" }
         }
-        view.findUndoneRevocations(verifier, stored: environment.signatures.principal.isOperator ? stored : nil)
+        // A host that returns with the stored record must not outrank what is decided now.
+        if let stored, stored.origin == view.record?.origin { view.highestBallot = max(view.highestBallot, stored.ballot) }
+        view.findUndoneRevocations(verifier, stored: stored)
         guard detail != .hosts else { return view }
         // A report is missing if the record has changed, or if the agent was busy and has responded only now.
         let names = view.ledger?.members.map(\.name) ?? reports.keys.sorted()

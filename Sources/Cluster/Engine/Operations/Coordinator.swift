@@ -217,7 +217,7 @@ package struct Coordinator: Sendable {
         let isEnding = proposal.impact.losses.contains(.endTimeline(token: view.ledger?.token ?? ""))
         try checking {
             try view.checkIsDescribed(by: inventory, isEnding: isEnding)
-            if kind != AgentPB.Operation.recoveryKind { try view.checkHostsHaveCluster(inventory, isEnding: isEnding) }
+            if kind != AgentPB.Operation.recoveryKind { try view.checkHostsHaveCluster(isEnding: isEnding) }
         }
         var impact = proposal.impact
         if let resuming {
@@ -274,7 +274,6 @@ package struct Coordinator: Sendable {
             record.issued += enrolled.filter { !known.contains($0.serial) }
             let unwanted = revoked + abandoned + record.issued.filter { record.evicted.contains($0.owner) }
             if !unwanted.isEmpty { record.revoke(unwanted, now: now) }
-            if isOperator, case let kept = view.revocationsOnlyOnHosts, !kept.isEmpty { kept.apply(to: &record, now: now) }
             if let substitutes, record.membership?.token == view.ledger?.token { record.membership?.setVoters(substitutes) }
             proposal.change(&record)
             let presented = view.presentedAgents.filter { record.mayBeHost($0.host, at: agents.address(of: $0.host)) }

@@ -241,13 +241,15 @@ package struct ClusterView: Sendable {
         agents.keys.sorted().compactMap { host in agents[host]?.agentCertificate.map { .init(host: host, serial: $0.serial) } }
     }
 
-    /// Refuses empty hosts that stand in for a cluster which only this machine remembers, and which may still run elsewhere.
-    package func checkHostsHaveCluster(_ inventory: Inventory, isEnding: Bool) throws(Refusal) {
-        guard let record, record.activeMembership != nil, !agents.isEmpty, records.isEmpty, agents.values.allSatisfy(\.isProvenEmpty)
-        else { return }
-        if isEnding, inventory.voters.isMajority({ host in record.hosts.contains { $0.address == host.address } }) { return }
+    /// Refuses empty hosts that stand in for a cluster which may still run elsewhere.
+    package func checkHostsHaveCluster(isEnding: Bool) throws(Refusal) {
+        guard let record, let voters = record.activeMembership?.voters.map(\.name) else { return }
+        let empty = agents.filter { records[$0.key] == nil && $0.value.isProvenEmpty }
+        let areElsewhere = voters.isMajority { name in empty[name].map { !record.content.mayBeHost(name, at: $0.address) } == true }
+        let isOnlyRemembered = !empty.isEmpty && empty.count == agents.count
+        guard areElsewhere || isOnlyRemembered && !isEnding else { return }
         throw Refusal(
-            "HOSTS", "none of the reachable hosts has the record or the data of cluster \(record.uid)",
+            "HOSTS", "\(empty.keys.sorted().joined(separator: ", ")) have neither the record nor the data of cluster \(record.uid)",
             "If this file is a copy that should describe another cluster, delete its metadata.uid and change its name. "
                 + "If the cluster's hosts are lost", .restore)
     }
@@ -368,11 +370,18 @@ package struct ClusterView: Sendable {
         undoneRevocations = UndoneRevocations(in: record.content, accordingTo: others)
     }
 
-    /// What most voters' hosts have revoked since a rollback, if this machine's record from before it is the selected one.
-    package var revocationsOnlyOnHosts: UndoneRevocations {
-        guard let record else { return UndoneRevocations() }
-        let common = records.values.first { held in held != record && held.acceptors.isMajority { records[$0] == held } }
-        return UndoneRevocations(in: record.content, accordingTo: [common?.content].compactMap(\.self))
+    /// Whether `stored` cannot be in effect, because no host has it and most of its voters' hosts have an earlier record. Either they were
+    /// rolled back, or it was never decided, or it was decided in a copy of them.
+    package func refutes(_ stored: VerifiedRecord) -> Bool {
+        #if PLANTED_DEFECTS
+            if PlantedDefect.storedRecordOverridesHosts.isPlanted { return false }
+        #endif
+        let payloads = agents.compactMapValues(\.record?.payload).filter { !$0.value.isEmpty }
+        guard !payloads.values.contains(stored.signed.payload) else { return false }
+        // Signatures are not checked, because `stored` may have revoked their signer. What cannot be decoded claims nothing.
+        let claims = payloads.compactMapValues { try? ClusterRecord(payload: $0) }
+        return claims.values.allSatisfy { $0.origin == stored.origin && $0.order(relativeTo: stored.content) == .older }
+            && stored.acceptors.isMajority { claims[$0] != nil }
     }
 
     /// A record that an undoubted one of its chain supersedes is kept, because its host is merely behind.

@@ -69,6 +69,8 @@
         case unlistedAgents
         /// Nothing reports that a rollback of all hosts has undone a revocation.
         case rollbackUndoesRevocations
+        /// After a rollback of all hosts, an operator's machine imposes its later record, which retires members that serve.
+        case storedRecordOverridesHosts
 
         private static let planted = Mutex<PlantedDefect?>(nil)
 
