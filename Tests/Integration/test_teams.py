@@ -636,6 +636,30 @@ def test_a_machine_does_not_impose_its_later_record_on_hosts_that_were_rolled_ba
     operator.expect_keys()
 
 
+def test_hosts_that_were_rolled_back_to_retired_cas_are_reclaimed_without_new_ones(env, directory):
+    cluster = backed_up(env, directory)
+    operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
+    operator.covey("certs", "issue", "shop")
+    revert = take_snapshot(cluster)
+    operator.wait_until_healthy()
+    assert "nothing to reclaim" in operator.covey("host", "enroll", "--reclaim", *cluster.remote_shell, code=3)
+    operator.covey("operator", "revoke", "bob", "--yes", code=4)
+    until(lambda: is_published(cluster, cluster.target), "the record does not reach the target")
+    keys = ca_keys(operator)
+    revert()
+    start_all(cluster)
+
+    assert "ROLLED BACK to before a rotation" in operator.covey("status", code=14)
+    operator.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+    until(lambda: operator.status()["votersHealthy"] == 3, "the members do not serve")
+    assert "operator bob" in operator.covey("apply", "--yes", "--soak", "0s")
+    if advice := re.search(r"covey certs rotate-ca peer", operator.covey("status", code=11).output):
+        operator.follow(advice[0])
+    assert not cluster.n1.accepts("agent", key_of(bob)) and ca_keys(operator) == keys
+    assert cluster.n1.accepts("client", Credentials.at(operator.directory / "shop/client"))
+    assert "bob has the key of a trusted client CA" in operator.covey("status", code=11)
+
+
 def test_without_backups_the_machine_that_has_seen_a_revocation_keeps_it(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     bob, carol, dave = (cluster.add_operator(name) for name in ("bob", "carol", "dave"))

@@ -57,6 +57,7 @@ package struct ClusterView: Sendable {
             let rotation =
                 "After a routine rotation of the agent CA, a full operator runs \(Remedy.pull). "
                 + "Otherwise a rejected operator needs a new grant: \(Remedy.requestGrant(name: nil))\n"
+                + "If the hosts were rolled back, a full operator runs: \(Remedy.show(.status))\n"
             throw Refusal(
                 "AGENTS", "no agent is reachable, so the cluster's state is unknown (\(host): \(reason))",
                 (isCallerRejected ? rotation : "") + "Check this machine's network. Enroll the hosts, or start their agents",

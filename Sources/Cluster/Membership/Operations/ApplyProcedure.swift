@@ -286,7 +286,7 @@ package final class ApplyProcedure: Procedure {
             let isReplaced = plan.ledger.map { ledger in plan.steps.contains { $0.action == .endTimeline(ledger.timeline) } } == true
             return Bootstrap(operation).phases(continuing: isReplaced ? nil : plan.ledger?.token)
         case .revokeAgain(let revocations):
-            return phase { try await operation.revokeAgain(revocations) }
+            return phase { try await operation.commit { [now = operation.runtime.now] in revocations.apply(to: &$0, now: now) } }
         case .endTimeline(let timeline):
             return phase { try await operation.commit { $0.end(timeline) } }
         case .clear(let name):

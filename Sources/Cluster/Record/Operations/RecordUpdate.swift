@@ -1,6 +1,5 @@
 // An operation that consists of one change to the record, such as a pause or a revocation.
 
-import Advice
 import AgentProtocol
 import Inventory
 import Rules
@@ -47,15 +46,5 @@ extension Coordinator {
             for certificate in own { record.agents.add(.init(certificate)) }
         }
         try await run(update, view: view)
-    }
-}
-
-extension OpenOperation {
-    func revokeAgain(_ revocations: UndoneRevocations) async throws(OperationError) {
-        try await commit { [now = runtime.now] in revocations.apply(to: &$0, now: now) }
-        for name in revocations.fullOperators {
-            let rotation = Remedy.revokeOperator(name, rotatingCAs: true).command(file: coordinator.file)
-            console.log("! \(name) had the CA keys, and their rotation may have been rolled back too. To repeat it: \(rotation)")
-        }
     }
 }

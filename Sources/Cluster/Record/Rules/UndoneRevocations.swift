@@ -7,6 +7,7 @@ package struct UndoneRevocations: Sendable, Equatable {
     private var certificates: [AgentPB.IssuedCertificate] = []
     private var evictedFormerHosts: [String] = []
     private var distrustedCAs: [String] = []
+    private var exposedCAs: [AgentPB.ExposedCA] = []
     private var exposedRecipients: [String] = []
     /// Hosts of the cluster that were evicted. Only another eviction can remove them.
     package private(set) var evictedHosts: [String] = []
@@ -32,24 +33,28 @@ package struct UndoneRevocations: Sendable, Equatable {
         evictedFormerHosts = missing(\.evicted).filter { !hosts.contains($0) }
         distrustedCAs = missing(\.distrustedCAs)
         exposedRecipients = missing(\.exposedRecipients)
+        // A reclaim ends the entry of an agent CA without distrusting it.
+        let ended = record.distrustedCAs + distrustedCAs
+        for ca in others.flatMap(\.exposedCAs) where ca.role != CAKind.agent.rawValue && !ended.contains(ca.fingerprint) {
+            if !(record.exposedCAs + exposedCAs).contains(ca) { exposedCAs.append(ca) }
+        }
     }
 
     package var isEmpty: Bool { self == UndoneRevocations() }
 
     /// Those that `apply(to:now:)` shuts out, such as `operator bob, client shop`; nil if there are none.
     package var summary: String? {
-        let owners = Set(certificates.map(\.owner) + evictedFormerHosts).sorted().map { $0.contains(" ") ? $0 : "host \($0)" }
+        let holders = exposedCAs.map { AgentPB.IssuedCertificate.operatorPrefix + $0.holder }
+        let owners = Set(certificates.map(\.owner) + evictedFormerHosts + holders).sorted().map { $0.contains(" ") ? $0 : "host \($0)" }
         let all = owners + distrustedCAs.map { "CA \($0.prefix(16))" } + exposedRecipients.map { "key \($0)" }
         return all.isEmpty ? nil : all.joined(separator: ", ")
     }
-
-    /// The operators whose revocation is not enough, because they have the CA keys.
-    package var fullOperators: [String] { Set(certificates.filter(\.isOfFullOperator).compactMap(\.operatorName)).sorted() }
 
     package func apply(to record: inout ClusterRecord, now: Int64) {
         record.revoke(certificates, now: now)
         record.evicted += evictedFormerHosts.filter { !record.evicted.contains($0) }
         record.distrustedCAs += distrustedCAs.filter { !record.distrustedCAs.contains($0) }
+        record.exposedCAs += exposedCAs.filter { !record.exposedCAs.contains($0) }
         record.exposedRecipients = Set(record.exposedRecipients + exposedRecipients).sorted()
     }
 }

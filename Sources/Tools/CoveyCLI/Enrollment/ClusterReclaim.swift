@@ -1,7 +1,7 @@
-// `covey host enroll --reclaim`: takes over a running cluster whose CAs were lost. Root on the hosts is the proof of ownership. The agents
-// get
-// a new CA, and the members are not touched. The UID, the members' CA certificates and the cluster record are each accepted only from a
-// majority of the voters' hosts. The command can be repeated after an interruption, and for hosts that were unreachable.
+// `covey host enroll --reclaim`: takes over a running cluster whose CAs were lost, or whose hosts were rolled back to a retired agent CA.
+// Root on the hosts is the proof of ownership. The agents get another CA, and the members are not touched. The UID, the members' CA
+// certificates and the cluster record are each accepted only from a majority of the voters' hosts. The command can be repeated after an
+// interruption, and for hosts that were unreachable.
 
 import Advice
 import AgentProtocol
@@ -15,13 +15,22 @@ import Operations
 import Rules
 
 struct ClusterReclaim: Sendable {
-    private let command: ClusterCommand
+    fileprivate let command: ClusterCommand
+    /// This machine has the current CAs and its own inventory, and keeps both.
+    fileprivate var isAfterRollback = false
     private var inventory: Inventory { command.inventory }
     private var events: ProgressLog { ProgressLog(inventory) }
     /// This file marks CAs that a reclaim has created.
     private var marker: String { command.directory.pki + "/reclaimed" }
 
     static func run(_ command: ClusterCommand) throws -> Int32 {
+        let unfinished = command.directory.root + "/reclaim-after-rollback"
+        if try PKIFileSystem.local.exists(unfinished) || !command.directory.hostsWithRetiredCA(command.inventory).isEmpty {
+            try PKIFileSystem.local.write([], to: unfinished, mode: 0o600)
+            let code = try ClusterReclaim(command: command, isAfterRollback: true).run()
+            if code == 0 { try PKIFileSystem.local.remove(unfinished) }
+            return code
+        }
         // The file may be a host's copy, and hooks run beside the new CA keys.
         guard command.inventory.hooks.isEmpty else {
             throw OperationError(
@@ -35,7 +44,7 @@ struct ClusterReclaim: Sendable {
 
     private func run() throws -> Int32 {
         let hasCAs = ClusterCAs.areOnThisMachine(command.directory)
-        guard try !hasCAs || PKIFileSystem.local.exists(marker) else {
+        guard try !hasCAs || isAfterRollback || PKIFileSystem.local.exists(marker) else {
             throw OperationError(
                 .refused,
                 text:
@@ -49,7 +58,7 @@ struct ClusterReclaim: Sendable {
             release: "", isReclaiming: true)
         let wanted = try enrollment.selectedHosts()
         let responses = attempt(wanted, enrollment.request)
-        try checkVoters(responses)
+        if !isAfterRollback { try checkVoters(responses) }
         if !hasCAs { try storeMemberCAs(responses) }
         let caSet = try ClusterCAs.creatingIfMissing(command.directory, inventory)
         for event in caSet.events { events.log(event) }
@@ -62,7 +71,7 @@ struct ClusterReclaim: Sendable {
         guard !enrolled.isEmpty else { throw OperationError(text: "no host was reclaimed; see the reasons above") }
         return command.run { _, session throws(OperationError) in
             try await signRecord(session)
-            if session.reader.record != nil, try await session.pull() != nil {
+            if !isAfterRollback, session.reader.record != nil, try await session.pull() != nil {
                 session.console.log("replaced \(command.file.path) with the inventory in effect, which a majority of the hosts confirm")
             }
             printAdvice(session, missing: missing)
@@ -163,8 +172,11 @@ struct ClusterReclaim: Sendable {
             try await session.reader.trustMajority(of: inventory)
             view = await session.reader.observe(.hosts)
         }
+        let store = try CARotationProcedure.store(.agent, in: command.directory)
+        let backupCAs = try coordinator.checking { try store.backupCAs() }
         try await coordinator.run(
             RecordUpdate(["reclaim"], isEmergency: true) { record in
+                record.setBackupCAs(backupCAs, before: store.current)
                 record.hasRecoveryKit = false
                 record.sharedCAs = []
                 record.exposedCAs.removeAll { $0.role == CAKind.agent.rawValue }
@@ -176,7 +188,7 @@ struct ClusterReclaim: Sendable {
         if !missing.isEmpty {
             steps.append(
                 "\(Remedy.enroll(host: missing.joined(separator: " "), .reclaiming).command(file: command.file.path))   (these hosts "
-                    + "still trust the lost CA)"
+                    + "still trust the former CA)"
             )
             let dead = missing.filter { session.reader.record?.membership?.member(named: $0) != nil }
             if !dead.isEmpty { steps.append("\(Remedy.remove(hosts: dead).command(file: command.file.path))   (if they are lost)") }
@@ -186,6 +198,7 @@ struct ClusterReclaim: Sendable {
                 steps.append("\(Remedy.rotateCA(role: role.rawValue).command(file: command.file.path))")
             }
         }
+        if isAfterRollback { steps.append("\(Remedy.apply.command(file: command.file.path))   (repeats the revocations)") }
         steps.append(Remedy.exportRecoveryKit.command(file: command.file.path))
         TerminalOutput.error(
             "This machine now manages \(inventory.name). Other operators need new grants (\(Remedy.requestGrant(name: nil))). Next:\n"

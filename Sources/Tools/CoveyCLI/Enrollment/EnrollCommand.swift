@@ -32,6 +32,7 @@ extension Subcommand {
                 have joined.
                 With --reclaim, root on a majority of the voters' hosts takes over a cluster whose CAs were lost. The members keep
                 running. Repeat it for hosts that were unreachable. If you have a recovery kit, use `covey kit import` instead.
+                It also gives this machine's agent CA to hosts that were rolled back to before its rotation.
                 """,
             options: CommonOptions.standard + [
                 Option("token", .bool, "Print a command to run on each host, then wait for the hosts to join."),

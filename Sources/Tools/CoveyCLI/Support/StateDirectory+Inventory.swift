@@ -49,6 +49,27 @@ extension StateDirectory {
             "the client CA was rotated, so the members reject this machine's certificate. To get a new one: \(remedy.command(file: file))"
     }
 
+    /// The hosts whose agents have a certificate from a CA that this machine has rotated away, as they do after a rollback.
+    func hostsWithRetiredCA(_ inventory: Inventory) throws(OperationError) -> [String] {
+        do { return try findRetiredCA(on: inventory.hosts) } catch { throw OperationError(error) }
+    }
+
+    private func findRetiredCA(on hosts: [Inventory.Host]) throws -> [String] {
+        guard ClusterCAs.areOnThisMachine(self) else { return [] }
+        let store = try CAStore(pki, .agent)
+        let retired = try store.retired().filter { ca in !store.all.contains { $0.fingerprint == ca.fingerprint } }
+        guard !retired.isEmpty else { return [] }
+        let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 2_000_000_000, usesHTTP2: true, verifies: false)
+        return try hosts.mapOnThreads { host -> String? in
+            // A host that does not respond shows no CA.
+            guard let shown = try? probe.handshake(host.address, host.instance.agentPort, name: host.name, confirmed: false) else {
+                return nil
+            }
+            return CertificateChainVerifier.verificationError([shown], trusted: retired, usages: [.client], at: nil) == nil
+                ? host.name : nil
+        }.values().compactMap(\.self)
+    }
+
     func missingUID(in file: InventoryFile) -> OperationError {
         let name = file.inventory.name
         guard let pinned = uid else {
