@@ -591,7 +591,8 @@ def test_revocations_that_a_rollback_undoes_are_found_in_the_target_and_repeated
     operator, bob, pipeline = cluster.operator, cluster.add_operator("bob"), cluster.add_operator("ci")
     revert = take_snapshot(cluster)
     operator.wait_until_healthy()
-    operator.covey("certs", "issue", "shop")
+    for name in ("shop", "bank"):
+        operator.covey("certs", "issue", name)
     operator.covey("certs", "revoke", "shop")
     operator.covey("operator", "revoke", "bob")
     operator.covey("host", "evict", "n4", "--yes")
@@ -605,10 +606,11 @@ def test_revocations_that_a_rollback_undoes_are_found_in_the_target_and_repeated
         pipeline.covey("op", "pause", "--reason", "overtakes the lost ballots")
         pipeline.covey("op", "unpause")
     until(lambda: "client shop, operator bob" in json.dumps(pipeline.status()), "the rollback is not reported")
-    assert "REVOKES again" in pipeline.covey("apply", code=3) and published.read_bytes() == before
+    assert "REPEATS" in pipeline.covey("apply", code=3) and published.read_bytes() == before
     pipeline.covey("apply", "--yes")
     assert not cluster.n1.accepts("agent", key_of(bob))
     assert not cluster.n1.accepts("client", Credentials.at(operator.directory / "shop/client"))
+    assert access(pipeline)["application", "bank"]["state"] == "active"
     pipeline.follow(re.search(r"covey host evict n4", pipeline.covey("status", code=12).output)[0])
     until(lambda: is_published(cluster, cluster.target), "the record is not published again")
     operator.wait_until_healthy()
@@ -629,7 +631,7 @@ def test_a_machine_does_not_impose_its_later_record_on_hosts_that_were_rolled_ba
     until(lambda: operator.status()["votersHealthy"] == 3, "the members do not serve")
 
     servers = cluster.server_pids()
-    assert "these have access again: operator bob" in operator.covey("status", code=12)
+    assert "undone the revocation of operator bob" in operator.covey("status", code=12)
     operator.covey("apply", "--yes")
     assert cluster.server_pids() == servers and not cluster.n1.accepts("agent", key_of(bob))
     operator.wait_until_healthy()
@@ -670,7 +672,7 @@ def test_without_backups_the_machine_that_has_seen_a_revocation_keeps_it(env, di
     for command in (["pause", "--reason", "overtakes the lost ballot"], ["unpause"]):
         cluster.operator.covey("op", *command)
     for _ in range(2):
-        until(lambda: "these have access again: operator bob" in json.dumps(carol.status()), "the rollback is not reported")
+        until(lambda: "undone the revocation of operator bob" in json.dumps(carol.status()), "the rollback is not reported")
     until(lambda: carol.status()["votersHealthy"] == 1, "the member does not serve")
     carol.covey("apply", "--yes")
     assert not cluster.n1.accepts("agent", key_of(bob)) and cluster.n1.accepts("agent", key_of(dave))

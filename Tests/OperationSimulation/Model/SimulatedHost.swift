@@ -101,7 +101,7 @@ final class SimulatedHost: @unchecked Sendable {
         if let recordInTarget {
             report.isTaking = true
             report.targets = [.init(name: "near")]
-            report.targets[0].recordWithRevocations = recordInTarget
+            report.targets[0].keptRecord = recordInTarget
         }
         // The real worker ignores a full disk too.
         try? storage.put(report.json.text().utf8, at: Self.paths.backups + "/report.json")

@@ -37,7 +37,7 @@ struct Operator: @unchecked Sendable {
         func verdict(_ report: ClusterReport) -> Set<String> { Set(report.findings.map(\.id.code.name) + [report.level.name]) }
         guard verdict(published.report) != verdict(report), seesAll(view), seesAll(published.view), !world.injectsFaults,
             machine.inventory.digest == view.record?.inventory.inventory.digest, world.hosts.allSatisfy({ $0.liar == nil }),
-            view.undoneRevocations == published.view.undoneRevocations,
+            view.undoneAccessChanges == published.view.undoneAccessChanges,
             view.record == published.view.record, Set(view.unreachable.keys) == Set(published.view.unreachable.keys)
         else { return (report, view) }
         // A host that reaches no other one has nothing to compare its clock with.

@@ -15,52 +15,56 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
     @Test func `a certificate stays listed until its host presents a later one`() throws {
         var record = try Fixture.record { $0.issued = [old, new] }
         record.agents = AgentAllowlist([.init(old), .init(new)])
-        record.listAgents([.init(old)], now: Fixture.now)
-        #expect(record.agents.entries.count == 2 && !record.needsListing(.init(old)) && record.needsListing(.init(new)))
+        AgentAllowlist.update(in: &record, presented: [.init(old)], now: Fixture.now)
+        #expect(record.agents.entries.count == 2)
+        #expect([old, new].map { AgentAllowlist.needsUpdate(in: record, for: .init($0)) } == [false, true])
 
-        record.listAgents([.init(new)], now: Fixture.now)
+        AgentAllowlist.update(in: &record, presented: [.init(new)], now: Fixture.now)
         #expect(record.agents.entries == [.init(new)] && record.revoked.map(\.serial) == ["01"])
-        record.listAgents([.init(old)], now: Fixture.now)
+        AgentAllowlist.update(in: &record, presented: [.init(old)], now: Fixture.now)
         #expect(!record.agents.admits("kv1", serial: "01") && record.agents.admits("kv1", serial: "02"))
     }
 
     @Test func `a host that reports another's serial number neither becomes it nor gets it revoked`() throws {
         var record = try Fixture.record { $0.issued = [old] }
-        record.listAgents([.init(old), .init(host: "kv2", serial: "01")], now: Fixture.now)
-        record.listAgents([.init(host: "kv2", serial: "03"), .init(host: "kv3", serial: "not a number")], now: Fixture.now)
+        AgentAllowlist.update(in: &record, presented: [.init(old), .init(host: "kv2", serial: "01")], now: Fixture.now)
+        AgentAllowlist.update(
+            in: &record, presented: [.init(host: "kv2", serial: "03"), .init(host: "kv3", serial: "not a number")], now: Fixture.now)
         #expect(record.revoked.isEmpty && record.agents.entries == [.init(old), .init(host: "kv2", serial: "03")])
     }
 
     @Test func `the first list keeps the hosts that are down`() throws {
         var record = try Fixture.record { $0.issued = [old, certificate("03", of: "kv2")] }
         #expect(record.agents.admits("kv1", serial: "ff"))
-        record.startAgentList(absent: ["kv1"])
+        record.agents.start(absent: ["kv1"], issued: record.issued)
         #expect(record.agents.entries == [.init(old)] && !record.agents.admits("kv1", serial: "ff"))
     }
 }
 
-@Suite struct UndoneRevocationsTests {
+@Suite struct UndoneAccessChangesTests {
     @Test func `a record lacks what another has revoked, whichever is newer`() throws {
         let lost = try Fixture.record {
             $0.revoked = [
                 certificate("01", of: "operator bob"), certificate("02", of: "kv1"), certificate("03", of: "kv9"),
                 certificate("04", of: "client expired", notAfter: 1),
             ]
+            $0.issued = [certificate("05", of: "client shop")]
             $0.evicted = ["kv2", "kv9"]
         }
         var record = try Fixture.record {
             $0.ballot.epoch += 9
             $0.operation = .init(id: "last", state: "done", changed: Fixture.now)
         }
-        let undone = UndoneRevocations(in: record, accordingTo: [lost])
-        #expect(undone.summary == "host kv9, operator bob" && undone.evictedHosts == ["kv2"])
-        #expect(UndoneRevocations(in: lost, accordingTo: [record]).isEmpty)
+        let undone = UndoneAccessChanges(in: record, accordingTo: [lost])
+        #expect(
+            undone.summary == "the revocation of host kv9, operator bob, and the grant to client shop" && undone.evictedHosts == ["kv2"])
+        #expect(UndoneAccessChanges(in: lost, accordingTo: [record]).isEmpty)
 
         undone.apply(to: &record, now: Fixture.now)
-        let rest = UndoneRevocations(in: record, accordingTo: [lost])
+        let rest = UndoneAccessChanges(in: record, accordingTo: [lost])
         #expect(rest.summary == nil && !rest.isEmpty && record.evicted == ["kv9"])
         record.origin += 1
-        #expect(UndoneRevocations(in: record, accordingTo: [lost]).isEmpty)
+        #expect(UndoneAccessChanges(in: record, accordingTo: [lost]).isEmpty)
     }
 
     @Test func `a target's record counts only if the cluster lacks its revocations, and a current operator has signed it`() throws {
@@ -70,16 +74,16 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
             var view = ClusterView()
             view.record = try current.verified
             view.agents["kv1"] = .init(targetRecords: [.init(payload: lost.payload, signatures: [signature])])
-            view.findUndoneRevocations(RecordVerifier(uid: Fixture.uid, scheme: FakeSignatures.operator, known: view.record), stored: nil)
+            view.findUndoneAccessChanges(RecordVerifier(uid: Fixture.uid, scheme: FakeSignatures.operator, known: view.record), stored: nil)
             return view
         }
 
-        #expect(try view(Fixture.record(), signer: .operator("carol")).undoneRevocations.summary == "operator bob")
+        #expect(try view(Fixture.record(), signer: .operator("carol")).undoneAccessChanges.summary == "the revocation of operator bob")
         for signer in [Principal.operator("expired"), .agent(host: "kv1")] {
             let forged = try view(Fixture.record(), signer: signer)
-            #expect(forged.undoneRevocations.isEmpty && forged.hostsWithUnverifiedRevocations == ["kv1"])
+            #expect(forged.undoneAccessChanges.isEmpty && forged.hostsWithUnverifiedChanges == ["kv1"])
         }
         let lagging = try view(Fixture.record { $0.revoked = [certificate("01", of: "operator bob")] }, signer: .operator("expired"))
-        #expect(lagging.undoneRevocations.isEmpty && lagging.hostsWithUnverifiedRevocations.isEmpty)
+        #expect(lagging.undoneAccessChanges.isEmpty && lagging.hostsWithUnverifiedChanges.isEmpty)
     }
 }

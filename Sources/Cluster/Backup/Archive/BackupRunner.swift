@@ -279,7 +279,7 @@ package final class BackupRunner: Sendable {
                             of: timeline, in: BackupArchive(target, settings.credentials.trust), uid: settings.uid,
                             to: fullBackup.recipients, settings.credentials, mayWrite: mayWrite)
                     }
-                    reportFile.update(place.name) { $0.recordWithRevocations = kept }
+                    reportFile.update(place.name) { $0.keptRecord = kept }
                     done = kept == nil ? (signed, mayWrite) : nil
                 }
             } catch {

@@ -56,23 +56,26 @@ package struct LocalRecord: Sendable {
     let signed: [UInt8]
     let sharedCAs: [UInt8]
     let key: AgeIdentity
-    let lacksRevocations: @Sendable ([UInt8]) -> Bool
+    let lacksAccessChanges: @Sendable ([UInt8]) -> Bool
 
     /// `sharedCAs` let an older recovery kit verify the backups, and are empty before the first rotation. `secret` is known only to the
-    /// hosts of the timeline. `lacksRevocations` compares the record with another signed one.
-    package init(signed: [UInt8], sharedCAs: [UInt8], secret: String, lacksRevocations: @escaping @Sendable ([UInt8]) -> Bool) {
+    /// hosts of the timeline. `lacksAccessChanges` compares the record with another signed one.
+    package init(signed: [UInt8], sharedCAs: [UInt8], secret: String, lacksAccessChanges: @escaping @Sendable ([UInt8]) -> Bool) {
         self.signed = signed
         self.sharedCAs = sharedCAs
         key = AgeIdentity(key: SHA256Digest.hash(Array("covey published record\0\(secret)".utf8)))
-        self.lacksRevocations = lacksRevocations
+        self.lacksAccessChanges = lacksAccessChanges
     }
 
-    /// Returns the target's record instead of replacing it, if it has further revocations (ADR 52). Without `mayWrite`, it only compares.
+    /// Returns the target's record instead of replacing it, if it has further grants or revocations (ADR 52).
+    /// Without `mayWrite`, it only compares.
     package func publish(
         of timeline: BackupTimeline, in archive: BackupArchive, uid: String, to recipients: [AgeRecipient], _ signer: BackupCredentials,
         mayWrite: Bool
     ) throws(ArchiveError) -> [UInt8]? {
-        if let stored = try PublishedRecord.readUnverified(of: timeline, in: archive, with: key), lacksRevocations(stored) { return stored }
+        if let stored = try PublishedRecord.readUnverified(of: timeline, in: archive, with: key), lacksAccessChanges(stored) {
+            return stored
+        }
         guard mayWrite else { return nil }
         let file = try PublishedRecord.encode(signed, of: timeline, to: recipients.isEmpty ? [] : recipients + [key.recipient], signer)
         try onTarget { () throws(TargetError) in

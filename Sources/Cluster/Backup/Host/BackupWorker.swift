@@ -148,7 +148,7 @@ extension LocalRecord {
         self.init(signed: signed, sharedCAs: record.sharedCAs, secret: "\(record.origin) \(membership.token)") { stored in
             // What cannot be decoded has no revocations.
             guard let other = try? ClusterRecord(payload: AgentPB.SignedRecord(decoding: stored).payload) else { return false }
-            return !UndoneRevocations(in: record, accordingTo: [other]).isEmpty
+            return !UndoneAccessChanges(in: record, accordingTo: [other]).isEmpty
         }
     }
 }

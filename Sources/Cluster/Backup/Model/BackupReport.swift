@@ -20,8 +20,8 @@ package struct BackupReport: Equatable, Sendable {
         /// Why change segments cannot be uploaded to this target; nil if they can.
         package var changesFailure: String?
         package var recordFailure: String?
-        /// The target's signed cluster record, if it has revocations that this host's lacks.
-        package var recordWithRevocations: [UInt8]?
+        /// The target's signed cluster record, if it has grants or revocations that this host's lacks.
+        package var keptRecord: [UInt8]?
         /// The directory of another cluster that has this one's identity.
         package var rival: String?
         /// What was found damaged or missing in the target, by the last verification or since.
@@ -103,7 +103,7 @@ extension BackupReport.Target {
         if let failure { members.append(.init("failure", .string(failure))) }
         if let changesFailure { members.append(.init("changesFailure", .string(changesFailure))) }
         if let recordFailure { members.append(.init("recordFailure", .string(recordFailure))) }
-        if let recordWithRevocations { members.append(.init("recordWithRevocations", .string(Base64.encode(recordWithRevocations)))) }
+        if let keptRecord { members.append(.init("keptRecord", .string(Base64.encode(keptRecord)))) }
         if let rival { members.append(.init("rival", .string(rival))) }
         if let request { members.append(.init("request", .number(request))) }
         if unauthenticatedFiles > 0 { members.append(.init("unauthenticatedFiles", .number(unauthenticatedFiles))) }
@@ -128,7 +128,7 @@ extension BackupReport.Target {
         failure = json["failure"]?.string
         changesFailure = json["changesFailure"]?.string
         recordFailure = json["recordFailure"]?.string
-        recordWithRevocations = json["recordWithRevocations"]?.string.flatMap { Base64.decode($0.utf8) }
+        keptRecord = json["keptRecord"]?.string.flatMap { Base64.decode($0.utf8) }
         rival = json["rival"]?.string
         (damage, hasCAKeys) = (json["damage"]?.string, json["hasCAKeys"]?.bool == true)
         unauthenticatedFiles = json["unauthenticatedFiles"]?.int64 ?? 0

@@ -1,11 +1,13 @@
 // Assembles the parts that manage this host. No part refers back to it.
 
 import AgentProtocol
+import BackupModel
 import Digest
 import IO
 import Inventory
 import Linux
 import Primitives
+import Protobuf
 import Rules
 
 package final class ManagedHost {
@@ -144,7 +146,7 @@ package final class ManagedHost {
             seen.problems = health.findings(machine.inventory, unit)
         }
         seen.problems += maintenanceFindings
-        seen.targetRecords = errors.reporting(else: []) { try machine.recordsInTargets() }
+        seen.targetRecords = errors.reporting(else: []) { try recordsInTargets() }
         seen.bootId = errors.reporting(else: "") { try bootID() }
         seen.inventoryDigest = rendered?.digest.hex ?? ""
         seen.configurationDigest = errors.reporting(else: "") {
@@ -167,6 +169,14 @@ package final class ManagedHost {
         if let finding = HealthFinding(fileErrors: errors.recent) { seen.problems.append(finding.check) }
         seen.wallClock = Int64(clamping: machine.runtime.wall)
         return seen
+    }
+
+    /// The records that the backup worker has not replaced, because they have further grants or revocations.
+    private func recordsInTargets() throws -> [AgentPB.SignedRecord] {
+        guard let kept = try machine.backupReport()?.targets.compactMap(\.keptRecord), !kept.isEmpty,
+            try machine.currentBackupReport()?.isTaking == true
+        else { return [] }
+        return try kept.map { try AgentPB.SignedRecord(decoding: $0) }
     }
 
     /// The inventory that is being applied, or else the one that the reconciler would apply next.

@@ -48,8 +48,8 @@ package final class ClusterReader: Sendable {
                 return known != record
             })
         else { return }
-        // After a rollback of all hosts, the stored record may be the only one that has some revocations.
-        if let stored, !UndoneRevocations(in: record.content, accordingTo: [stored.content]).isEmpty { return }
+        // After a rollback of all hosts, the stored record may be the only one that has some grants and revocations.
+        if let stored, !UndoneAccessChanges(in: record.content, accordingTo: [stored.content]).isEmpty { return }
         do throws(OperationError) { try environment.files.remember(record) } catch {
             environment.console.log("! cannot save the cluster record on this machine: \(error)")
         }
@@ -102,7 +102,7 @@ package final class ClusterReader: Sendable {
                 }
                 reports[host] = member
             }
-            if let stored, record == stored, view.refutes(stored) {
+            if let stored, record == stored, stored.isRefuted(by: view.agents) {
                 environment.console.log("! the hosts have an earlier cluster record than this machine has seen, so theirs is used")
                 newest.withLock { $0 = nil }
             }
@@ -117,7 +117,7 @@ package final class ClusterReader: Sendable {
         }
         // A host that returns with the stored record must not outrank what is decided now.
         if let stored, stored.origin == view.record?.origin { view.highestBallot = max(view.highestBallot, stored.ballot) }
-        view.findUndoneRevocations(verifier, stored: stored)
+        view.findUndoneAccessChanges(verifier, stored: stored)
         guard detail != .hosts else { return view }
         // A report is missing if the record has changed, or if the agent was busy and has responded only now.
         let names = view.ledger?.members.map(\.name) ?? reports.keys.sorted()

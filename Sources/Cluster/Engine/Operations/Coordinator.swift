@@ -269,15 +269,16 @@ package struct Coordinator: Sendable {
             operation.options = options
             record.operation = operation
             record.target = proposal.target ?? record.target
-            if isOperator { record.startAgentList(absent: record.hosts.map(\.name).filter { view.agents[$0] == nil }) }
+            let absent = record.hosts.map(\.name).filter { view.agents[$0] == nil }
+            if isOperator { record.agents.start(absent: absent, issued: record.issued) }
             let known = Set((record.issued + record.revoked).map(\.serial))
             record.issued += enrolled.filter { !known.contains($0.serial) }
             let unwanted = revoked + abandoned + record.issued.filter { record.evicted.contains($0.owner) }
             if !unwanted.isEmpty { record.revoke(unwanted, now: now) }
             if let substitutes, record.membership?.token == view.ledger?.token { record.membership?.setVoters(substitutes) }
             proposal.change(&record)
-            let presented = view.presentedAgents.filter { record.mayBeHost($0.host, at: agents.address(of: $0.host)) }
-            if isOperator { record.listAgents(presented, now: now) }
+            let presented = view.presentedAgents.filter { !record.hosts.lists($0.host, elsewhereThan: agents.address(of: $0.host)) }
+            if isOperator { AgentAllowlist.update(in: &record, presented: presented, now: now) }
             return record
         }
         guard let record = await lock.head?.content else { throw OperationError(text: "the lock has no record") }

@@ -2,12 +2,10 @@
 // because a target directory can be local to each host.
 
 import Advice
-import AgentProtocol
 import Backup
 import BackupModel
 import Inventory
 import Linux
-import Protobuf
 import Rules
 
 enum BackupHealthCheck: HostHealthCheck {
@@ -107,14 +105,6 @@ extension Machine {
         guard var report = try perform({ try backupReport() }) else { return nil }
         if report.isTaking { report.isTaking = try perform { try backend.isBackupWorkerRunning(cluster) } }
         return report
-    }
-
-    /// The records that the worker has not replaced in the targets, because they have further revocations.
-    func recordsInTargets() throws -> [AgentPB.SignedRecord] {
-        guard let kept = try backupReport()?.targets.compactMap(\.recordWithRevocations), !kept.isEmpty,
-            try currentBackupReport()?.isTaking == true
-        else { return [] }
-        return try kept.map { try AgentPB.SignedRecord(decoding: $0) }
     }
 
     package func backupReport() throws(SystemError) -> BackupReport? {

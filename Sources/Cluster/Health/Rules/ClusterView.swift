@@ -26,9 +26,9 @@ package struct ClusterView: Sendable {
     package private(set) var hostsAhead: Set<String> = []
     package var members: [String: MemberView] = [:]
     /// According to the backup targets and to this machine.
-    package private(set) var undoneRevocations = UndoneRevocations()
-    /// The hosts that have found further revocations in a backup target, in a record that cannot be verified.
-    package private(set) var hostsWithUnverifiedRevocations: [String] = []
+    package private(set) var undoneAccessChanges = UndoneAccessChanges()
+    /// The hosts that have found further grants or revocations in a backup target, in a record that cannot be verified.
+    package private(set) var hostsWithUnverifiedChanges: [String] = []
 
     package init() {}
 
@@ -246,7 +246,7 @@ package struct ClusterView: Sendable {
     package func checkHostsHaveCluster(isEnding: Bool) throws(Refusal) {
         guard let record, let voters = record.activeMembership?.voters.map(\.name) else { return }
         let empty = agents.filter { records[$0.key] == nil && $0.value.isProvenEmpty }
-        let areElsewhere = voters.isMajority { name in empty[name].map { !record.content.mayBeHost(name, at: $0.address) } == true }
+        let areElsewhere = voters.isMajority { name in empty[name].map { record.hosts.lists(name, elsewhereThan: $0.address) } == true }
         let isOnlyRemembered = !empty.isEmpty && empty.count == agents.count
         guard areElsewhere || isOnlyRemembered && !isEnding else { return }
         throw Refusal(
@@ -355,34 +355,20 @@ package struct ClusterView: Sendable {
     }
 
     /// Compares the selected record with the one that this machine had stored, and with those that hosts have found in backup targets.
-    package mutating func findUndoneRevocations(_ verifier: RecordVerifier, stored: VerifiedRecord?) {
+    package mutating func findUndoneAccessChanges(_ verifier: RecordVerifier, stored: VerifiedRecord?) {
         guard let record else { return }
         var others = stored == record ? [] : [stored?.content].compactMap(\.self)
         for (host, report) in agents.sorted(by: { $0.key < $1.key }) {
             // What cannot be decoded claims nothing.
             let relevant = report.targetRecords.filter { signed in
-                (try? ClusterRecord(payload: signed.payload)).map { !UndoneRevocations(in: record.content, accordingTo: [$0]).isEmpty }
+                (try? ClusterRecord(payload: signed.payload)).map { !UndoneAccessChanges(in: record.content, accordingTo: [$0]).isEmpty }
                     == true
             }
-            let verified = relevant.compactMap(verifier.verifyRevocations)
+            let verified = relevant.compactMap(verifier.verifyPublished)
             others += verified
-            if verified.count < relevant.count { hostsWithUnverifiedRevocations.append(host) }
+            if verified.count < relevant.count { hostsWithUnverifiedChanges.append(host) }
         }
-        undoneRevocations = UndoneRevocations(in: record.content, accordingTo: others)
-    }
-
-    /// Whether `stored` cannot be in effect, because no host has it and most of its voters' hosts have an earlier record. Either they were
-    /// rolled back, or it was never decided, or it was decided in a copy of them.
-    package func refutes(_ stored: VerifiedRecord) -> Bool {
-        #if PLANTED_DEFECTS
-            if PlantedDefect.storedRecordOverridesHosts.isPlanted { return false }
-        #endif
-        let payloads = agents.compactMapValues(\.record?.payload).filter { !$0.value.isEmpty }
-        guard !payloads.values.contains(stored.signed.payload) else { return false }
-        // Signatures are not checked, because `stored` may have revoked their signer. What cannot be decoded claims nothing.
-        let claims = payloads.compactMapValues { try? ClusterRecord(payload: $0) }
-        return claims.values.allSatisfy { $0.origin == stored.origin && $0.order(relativeTo: stored.content) == .older }
-            && stored.acceptors.isMajority { claims[$0] != nil }
+        undoneAccessChanges = UndoneAccessChanges(in: record.content, accordingTo: others)
     }
 
     /// A record that an undoubted one of its chain supersedes is kept, because its host is merely behind.

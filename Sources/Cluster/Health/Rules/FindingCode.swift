@@ -131,7 +131,7 @@ package struct FindingCode: Sendable, Hashable {
     static let operation = FindingCode("operation.open")
     static let maintenance = FindingCode("operation.maintenance")
     static let noRecord = FindingCode("record.missing")
-    static let undoneRevocations = FindingCode("record.rolled-back")
+    static let undoneAccessChanges = FindingCode("record.rolled-back")
     static let bootstrap = FindingCode("cluster.bootstrap")
     static let foreignCluster = FindingCode("cluster.foreign")
     static let fork = FindingCode("cluster.fork")

@@ -223,6 +223,10 @@ package final class ApplyProcedure: Procedure {
             if !isResuming { checkedTerm.withLock { $0 = term } }
         }
         var proposal = Proposal(impact: plan.impact, target: target)
+        // They take effect together with the lock.
+        for case .repeatAccessChanges(let changes) in plan.steps.map(\.action) {
+            proposal.change = { [now = coordinator.environment.runtime.now] in changes.apply(to: &$0, now: now) }
+        }
         let isAgent = !coordinator.environment.signatures.principal.isOperator
         proposal.plan = isAgent ? ReconcileRules.fileVersion(target.inventory) : plan.hash
         (proposal.isImpactShown, proposal.requiresAllHosts) = (true, plan.kind == .bootstrap)
@@ -285,8 +289,8 @@ package final class ApplyProcedure: Procedure {
         case .bootstrap:
             let isReplaced = plan.ledger.map { ledger in plan.steps.contains { $0.action == .endTimeline(ledger.timeline) } } == true
             return Bootstrap(operation).phases(continuing: isReplaced ? nil : plan.ledger?.token)
-        case .revokeAgain(let revocations):
-            return phase { try await operation.commit { [now = operation.runtime.now] in revocations.apply(to: &$0, now: now) } }
+        case .repeatAccessChanges:
+            return []
         case .endTimeline(let timeline):
             return phase { try await operation.commit { $0.end(timeline) } }
         case .clear(let name):

@@ -23,7 +23,7 @@ package struct ChangePlan: Sendable, Equatable {
     }
 
     package enum Action: Sendable, Equatable {
-        case revokeAgain(UndoneRevocations)
+        case repeatAccessChanges(UndoneAccessChanges)
         /// Ends a timeline that competes with the current one.
         case endTimeline(AgentPB.Timeline)
         /// Stops a server that is no current member, and quarantines its data.
@@ -46,7 +46,7 @@ package struct ChangePlan: Sendable, Equatable {
 
         package var text: String {
             switch self {
-            case .revokeAgain: "repeat the revocations that were rolled back"
+            case .repeatAccessChanges: "repeat the grants and revocations that were rolled back"
             case .endTimeline(let timeline): "end the competing timeline \(timeline.token)"
             case .clear(let name): "quarantine the old data on \(name)"
             case .bootstrap(let names): "bootstrap the cluster on \(names.joined(separator: ", "))"

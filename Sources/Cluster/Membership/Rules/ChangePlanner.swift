@@ -450,11 +450,11 @@ package struct ChangePlanner {
         let isPending = desired.revoked.contains { !recorded.contains($0.serial) }
         let hasNewAgent = view.presentedAgents.contains { agent in
             inventory.hosts.contains { $0.name == agent.host && $0.address == view.agents[agent.host]?.address }
-                && view.record?.content.needsListing(agent) == true
+                && view.record.map { AgentAllowlist.needsUpdate(in: $0.content, for: agent) } == true
         }
-        if desired.mayRevoke, let summary = view.undoneRevocations.summary {
+        if desired.mayRevoke, let summary = view.undoneAccessChanges.summary {
             if plan.kind == .nothing { plan.kind = .refresh }
-            append(.revokeAgain(view.undoneRevocations), losses: [.access(of: summary)])
+            append(.repeatAccessChanges(view.undoneAccessChanges), losses: [.access(of: summary)])
         }
         let changesTrust = desired.mayRevoke && (!unwanted.isEmpty || isPending || hasNewAgent)
         if plan.kind == .change || isStale || changesTrust || mayRestart || plan.differences.contains(where: \.isRepaired) {

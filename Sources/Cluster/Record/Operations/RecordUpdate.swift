@@ -39,7 +39,7 @@ extension Coordinator {
         let view = await reader.observe(.hosts, policy: .probe)
         guard let record = view.record?.content, record.acceptors.isMajority({ view.records[$0] != nil }) else { return }
         let own = certificates.filter { certificate in
-            inventory.hosts.contains { $0.name == certificate.owner && record.mayBeHost($0.name, at: $0.address) }
+            inventory.hosts.contains { $0.name == certificate.owner && !record.hosts.lists($0.name, elsewhereThan: $0.address) }
         }
         guard !own.isEmpty else { return }
         let update = RecordUpdate(["enroll"] + own.map(\.owner).sorted()) { record in

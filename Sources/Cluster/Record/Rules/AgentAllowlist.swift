@@ -2,6 +2,7 @@
 // enroll other machines under the same names.
 
 import AgentProtocol
+import Inventory
 import Primitives
 
 package struct AgentAllowlist: Sendable, Equatable {
@@ -22,45 +23,36 @@ package struct AgentAllowlist: Sendable, Equatable {
         if !entries.contains(agent) { entries.append(agent) }
     }
 
-    /// For a certificate that its host presents. Returns the host's earlier ones, which are removed.
-    fileprivate mutating func confirm(_ agent: AgentPB.ListedAgent) -> [AgentPB.ListedAgent] {
-        add(agent)
-        let earlier = entries.prefix { $0 != agent }.filter { $0.host == agent.host }
-        entries.removeAll(where: earlier.contains)
-        return earlier
+    /// Whether `update` would change the list for a host that presents this certificate.
+    package static func needsUpdate(in record: ClusterRecord, for agent: AgentPB.ListedAgent) -> Bool {
+        mayList(agent, record) && record.agents.entries.first { $0.host == agent.host } != agent
     }
-}
 
-extension ClusterRecord {
     /// Lists the certificates that hosts present, and revokes those that they have replaced.
-    package mutating func listAgents(_ presented: [AgentPB.ListedAgent], now: Int64) {
-        for agent in presented where mayList(agent) {
-            let replaced = agents.confirm(agent)
-            let certificates = issued.filter { replaced.contains(.init($0)) }
-            if !certificates.isEmpty { revoke(certificates, now: now) }
+    package static func update(in record: inout ClusterRecord, presented: [AgentPB.ListedAgent], now: Int64) {
+        for agent in presented where mayList(agent, record) {
+            record.agents.add(agent)
+            let earlier = record.agents.entries.prefix { $0 != agent }.filter { $0.host == agent.host }
+            record.agents.entries.removeAll(where: earlier.contains)
+            let certificates = record.issued.filter { earlier.contains(.init($0)) }
+            if !certificates.isEmpty { record.revoke(certificates, now: now) }
         }
     }
 
-    /// Whether `listAgents` would change the list.
-    package func needsListing(_ agent: AgentPB.ListedAgent) -> Bool {
-        mayList(agent) && agents.entries.first { $0.host == agent.host } != agent
-    }
-
     /// Gives a record of release 0.1 its list, so that the hosts which are down at that moment stay trusted.
-    package mutating func startAgentList(absent hosts: [String]) {
-        guard agents.entries.isEmpty else { return }
-        agents = AgentAllowlist(issued.filter { $0.isOfAgent && hosts.contains($0.owner) }.map { .init($0) })
+    package mutating func start(absent hosts: [String], issued: [AgentPB.IssuedCertificate]) {
+        if entries.isEmpty { entries = issued.filter { $0.isOfAgent && hosts.contains($0.owner) }.map { .init($0) } }
     }
 
-    /// False for a machine that has the name of one of the cluster's hosts, but another address.
-    package func mayBeHost(_ name: String, at address: String?) -> Bool {
-        !hosts.contains { $0.name == name && $0.address != address }
+    private static func mayList(_ agent: AgentPB.ListedAgent, _ record: ClusterRecord) -> Bool {
+        agent.serial.utf8.count <= 64 && Hexadecimal.decode(agent.serial)?.isEmpty == false && !record.evicted.contains(agent.host)
+            && !record.revoked.contains { $0.serial == agent.serial }
     }
+}
 
-    private func mayList(_ agent: AgentPB.ListedAgent) -> Bool {
-        agent.serial.utf8.count <= 64 && Hexadecimal.decode(agent.serial)?.isEmpty == false && !evicted.contains(agent.host)
-            && !revoked.contains { $0.serial == agent.serial }
-    }
+extension [Inventory.Host] {
+    /// Whether a machine at this address only has the name of one of the hosts.
+    package func lists(_ name: String, elsewhereThan address: String?) -> Bool { contains { $0.name == name && $0.address != address } }
 }
 
 extension AgentPB.ListedAgent {

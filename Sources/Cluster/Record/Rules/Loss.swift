@@ -30,7 +30,7 @@ package enum Loss: Sendable, Hashable {
     case presentData
     /// Somebody who had the CA keys has left.
     case allCAs
-    /// Revocations that a rollback has undone are repeated.
+    /// Grants and revocations that a rollback has undone are repeated.
     case access(of: String)
 
     /// The form in which a record lists the loss.
@@ -48,7 +48,7 @@ package enum Loss: Sendable, Hashable {
         case .succession: "succession"
         case .presentData: "present data"
         case .allCAs: "all CAs"
-        case .access(let summary): "revoke \(summary)"
+        case .access(let summary): "repeat \(summary)"
         case .leaveEtcd34: "leave 3.4"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
         }
@@ -74,7 +74,7 @@ package enum Loss: Sendable, Hashable {
         case .allCAs:
             "ROTATES all CAs: other operators and existing kits lose access, applications will need new certificates, "
                 + "and existing backups can be restored only with --accept-unsigned"
-        case .access(let summary): "REVOKES again what a rollback has given access: \(summary)"
+        case .access(let summary): "REPEATS what a rollback has undone: \(summary)"
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
         case .distrustUnknownCA: "DISTRUSTS an older client CA without waiting for its clients: their certificates stop working"
         case .bypassHosts(let hosts):

@@ -167,7 +167,7 @@ extension RecordVerifier {
 
     /// The content of a record from a backup target; nil if it is invalid, or may have been made with an expired key. Its signer need not
     /// be listed, because a rollback undoes grants too.
-    func verifyRevocations(_ signed: AgentPB.SignedRecord) -> ClusterRecord? {
+    func verifyPublished(_ signed: AgentPB.SignedRecord) -> ClusterRecord? {
         // The caller reports a record that is invalid.
         guard let record = try? verify(signed), case let (payload, signature?) = record.operatorsDecision,
             scheme.signer(of: signature, over: ClusterRecord.message(payload))?.hasExpired == false

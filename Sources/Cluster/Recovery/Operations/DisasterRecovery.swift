@@ -100,14 +100,14 @@ package struct DisasterRecovery: EmergencyProcedure {
                     + "    Afterwards, check: \(Remedy.show(.operators).command(file: coordinator.file))\n")
         }
         // The new timeline has its own record in the targets, so this is the last chance.
-        if let summary = view.undoneRevocations.summary {
+        if let summary = view.undoneAccessChanges.summary {
             proposal.impact.losses.append(.access(of: summary))
             proposal.change = { [inherit = proposal.change, now = coordinator.environment.runtime.now] in
                 inherit(&$0)
-                view.undoneRevocations.apply(to: &$0, now: now)
+                view.undoneAccessChanges.apply(to: &$0, now: now)
             }
         }
-        for host in view.undoneRevocations.evictedHosts {
+        for host in view.undoneAccessChanges.evictedHosts {
             coordinator.console.show("  - A rollback has undone the eviction of \(host). Afterwards, run: \(Remedy.evict(host: host))\n")
         }
         try await showChangeOfRelease(coordinator, view)

@@ -54,7 +54,7 @@ extension Subcommand {
         ]
     ) { command in
         command.reportingFailureSync { () throws(OperationError) in
-            do { return try command.values.bool("reclaim") ? ClusterReclaim.run(command) : command.enrollAndList() } catch {
+            do { return try command.values.bool("reclaim") ? ClusterReclaim.run(command) : EnrollCommand.runAndList(command) } catch {
                 throw OperationError(error)
             }
         }
@@ -64,25 +64,6 @@ extension Subcommand {
 extension ClusterCommand {
     /// The value of a text option that only some commands have.
     func text(_ name: String) -> String { values.option(name) == nil ? "" : values.text(name) }
-
-    /// The other agents refuse a new certificate until the record lists it, so that is done even if only some hosts were enrolled.
-    fileprivate func enrollAndList() throws -> Int32 {
-        guard try directory.knownRecord() != nil || directory.isInherited() else { return try enroll(words) }
-        let index = IssuedCertificateIndex(directory.pki + "/issued")
-        let before = Set(try index.all(now: 0).map(\.serial))
-        let result = Result { try enroll(words) }
-
-        let certificates = try index.all(now: 0).filter { $0.isOfAgent && !before.contains($0.serial) }
-        guard !certificates.isEmpty else { return try result.get() }
-        let code = try reloaded().run { command, session in
-            do throws(OperationError) { try await session.coordinator.listEnrolledAgents(certificates) } catch {
-                let apply = Remedy.apply.command(file: command.file.path)
-                session.console.log("! the other agents refuse these hosts until the next operation, such as: \(apply)\n\(error.text)")
-            }
-            return 0
-        }
-        return max(code, try result.get())
-    }
 
     /// `hosts` is empty for all hosts of the inventory.
     @discardableResult
@@ -131,6 +112,27 @@ struct EnrollCommand: Sendable {
         var listen: String
         var advertise: String
         var seconds: Int64
+    }
+
+    /// The other agents refuse a new certificate until the record lists it, so that is done even if only some hosts were enrolled.
+    fileprivate static func runAndList(_ command: ClusterCommand) throws -> Int32 {
+        guard try command.directory.knownRecord() != nil || command.directory.isInherited() else {
+            return try command.enroll(command.words)
+        }
+        let index = IssuedCertificateIndex(command.directory.pki + "/issued")
+        let before = Set(try index.all(now: 0).map(\.serial))
+        let result = Result { try command.enroll(command.words) }
+
+        let certificates = try index.all(now: 0).filter { $0.isOfAgent && !before.contains($0.serial) }
+        guard !certificates.isEmpty else { return try result.get() }
+        let code = try command.reloaded().run { command, session in
+            do throws(OperationError) { try await session.coordinator.listEnrolledAgents(certificates) } catch {
+                let apply = Remedy.apply.command(file: command.file.path)
+                session.console.log("! the other agents refuse these hosts until the next operation, such as: \(apply)\n\(error.text)")
+            }
+            return 0
+        }
+        return max(code, try result.get())
     }
 
     /// `willCreate` is called when the checks have passed, before anything is written on this machine.

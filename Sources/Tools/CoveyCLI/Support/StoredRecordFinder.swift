@@ -57,7 +57,7 @@ struct StoredRecordFinder {
         guard lacksKey, needsKey else {
             guard var record = newest?.content else { return nil }
             // After a rollback of all hosts, the newest record can lack revocations.
-            UndoneRevocations(in: record, accordingTo: all).apply(to: &record, now: ClusterCAs.wallSeconds)
+            UndoneAccessChanges(in: record, accordingTo: all).apply(to: &record, now: ClusterCAs.wallSeconds)
             return record
         }
         throw OperationError(
