@@ -519,6 +519,26 @@ def test_a_successor_cannot_stop_an_original_that_returns(env, directory):
     assert not production.n1.agent_accepts(key_of(machine), "Accept", record)
     assert rehearsal.production_state() == before
 
+    assert "delete the file `record`" in status
+    (machine.state / "main/record").unlink()
+    assert machine.status()["votersHealthy"] == 3
+
+
+def test_a_revocation_in_a_copy_does_not_reach_the_original_through_a_state_directory(env, directory):
+    production = Deployment(env, directory + "/production", voters=1).bootstrap()
+    production.operator.covey("certs", "issue", "shop")
+    production.operator.covey("kit", "export", "--to", AGE_RECIPIENT)
+    laptop = Machine(env.covey, directory + "/laptop")
+    import_kit(production, laptop)
+    Deployment(env, directory + "/staging", laptop, production.n1.record().uid, voters=1).enroll()
+    assert "full access to it" in laptop.covey("apply", "--yes")
+    laptop.covey("certs", "revoke", "shop")
+
+    shutil.copy(production.operator.file, laptop.file)
+    for command in (["apply"], ["op", "pause", "--reason", "test"]):
+        laptop.covey(*command)
+    assert not production.n1.record().revoked
+
 
 def backed_up(env, directory, **settings):
     target = pathlib.Path(directory, "target")

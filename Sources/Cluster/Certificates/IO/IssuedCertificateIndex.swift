@@ -1,7 +1,7 @@
 // An append-only index of certificates, one line of JSON each, with the facts that a revocation list needs.
 //
 //     .covey/main/pki/issued      issued on this machine
-//     .covey/main/pki/revoked     known to be revoked; an operation adds those that the cluster record lacks
+//     .covey/main/pki/revoked     known to be revoked, for a recovery or a restore whose hosts lack them
 
 import AgentProtocol
 import Crypto

@@ -231,6 +231,12 @@ package struct Coordinator: Sendable {
         if resuming == nil, proposal.isEmergency, let open = view.record?.openOperation {
             console.show("  - The open operation \(open.id) is ended as it stands. Afterwards, see: \(Remedy.show(.status))\n")
         }
+        // A running cluster knows its revocations, whereas this machine's may have been made in a copy.
+        let mayLackRevocations = view.ledger == nil || kind == AgentPB.Operation.recoveryKind && resuming == nil
+        let revoked = mayLackRevocations ? try revocationsOnlyHere(view) : []
+        if view.ledger != nil, case let owners = Set(revoked.map(\.owner)).sorted(), !owners.isEmpty {
+            console.show("  - These are REVOKED, as they are on this machine: \(owners.joined(separator: ", "))\n")
+        }
         if !proposal.isImpactShown || impact.losses != proposal.impact.losses { console.show(impact.text) }
         #if PLANTED_DEFECTS
             try await console.confirm(PlantedDefect.noConfirmation.isPlanted ? Impact(tolerance: impact.tolerance) : impact)
@@ -243,7 +249,6 @@ package struct Coordinator: Sendable {
         let (id, losses, tolerance) = (
             "\(kind)-\(hex16(environment.runtime.random()).suffix(6))", impact.losses.map(\.key), impact.tolerance
         )
-        let revoked = try environment.certificates?.revoked() ?? []
         // These certificates are issued without the lock. They are recorded now, so that any machine can revoke them.
         let enrolled = try environment.certificates?.issued().filter { $0.ca == CAKind.agent.rawValue || !$0.belongsToHost } ?? []
         let isOperator = environment.signatures.principal.isOperator
@@ -286,6 +291,11 @@ package struct Coordinator: Sendable {
         try retireReplacedCAs(record)
         console.log("op \(record.operation?.id ?? id) · epoch \(lock.ballot.epoch) · \(owner)")
         return OpenOperation(lock, record, self, isResumed: resuming != nil)
+    }
+
+    private func revocationsOnlyHere(_ view: ClusterView) throws(OperationError) -> [AgentPB.IssuedCertificate] {
+        let recorded = Set((view.record?.revoked ?? []).map(\.serial))
+        return try environment.certificates?.revoked().filter { !recorded.contains($0.serial) } ?? []
     }
 
     /// Closes the operation unless it has to be continued, and then says how to do that.

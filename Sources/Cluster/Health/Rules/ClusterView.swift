@@ -218,7 +218,8 @@ package struct ClusterView: Sendable {
             "HOSTS",
             "the original cluster still exists on \(holders.joined(separator: ", ")), but this state directory manages the one that was "
                 + "restored onto \(copy)",
-            "Manage the original from its own state directory. Stop one of the two, because they write to the same backups.")
+            "Stop one of the two, because they write to the same backups. To manage the original from here, delete the file `record` in "
+                + "this cluster's state directory.")
     }
 
     /// Refuses a file that lists none of the voters of a running cluster, because it is probably a copy that kept the UID. To end the

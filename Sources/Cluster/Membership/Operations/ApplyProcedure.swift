@@ -169,7 +169,6 @@ package final class ApplyProcedure: Procedure {
         desired.rebuilds = Set(options.rebuilds)
         desired.acceptsEvenCount = options.acceptsEvenCount || target.inventory.allowsEvenVoters
         desired.hadData = try coordinator.environment.certificates?.isInherited() ?? false
-        desired.revoked = try coordinator.environment.certificates?.revoked() ?? []
         desired.mayRevoke = coordinator.environment.signatures.principal.isOperator
         if coordinator.environment.signatures.principal.isOperator, self.target != nil, let record = view.record {
             desired.endsDeviations = record.deviations != .init(of: target.inventory, from: coordinator.source.inventory)

@@ -31,8 +31,6 @@ package struct DesiredState: Sendable, Equatable {
     package var hadData = false
     /// Only an operator may change who is trusted.
     package var mayRevoke = false
-    /// What this machine knows to be revoked.
-    package var revoked: [AgentPB.IssuedCertificate] = []
     /// The file has caught up with a change that a command or an agent has made.
     package var endsDeviations = false
 
@@ -446,8 +444,6 @@ package struct ChangePlanner {
                         || view.lacksRevocations(name))
             }
         let unwanted = (view.record?.content.certificatesOfHosts(absentFrom: inventory) ?? []) + view.certificatesOfReplacedSpares
-        let recorded = Set((view.record?.revoked ?? []).map(\.serial))
-        let isPending = desired.revoked.contains { !recorded.contains($0.serial) }
         let hasNewAgent = view.presentedAgents.contains { agent in
             inventory.hosts.contains { $0.name == agent.host && $0.address == view.agents[agent.host]?.address }
                 && view.record.map { AgentAllowlist.needsUpdate(in: $0.content, for: agent) } == true
@@ -456,7 +452,7 @@ package struct ChangePlanner {
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.repeatAccessChanges(view.undoneAccessChanges), losses: [.access(of: summary)])
         }
-        let changesTrust = desired.mayRevoke && (!unwanted.isEmpty || isPending || hasNewAgent)
+        let changesTrust = desired.mayRevoke && (!unwanted.isEmpty || hasNewAgent)
         if plan.kind == .change || isStale || changesTrust || mayRestart || plan.differences.contains(where: \.isRepaired) {
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.publish)
