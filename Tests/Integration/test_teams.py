@@ -535,7 +535,7 @@ def test_a_revocation_in_a_copy_does_not_reach_the_original_through_a_state_dire
     laptop.covey("certs", "revoke", "shop")
 
     shutil.copy(production.operator.file, laptop.file)
-    for command in (["apply"], ["op", "pause", "--reason", "test"]):
+    for command in (["apply", "--yes"], ["op", "pause", "--reason", "test"]):
         laptop.covey(*command)
     assert not production.n1.record().revoked
 
@@ -668,6 +668,7 @@ def test_hosts_that_were_rolled_back_to_retired_cas_are_reclaimed_without_new_on
     operator.covey("operator", "revoke", "bob", "--yes", code=4)
     until(lambda: is_published(cluster, cluster.target), "the record does not reach the target")
     keys = ca_keys(operator)
+    operator.covey("certs", "issue", "bank")
     revert()
     start_all(cluster)
 
@@ -675,11 +676,30 @@ def test_hosts_that_were_rolled_back_to_retired_cas_are_reclaimed_without_new_on
     operator.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
     until(lambda: operator.status()["votersHealthy"] == 3, "the members do not serve")
     assert "operator bob" in operator.covey("apply", "--yes", "--soak", "0s")
-    if advice := re.search(r"covey certs rotate-ca peer", operator.covey("status", code=11).output):
-        operator.follow(advice[0])
+    operator.follow(re.search(r"covey certs rotate-ca peer", operator.covey("status", code=11).output)[0])
     assert not cluster.n1.accepts("agent", key_of(bob)) and ca_keys(operator) == keys
-    assert cluster.n1.accepts("client", Credentials.at(operator.directory / "shop/client"))
+    assert all(cluster.n1.accepts("client", Credentials.at(operator.directory / name / "client")) for name in ("shop", "bank"))
+    forged = Credentials.at(bob.state / "main/pki/peer-ca").issue(cluster.directory / "forged", "/CN=n2")
+    assert not cluster.n1.accepts("peer", forged, cluster.n2)
     assert "bob has the key of a trusted client CA" in operator.covey("status", code=11)
+
+
+def test_members_that_were_rolled_back_return_to_the_client_ca_that_applications_have(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator = cluster.operator
+    stolen = operator.client_credentials().copy(cluster.directory / "stolen")
+    revert = take_snapshot(cluster)
+    operator.wait_until_healthy()
+    operator.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
+    operator.covey("certs", "issue", "shop")
+    revert()
+    start_all(cluster)
+    until(lambda: operator.status()["votersHealthy"] == 3, "the members do not serve")
+
+    operator.covey("apply", "--yes", "--soak", "0s")
+    operator.follow(re.search(r"covey certs rotate-ca client", operator.covey("status", code=11).output)[0])
+    operator.wait_until_healthy()
+    assert cluster.n1.accepts("client", Credentials.at(operator.directory / "shop/client")) and not cluster.n1.accepts("client", stolen)
 
 
 def test_without_backups_the_machine_that_has_seen_a_revocation_keeps_it(env, directory):

@@ -18,7 +18,7 @@ package struct CARotationProcedure: Procedure {
 
     let role: CAKind
     /// The CA to replace. A new one is created only while this one still issues certificates.
-    package let from: String
+    package var from: String
     /// For how many seconds no client may have used a certificate of the old CA before it is distrusted.
     let quietPeriod: Int64
     /// Clients that may lose access, by name or address.
@@ -95,8 +95,9 @@ package struct CARotationProcedure: Procedure {
                     + "Start the agents. If the hosts are lost: \(removal)")
         }
         try CertificateProvisioner.checkOwnClock(view, coordinator.environment)
-        if role != .agent {
-            try coordinator.checking { try view.checkEngine(of: inventory, on: membership.members.map(\.name)) }
+        let undone = try undoneRotations(coordinator.environment, view)
+        if role != .agent { try coordinator.checking { try view.checkEngine(of: inventory, on: membership.members.map(\.name)) } }
+        if role != .agent, undone.isEmpty {
             _ = try CertificateProvisioner.issuer(for: "the rotation", inventory, view, coordinator.environment)
             try CertificateProvisioner.checkCanProvision(membership.members.map(\.name), inventory, view, coordinator.environment)
         }
@@ -104,14 +105,17 @@ package struct CARotationProcedure: Procedure {
         if restartsMembers { try inventory.refuseToStop(membership.voters.map(\.name)) }
         var impact = Impact.restarting(among: membership.voters.count)
         // Certificates can be replaced without a quorum, and a stolen key must not have to wait for one.
-        if isCompromised {
+        if isCompromised || !undone.isEmpty {
             impact.tolerance = max(0, min(impact.tolerance ?? 0, view.tolerance(of: membership.voters.map(\.memberID))))
         } else {
             impact = try await coordinator.checkRestart(
                 view, checks: [.quorum, .members, .certificates, .clock], overrides: options.overrides, isResuming: isResuming)
         }
         if !restartsMembers { impact = Impact() }
-        if !isCompromised, try dropsUnknownClientCA(coordinator, view) { impact.losses.append(.distrustUnknownCA) }
+        if !undone.isEmpty, !impact.losses.contains(.outage) { impact.losses.append(.outage) }
+        let dropsClientCA = undone.contains { $0.role == .client && !$0.distrusted.isEmpty }
+        if dropsClientCA { impact.losses.append(.distrustUnknownCA) }
+        if !isCompromised, !dropsClientCA, try dropsUnknownClientCA(coordinator, view) { impact.losses.append(.distrustUnknownCA) }
         // Without the key there is no cross certificate, so clients reject the members until they have the new CA.
         if !isCompromised, role == .client, coordinator.environment.certificates?.lostCAs.contains(.client) == true {
             impact.losses.append(.replaceCA(.client))
@@ -120,6 +124,11 @@ package struct CARotationProcedure: Procedure {
         proposal.ignoresPause = isCompromised
         if isCompromised, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }
         return proposal
+    }
+
+    private func undoneRotations(_ environment: Environment, _ view: ClusterView) throws(OperationError) -> [UndoneRotation] {
+        guard role != .agent, let issuer = environment.certificates as? LocalCertificateIssuer else { return [] }
+        return try UndoneRotation.find(in: issuer.cas.directory, view)
     }
 
     /// Another machine may have left a rotation unfinished, for clients that still have certificates from an older CA.
@@ -132,9 +141,15 @@ package struct CARotationProcedure: Procedure {
             }
     }
 
-    package func phases(_ operation: OpenOperation) throws(OperationError) -> [Phase] {
+    package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
         let steps = try CARotationSteps(self, role, operation)
-        return [
+        let undone = operation.record.allows(.outage) ? try undoneRotations(operation.environment, await operation.observe(.hosts)) : []
+        let redo = Phase("rollback", "the members have the CAs from before the rollback again") {
+            try await UndoneRotation.redo(undone, operation)
+            for other in undone { try await CARotationSteps(self, CAKind(other.role), operation).replaceIntermediatesOfSpares() }
+            await waitForReconnection(operation)
+        }
+        return (undone.isEmpty ? [] : [redo]) + [
             Phase("trust", "every host trusts the new CA") {
                 try await steps.advance(through: .trust)
                 for other in try steps.prerequisites() { try await other.advance(through: .trust) }
@@ -325,7 +340,7 @@ private struct CARotationSteps: Sendable {
     }
 
     /// The old ones are revoked, so that a spare that is unreachable now cannot become a member until it has new ones.
-    private func replaceIntermediatesOfSpares() async throws(OperationError) {
+    func replaceIntermediatesOfSpares() async throws(OperationError) {
         let names = operation.record.hosts.map(\.name).filter { !members.contains($0) }
         let old = operation.record.issued.filter { $0.ca == role.rawValue && names.contains($0.owner) }
         // A former member has no valid ones to replace. A spare that gets none now gets them when it becomes a member.

@@ -226,6 +226,7 @@ package struct CertificateProvisioner: Sendable {
                     "CERT: the members of \(inventory.name) do not trust the \(role.rawValue) CA on this machine "
                     + "(sha256:\(own.prefix(16))...): only \(trusting) of \(bundles.count) do. "
                     + "Use the machine that has the cluster's current CAs.\n"
+                    + "If the hosts were rolled back, run \(Remedy.apply), and then: \(Remedy.rotateCA(role: role.rawValue))\n"
                     + "If it is lost and no recovery kit has them, move the state directory aside and run: "
                     + "\(Remedy.enroll(host: nil, .reclaiming))"
             )

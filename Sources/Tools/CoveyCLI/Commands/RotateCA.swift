@@ -67,6 +67,9 @@ extension ClusterCommand {
         var rotation = try CARotationProcedure(
             role, in: directory, quietPeriod: values.duration("quiet-period") / GoDuration.second, waived: Set(values.list("waive")),
             isCompromised: values.bool("compromised"))
+        if role != .agent, !flag("compromised"), before.previous == nil, try !UndoneRotation.find(in: directory, view).isEmpty {
+            rotation.from = "what the rollback had brought back"
+        }
         rotation.overrides = try overrides()
         rotation.areBackupKeysSafe = flag("keep-backup-keys")
         try await session.coordinator.run(rotation, view: view)
