@@ -498,6 +498,29 @@ def test_a_machine_that_remembers_an_unreachable_cluster_does_not_take_empty_hos
         assert "neither the record nor the data" in rehearsal.machine.covey(*command, "--yes", code=3)
 
 
+def test_cloned_machines_are_not_taken_for_hosts_that_have_moved(env, directory):
+    production = Deployment(env, directory + "/production").bootstrap()
+    laptop = Machine(env.covey, directory + "/laptop")
+    shutil.copytree(production.operator.state, laptop.state)
+    clones = Deployment(env, directory + "/clones", laptop, production.n1.record().uid)
+    for original, clone in zip(production.hosts, clones.hosts):
+        original.kill()
+        shutil.copytree(original.root, clone.root, symlinks=True)
+        # The clones' servers stay stopped, as they would for lack of their addresses.
+        (clone.state.parent / "services.json").unlink(missing_ok=True)
+    clones.enroll()
+    for host in production.hosts:
+        host.start()
+    production.operator.wait_until_healthy()
+
+    members = production.operator.ctl("member", "list").stdout
+    assert "is a copy of it" in laptop.covey("apply", "--yes", code=3)
+    for host in production.hosts:
+        host.agent.send(signal.SIGSTOP)
+    assert "is a copy of it" in laptop.covey("apply", "--yes", code=3)
+    assert production.operator.ctl("member", "list").stdout == members
+
+
 def test_a_successor_cannot_stop_an_original_that_returns(env, directory):
     rehearsal = Rehearsal(env, directory)
     production, machine = rehearsal.production, rehearsal.machine

@@ -219,6 +219,7 @@ package struct Coordinator: Sendable {
             try view.checkIsDescribed(by: inventory, isEnding: isEnding)
             if kind != AgentPB.Operation.recoveryKind { try view.checkHostsHaveCluster(isEnding: isEnding) }
         }
+        try await ClonedHostCheck.run(view, agents, environment.transport)
         var impact = proposal.impact
         if let resuming {
             impact.losses.removeAll { resuming.losses.contains($0.key) }
