@@ -481,6 +481,8 @@ def test_hosts_that_were_enrolled_with_a_kit_do_not_take_over_by_mistake(env, di
     for command in (rehearsal.command, ["restore", "snapshot.db"]):
         assert "--successor" in machine.covey(*command, "--yes", code=3)
     assert "has the backups of another cluster" in machine.covey("apply", "--yes", code=3)
+    machine.configure(backup=None)
+    assert "--successor" in machine.covey("apply", "--yes", code=3)
 
     shutil.copy(rehearsal.production.operator.file, machine.file)
     machine.covey("op", "pause", "--reason", "from the same directory")
@@ -496,6 +498,28 @@ def test_a_machine_that_remembers_an_unreachable_cluster_does_not_take_empty_hos
     rehearsal.copy.enroll()
     for command in (["certs", "distribute-cas"], ["decommission"]):
         assert "neither the record nor the data" in rehearsal.machine.covey(*command, "--yes", code=3)
+
+
+def test_a_rehearsal_that_still_lists_the_originals_spare_is_refused(env, directory):
+    rehearsal = Rehearsal(env, directory)
+    production, machine, before = rehearsal.production, rehearsal.machine, rehearsal.production_state()
+    production.operator.ctl("snapshot", "save", machine.directory / "snapshot.db", host=production.n1)
+    machine.edit(rehearsal.copy.n4.inventory_entry, production.n4.inventory_entry)
+    machine.covey("host", "enroll", "n1", "n2", "n3", *rehearsal.copy.remote_shell)
+    for host in rehearsal.copy.voters:
+        host.start()
+    for command in (rehearsal.command, ["restore", "snapshot.db"]):
+        assert "not known to have run on them" in machine.covey(*command, "--yes", code=3)
+        assert "is not dead" in machine.covey(*command, "--successor", "--yes", code=3)
+    assert rehearsal.production_state() == before
+
+
+def test_a_restore_does_not_begin_to_use_another_clusters_backup_location(env, directory):
+    production = backed_up(env, directory, voters=1)
+    staging = Deployment(env, directory + "/staging", voters=1).bootstrap()
+    staging.operator.ctl("snapshot", "save", "saved.db", host=staging.n1)
+    staging.operator.configure(backup="{targets: {near: %s}}" % production.target)
+    assert "has the backups of another cluster" in staging.operator.covey("restore", "saved.db", "--yes", code=3)
 
 
 def test_cloned_machines_are_not_taken_for_hosts_that_have_moved(env, directory):
@@ -514,10 +538,10 @@ def test_cloned_machines_are_not_taken_for_hosts_that_have_moved(env, directory)
     production.operator.wait_until_healthy()
 
     members = production.operator.ctl("member", "list").stdout
-    assert "is a copy of it" in laptop.covey("apply", "--yes", code=3)
+    assert "only has its name" in laptop.covey("apply", "--yes", code=3)
     for host in production.hosts:
         host.agent.send(signal.SIGSTOP)
-    assert "is a copy of it" in laptop.covey("apply", "--yes", code=3)
+    assert "only has its name" in laptop.covey("apply", "--yes", code=3)
     assert production.operator.ctl("member", "list").stdout == members
 
 
@@ -554,7 +578,7 @@ def test_a_revocation_in_a_copy_does_not_reach_the_original_through_a_state_dire
     laptop = Machine(env.covey, directory + "/laptop")
     import_kit(production, laptop)
     Deployment(env, directory + "/staging", laptop, production.n1.record().uid, voters=1).enroll()
-    assert "full access to it" in laptop.covey("apply", "--yes")
+    assert "full access to it" in laptop.covey("apply", "--successor", "--yes")
     laptop.covey("certs", "revoke", "shop")
 
     shutil.copy(production.operator.file, laptop.file)

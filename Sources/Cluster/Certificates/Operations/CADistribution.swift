@@ -16,9 +16,6 @@ package struct CADistribution: Procedure {
         try coordinator.checkFileIsCurrent()
         try coordinator.checking { for host in coordinator.inventory.hosts { try view.checkAddress(of: host) } }
         var proposal = Proposal(target: coordinator.document)
-        if view.records.isEmpty, try coordinator.environment.certificates?.isInherited() == true {
-            proposal.impact.losses.append(.emptyCluster)
-        }
         proposal.change = { if $0.membership == nil { $0.inventory = $0.target } }
         return proposal
     }

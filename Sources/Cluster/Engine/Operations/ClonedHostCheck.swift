@@ -24,8 +24,8 @@ enum ClonedHostCheck {
         throw OperationError(
             .refused,
             text: """
-                HOSTS: \(host.name) still runs at \(host.address), so the machine at \(agents.address(of: host.name) ?? "") is a copy of it.
-                To move the host, switch the old machine off first. To make a copy of the cluster, restore a backup onto empty hosts.
+                HOSTS: \(host.name) still runs at \(host.address), so the machine at \(agents.address(of: host.name) ?? "") only has its name.
+                To move the host, switch the old machine off first. To make a copy of the cluster, restore a backup onto hosts without an agent.
                 """)
     }
 }

@@ -20,6 +20,8 @@ package struct Environment: Sendable {
     package var soak = Duration.zero
     /// How long a learner may take to become a voter.
     package var catchUpTimeout = Duration.seconds(1_800)
+    /// The operator has confirmed that the cluster whose identity these hosts take is dead.
+    package var isSuccessor = false
 
     package init(
         transport: any AgentTransport, runtime: any Runtime, console: any OperatorConsole, signatures: any SignatureScheme,

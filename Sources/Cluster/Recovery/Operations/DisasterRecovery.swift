@@ -69,6 +69,10 @@ package struct DisasterRecovery: EmergencyProcedure {
         }
         try await checkServerCanStart(coordinator, view, hosts)
         try checkLostHostsAreOff(view)
+        // A backup from a target continues the timelines there.
+        if view.record?.activeMembership != nil, spec.backup?.fetchArguments.isEmpty != false {
+            try await coordinator.checkBackupTargetsAreFree(coordinator.document, view)
+        }
         try coordinator.inventory.refuseToStop(hosts)
         try CertificateProvisioner.checkCanProvision([spec.host], isForced: false, coordinator.inventory, view, coordinator.environment)
         coordinator.agents.exclude(spec.lost)

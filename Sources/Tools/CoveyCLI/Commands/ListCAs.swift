@@ -29,7 +29,7 @@ extension Subcommand {
             description: """
                 Each host generates its own key, and the root CA signs it. The root CA keys never leave this machine.
                 `covey apply` does this for the members. With it, agents can also bootstrap the cluster and add members unattended.
-                """, options: CommonOptions.standard + [CommonOptions.yes])
+                """, options: CommonOptions.standard)
     ) { command, session throws(OperationError) in
         guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         // With external CAs there is nothing to issue, but an unattended bootstrap still needs the first record.

@@ -155,7 +155,8 @@ private struct RestoreBackupCommand {
     private func checkIdentity(_ view: ClusterView) throws(OperationError) {
         let isKnownHere = try command.directory.isInherited() || view.ledger != nil
         let hasExisted = fetched.map { $0.operatorFiles != nil } ?? isKnownHere
-        guard hasExisted, view.records.values.allSatisfy({ $0.membership == nil }) else { return }
+        // A copied inventory may still list one of the original's spares, which has the record.
+        guard hasExisted, !session.inventory.voters.isMajority({ view.records[$0.name]?.membership != nil }) else { return }
         try RestoreIdentity(command, fetched?.operatorFiles ?? []).checkMayContinue(try command.uid)
     }
 

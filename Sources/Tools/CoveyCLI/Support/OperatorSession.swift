@@ -30,6 +30,7 @@ struct OperatorSession: Sendable {
             command.file, command.directory, interruption: interruption, confirmation: isConfirmed ? .assumeYes : .prompt)
         if values.option("soak") != nil { environment.soak = .nanoseconds(values.duration("soak")) }
         if values.option("catch-up-timeout") != nil { environment.catchUpTimeout = .nanoseconds(values.duration("catch-up-timeout")) }
+        environment.isSuccessor = command.flag("successor")
         coordinator = try Coordinator(command.source, uid: uid, environment)
         (self.identity, self.transport, self.memberHTTP) = (identity, transport, memberHTTP(identity))
         (self.command, self.interruption) = (command, interruption)
