@@ -47,6 +47,9 @@ def test_a_host_that_is_deleted_from_the_inventory_loses_its_access(env, directo
     assert "n4 is not in the inventory, but its certificates are valid" in operator.covey("status")
     assert "its certificates were revoked" in operator.covey("apply")
     until(lambda: not any(host.accepts("client", root) for host in cluster.voters), "a member accepts the discarded host")
+    operator.edit("    n3: {", "    n4: {%s, role: spare}\n    n3: {" % discarded.inventory_entry)
+    operator.covey("apply")
+    assert not cluster.n1.accepts("agent", discarded.credentials("agent"))
     operator.covey("host", "evict", "n4", "--yes")
 
 
@@ -887,6 +890,7 @@ def test_a_full_operator_outlasts_rotations_repairs_a_host_and_removes_the_found
     founder, bob, n2 = cluster.operator, cluster.add_operator("bob", "--full"), cluster.n2
     rotate_all(founder)
     assert "covey inventory pull" in bob.covey("status", code=14)
+    assert "covey inventory pull" in bob.covey("host", "enroll", "n4", *cluster.remote_shell, code=3)
     bob.covey("inventory", "pull")
     n2.kill()
     shutil.rmtree(n2.root)

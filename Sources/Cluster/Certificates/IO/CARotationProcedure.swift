@@ -121,7 +121,7 @@ package struct CARotationProcedure: Procedure {
             impact.losses.append(.replaceCA(.client))
         }
         var proposal = Proposal(impact: impact)
-        proposal.ignoresPause = isCompromised
+        proposal.ignoresPause = isCompromised || view.record?.exposedCAs.contains { $0.role == role.rawValue } == true
         if isCompromised, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }
         return proposal
     }

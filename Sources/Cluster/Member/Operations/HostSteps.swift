@@ -76,7 +76,9 @@ package struct HostSteps: Sendable {
         let discarded = mayRevoke ? operation.record.certificatesOfHosts(absentFrom: operation.inventory) : []
         try await operation.commit { [now = operation.runtime.now] record in
             if !discarded.isEmpty { record.revoke(discarded, now: now) }
+            let former = Set(record.hosts.map(\.name))
             record.putTargetIntoEffect()
+            if mayRevoke { record.agents.remove(former.subtracting(record.hosts.map(\.name))) }
             record.membership?.adopt(record.target.inventory)
             record.membership?.isClosed = false
             record.joining = []

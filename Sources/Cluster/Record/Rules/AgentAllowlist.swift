@@ -23,6 +23,9 @@ package struct AgentAllowlist: Sendable, Equatable {
         if !entries.contains(agent) { entries.append(agent) }
     }
 
+    /// For hosts that leave the cluster, whose names may pass to other machines.
+    package mutating func remove(_ hosts: Set<String>) { entries.removeAll { hosts.contains($0.host) } }
+
     /// Whether `update` would change the list for a host that presents this certificate.
     package static func needsUpdate(in record: ClusterRecord, for agent: AgentPB.ListedAgent) -> Bool {
         mayList(agent, record) && record.agents.entries.first { $0.host == agent.host } != agent

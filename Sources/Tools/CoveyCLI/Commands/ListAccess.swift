@@ -30,7 +30,10 @@ private struct AccessList {
     private typealias Certificates = [AgentPB.IssuedCertificate]
 
     private(set) var table = TableOutput(["KIND", "NAME", "STATE", "UNTIL", "ACCESS"])
-    private(set) var notes = ["Anyone who can decrypt a current recovery kit is the operator root."]
+    private(set) var notes = [
+        "Anyone who can decrypt a current recovery kit is the operator root.",
+        "Certificates that were signed by hand with a CA's key are not listed. Only a rotation of that CA ends their access.",
+    ]
     private let record: ClusterRecord
     private let now: Int64
 

@@ -144,6 +144,7 @@ struct EnrollCommand: Sendable {
                 throw OperationError(.usage, text: "--release applies to exactly one host; specify it")
             }
             try checkNotEnrolledElsewhere(wanted)
+            try checkCAIsCurrent()
             // The hosts are contacted first, so that no CA is created for a cluster that already has one.
             if token == nil { try HostInstaller(ssh: ssh, binaries: binaries, events: events).install(on: wanted) }
             let responses = token == nil ? try wanted.mapOnThreads(request).values() : []
@@ -205,6 +206,17 @@ struct EnrollCommand: Sendable {
                     To replace the host, give the new one another name. If it is the same host, stop its agent first.
                     """)
         }
+    }
+
+    /// A host that is enrolled with a CA which a colleague has rotated away can reach no other.
+    private func checkCAIsCurrent() throws {
+        guard ClusterCAs.areOnThisMachine(directory), release.isEmpty else { return }
+        let others = try directory.agentsOfOtherCAs(file.inventory).keys.filter { !excluded.contains($0) }
+        guard file.inventory.voters.isMajority({ others.contains($0.name) }) else { return }
+        throw OperationError(
+            .refused,
+            text: "the agents on \(others.sorted().joined(separator: ", ")) have another CA than this machine. After a rotation, run: "
+                + "\(Remedy.pull.command(file: file.path)). Otherwise see: \(Remedy.show(.status).command(file: file.path))")
     }
 
     /// A running agent on any host of the inventory means that the cluster already has CAs, even if only new hosts are enrolled.

@@ -178,7 +178,7 @@ struct ClusterObserver: Sendable {
         var next = inventory.hasAdoptedUnits ? "finish its adoption: \(Remedy.adopt)" : "create it: \(apply)"
         if try directory.isInherited() {
             let restore = Remedy.restoreBackup("latest", identity: "KEY-FILE").command(file: file.path)
-            next = "restore it: \(restore)\nTo start again without its data: \(apply)"
+            next = "restore it: \(restore)\nIf it is dead, to start again without its data: \(apply) --successor"
         }
         throw OperationError(.refused, text: "no agent has a record of cluster \(inventory.name); \(next)\(notes.joined())")
     }

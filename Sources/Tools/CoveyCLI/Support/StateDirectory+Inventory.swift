@@ -51,23 +51,24 @@ extension StateDirectory {
 
     /// The hosts whose agents have a certificate from a CA that this machine has rotated away, as they do after a rollback.
     func hostsWithRetiredCA(_ inventory: Inventory) throws(OperationError) -> [String] {
-        do { return try findRetiredCA(on: inventory.hosts) } catch { throw OperationError(error) }
+        guard ClusterCAs.areOnThisMachine(self) else { return [] }
+        do {
+            let retired = try CAStore(pki, .agent).retired()
+            guard !retired.isEmpty else { return [] }
+            return try agentsOfOtherCAs(inventory).filter { $0.value.isIssued(by: retired) }.keys.sorted()
+        } catch { throw OperationError(error) }
     }
 
-    private func findRetiredCA(on hosts: [Inventory.Host]) throws -> [String] {
-        guard ClusterCAs.areOnThisMachine(self) else { return [] }
-        let store = try CAStore(pki, .agent)
-        let retired = try store.retired().filter { ca in !store.all.contains { $0.fingerprint == ca.fingerprint } }
-        guard !retired.isEmpty else { return [] }
+    /// By host, the certificates of this cluster's agents that this machine's agent CAs have not issued.
+    func agentsOfOtherCAs(_ inventory: Inventory) throws -> [String: Certificate] {
+        let trusted = try CAStore(pki, .agent).all
         let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 2_000_000_000, usesHTTP2: true, verifies: false)
-        return try hosts.mapOnThreads { host -> String? in
+        let shown = try inventory.hosts.mapOnThreads { host in
             // A host that does not respond shows no CA.
-            guard let shown = try? probe.handshake(host.address, host.instance.agentPort, name: host.name, confirmed: false) else {
-                return nil
-            }
-            return CertificateChainVerifier.verificationError([shown], trusted: retired, usages: [.client], at: nil) == nil
-                ? host.name : nil
-        }.values().compactMap(\.self)
+            try? probe.handshake(host.address, host.instance.agentPort, name: host.name, confirmed: false)
+        }.values()
+        let certificates = Dictionary(zip(inventory.hosts.map(\.name), shown)) { first, _ in first }.compactMapValues(\.self)
+        return certificates.filter { $0.value.clusterUID == inventory.uid && !$0.value.isIssued(by: trusted) }
     }
 
     func missingUID(in file: InventoryFile) -> OperationError {
@@ -84,5 +85,11 @@ extension StateDirectory {
             text: "\(file.path) has no metadata.uid, and \(root) belongs to an existing cluster named \(name).\n"
                 + "If the file describes that cluster, add `uid: \(pinned)` under metadata. For a new cluster, add "
                 + "`uid: \(ClusterCommand.newUID())`.")
+    }
+}
+
+extension Certificate {
+    fileprivate func isIssued(by cas: [Certificate]) -> Bool {
+        CertificateChainVerifier.verificationError([self], trusted: cas, usages: [.client], at: nil) == nil
     }
 }
