@@ -686,6 +686,24 @@ def test_revocations_that_a_rollback_undoes_are_found_in_the_target_and_repeated
     operator.wait_until_healthy()
 
 
+def test_a_rollback_does_not_forget_the_intermediate_cas_that_a_spare_got_since(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
+    revert = take_snapshot(cluster)
+    operator.covey("certs", "distribute-cas")
+    root = cluster.n4.intermediate("client").issue(cluster.directory / "root", "/CN=root")
+    operator.covey("host", "evict", "n4", "--yes")
+    until(lambda: is_published(cluster, cluster.target), "the record does not reach the target")
+    revert()
+    start_all(cluster)
+
+    until(lambda: "the revocation of host n4" in json.dumps(bob.status()), "the rollback is not reported")
+    bob.covey("host", "evict", "n4", "--yes")
+    until(lambda: "the revocation of host n4" in json.dumps(bob.status()), "the eviction has ended the finding")
+    bob.covey("apply", "--yes")
+    assert not cluster.n1.accepts("client", root)
+
+
 def test_a_machine_does_not_impose_its_later_record_on_hosts_that_were_rolled_back(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, bob = cluster.operator, cluster.add_operator("bob")

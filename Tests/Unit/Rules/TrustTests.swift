@@ -63,6 +63,9 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
         undone.apply(to: &record, now: Fixture.now)
         let rest = UndoneAccessChanges(in: record, accordingTo: [lost])
         #expect(rest.summary == nil && !rest.isEmpty && record.evicted == ["kv9"])
+        var prepared = record
+        prepared.issued.append(.init(ca: "client", serial: "06", owner: "kv4", notAfter: Fixture.now + 1))
+        #expect(UndoneAccessChanges(in: record, accordingTo: [prepared]).summary == "the grant to host kv4")
         record.origin += 1
         #expect(UndoneAccessChanges(in: record, accordingTo: [lost]).isEmpty)
     }

@@ -23,14 +23,17 @@ package struct UndoneAccessChanges: Sendable, Equatable {
         let others = others.filter { $0.origin == record.origin && $0.uid == record.uid }
         guard !others.isEmpty else { return }
         let hosts = Set(record.hosts.map(\.name))
-        // A record forgets expired certificates. Hosts that were rolled back use their earlier ones again.
+        // A record forgets expired certificates.
         let time = record.operation?.changed ?? 0
+        let listed = Set(record.issued.map(\.serial))
         var serials = Set(record.revoked.map(\.serial))
         func isNew(_ certificate: AgentPB.IssuedCertificate) -> Bool {
-            certificate.notAfter > time && !hosts.contains(certificate.owner) && serials.insert(certificate.serial).inserted
+            // Hosts that were rolled back use their earlier certificates again.
+            let mayBeInUse = hosts.contains(certificate.owner) && (certificate.isOfAgent || listed.contains(certificate.serial))
+            return certificate.notAfter > time && !mayBeInUse && serials.insert(certificate.serial).inserted
         }
         revoked = others.flatMap(\.revoked).filter(isNew)
-        serials.formUnion(record.issued.map(\.serial))
+        serials.formUnion(listed)
         issued = others.flatMap(\.issued).filter(isNew)
 
         func missing(_ list: (ClusterRecord) -> [String]) -> [String] { Set(others.flatMap(list)).subtracting(list(record)).sorted() }
