@@ -90,3 +90,27 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
         #expect(lagging.undoneAccessChanges.isEmpty && lagging.hostsWithUnverifiedChanges.isEmpty)
     }
 }
+
+@Suite struct StoredRecordTests {
+    private func isRefuted(_ stored: ClusterRecord, by records: [String: ClusterRecord]) throws -> Bool {
+        try stored.verified.isRefuted(by: records.mapValues { .init(record: try $0.verified.signed) })
+    }
+
+    @Test func `a majority with an earlier record refutes a stored one, unless any host has that`() throws {
+        let (earlier, stored) = (try Fixture.record(), try Fixture.record { $0.sequence += 1 })
+        #expect(try isRefuted(stored, by: ["kv1": earlier, "kv2": earlier]))
+        #expect(try !isRefuted(stored, by: ["kv1": earlier, "kv4": earlier]))
+        #expect(try !isRefuted(stored, by: ["kv1": earlier, "kv2": earlier, "kv4": stored]))
+    }
+
+    @Test func `the earlier voters refute their replacement, but not a recovery`() throws {
+        let earlier = try Fixture.record()
+        var stored = try Fixture.record {
+            $0.sequence += 1
+            $0.membership?.members = [Fixture.member(4)]
+        }
+        #expect(try isRefuted(stored, by: ["kv1": earlier, "kv2": earlier]))
+        stored.ballot.era += 1
+        #expect(try !isRefuted(stored, by: ["kv1": earlier, "kv2": earlier]))
+    }
+}

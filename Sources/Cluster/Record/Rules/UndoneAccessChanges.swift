@@ -73,8 +73,8 @@ package struct UndoneAccessChanges: Sendable, Equatable {
 }
 
 extension VerifiedRecord {
-    /// Whether this record cannot be in effect, because no host has it and most of its voters' hosts have an earlier one. Either they were
-    /// rolled back, or it was never decided, or it was decided in a copy of them.
+    /// Whether this record cannot be in effect, because no host has it, and a majority that would have had to accept it or its ancestor has
+    /// an earlier one. Either they were rolled back, or it was never decided, or it was decided in a copy of them.
     package func isRefuted(by reports: [String: AgentPB.ObserveResponse]) -> Bool {
         #if PLANTED_DEFECTS
             if PlantedDefect.storedRecordOverridesHosts.isPlanted { return false }
@@ -83,7 +83,12 @@ extension VerifiedRecord {
         guard !payloads.values.contains(signed.payload) else { return false }
         // Signatures are not checked, because this record may have revoked their signer. What cannot be decoded claims nothing.
         let claims = payloads.compactMapValues { try? ClusterRecord(payload: $0) }
-        return claims.values.allSatisfy { $0.origin == content.origin && $0.order(relativeTo: content) == .older }
-            && content.acceptors.isMajority { claims[$0] != nil }
+        guard claims.values.allSatisfy({ $0.origin == content.origin && $0.order(relativeTo: content) == .older }) else { return false }
+        if content.acceptors.isMajority({ claims[$0] != nil }) { return true }
+        // Only a recovery, which begins an era, goes on without a majority of the earlier voters. One host alone could name any voters.
+        return claims.contains { host, claim in
+            let holders = claim.acceptors.filter { payloads[$0] == payloads[host] }
+            return claim.ballot.era == content.ballot.era && Set(holders).count > 1 && claim.acceptors.isMajority(holders.contains)
+        }
     }
 }
