@@ -971,6 +971,13 @@ def test_only_listed_operators_have_access_and_one_command_lists_all_access(env,
         ("former host", "n4"), ("backup key", AGE_RECIPIENT)}
 
 
+def test_the_api_servers_certificate_is_listed_at_once(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    bob = cluster.add_operator("bob")
+    assert cluster.operator.covey("kubeadm").stdout.startswith("# Copy")
+    assert access(bob)["application", "kubeadm"]["state"] == "active"
+
+
 # Checkouts and pipelines
 
 

@@ -49,6 +49,7 @@ extension Subcommand {
             TerminalOutput.problem("\(error)", of: "kubeadm")
             return 1
         }
+        defer { recordCertificate(command) }
         let checks =
             [KubeadmPreflight(endpoints: endpoints, certificates: output, readsKey: !overrides.isEmpty)]
             + overrides.map { KubeadmPreflight(endpoints: $0.endpoints, certificates: output, readsKey: true) }
@@ -78,6 +79,20 @@ extension Subcommand {
             "the files were written, but kubeadm would reject the cluster in its current state:\n" + refusals.map { "  \($0)\n" }.joined()
                 + "Run this again when all members are reachable, or with --skip-check if this machine cannot reach them.", of: "kubeadm")
         return 1
+    }
+
+    /// Unlike `covey certs issue`, this command also works on a machine that cannot reach the cluster.
+    private static func recordCertificate(_ command: ClusterCommand) {
+        _ = command.run { _, session in
+            let view = await session.reader.observe(.hosts, policy: .probe)
+            do throws(OperationError) {
+                _ = try session.membership(view)
+                try await session.coordinator.run(RecordUpdate(["certs", "issue", "kubeadm"]) { _ in }, view: view)
+            } catch {
+                session.console.log("! only this machine lists the certificate, until its next operation: \(error.text)")
+            }
+            return 0
+        }
     }
 
     private static let externalFiles: KeyValuePairs = [
