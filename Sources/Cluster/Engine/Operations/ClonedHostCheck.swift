@@ -21,11 +21,12 @@ enum ClonedHostCheck {
             return other.map { $0.agentCertificate?.serial != view.agents[host.name]?.agentCertificate?.serial } == true ? host : nil
         }
         guard let host = clones.compactMap(\.self).first else { return }
+        let address = agents.address(of: host.name) ?? ""
         throw OperationError(
             .refused,
             text: """
-                HOSTS: \(host.name) still runs at \(host.address), so the machine at \(agents.address(of: host.name) ?? "") only has its name.
-                To move the host, switch the old machine off first. To make a copy of the cluster, restore a backup onto hosts without an agent.
+                HOSTS: \(host.name) still runs at \(host.address), so the machine at \(address) only has its name.
+                To replace the host, give an empty machine another name. To copy the cluster, restore a backup onto hosts without an agent.
                 """)
     }
 }

@@ -223,8 +223,8 @@ package struct Coordinator: Sendable {
             guard view.record == nil, !environment.isSuccessor, try environment.certificates?.isInherited() == true else { return }
             throw Refusal(
                 "HOSTS", "these hosts have never had the record of cluster \(agents.uid), and would get full access to it",
-                "For a NEW, EMPTY cluster, give the inventory another metadata.uid. Only if this one is dead or was never created, keep its "
-                    + "identity with: \(Remedy.apply.command(file: file)) --successor\nTo get its data back", .restore)
+                "For a NEW, EMPTY cluster, give the inventory another metadata.uid. Only if this one is dead or was never created, keep "
+                    + "its identity with: \(Remedy.apply.command(file: file)) --successor\nTo get its data back", .restore)
         }
         try await ClonedHostCheck.run(view, agents, environment.transport)
         var impact = proposal.impact

@@ -24,8 +24,8 @@ extension ClusterView {
         }
         for host in hostsWithUnverifiedChanges {
             let text =
-                "\(host) has found changes of access in a backup target that the cluster lacks and cannot verify. If it was ROLLED BACK, repeat "
-                + "the revocations and CA rotations since then. Afterwards, \(discardAdvice)"
+                "\(host) has found changes of access in a backup target that the cluster lacks and cannot verify. If it was ROLLED BACK, "
+                + "repeat the revocations and CA rotations since then. Afterwards, \(discardAdvice)"
             symptoms.append(Symptom(.undoneAccessChanges, on: host, .degraded, text, [.show(.operators)]))
         }
         return symptoms

@@ -28,7 +28,7 @@ extension Subcommand {
                 CommonOptions.soak, Option("detailed-exitcode", .bool, "With --dry-run: exit code 10 when there is something to do."),
                 HostInstaller.option, Option("skip-preflight", .bool, "Create the cluster even if its hosts fail `covey host preflight`."),
                 Option(
-                    "successor", .bool, "With a recovery kit: confirm that the cluster is dead, and create an empty one with its identity."),
+                    "successor", .bool, "With a recovery kit: confirm that the cluster is dead, and give an empty one its identity."),
                 Option("save-plan", .text, "Like --dry-run, and write the plan to this file."),
                 Option("plan", .text, "Execute the plan in this file without a prompt, or refuse if it is no longer the same."),
             ]),
