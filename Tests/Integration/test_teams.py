@@ -499,8 +499,8 @@ def test_a_machine_that_remembers_an_unreachable_cluster_does_not_take_empty_hos
     for host in rehearsal.production.hosts:
         host.kill()
     rehearsal.copy.enroll()
-    for command in (["certs", "distribute-cas"], ["decommission"]):
-        assert "neither the record nor the data" in rehearsal.machine.covey(*command, "--yes", code=3)
+    for command in (["certs", "distribute-cas"], ["decommission", "--yes"]):
+        assert "neither the record nor the data" in rehearsal.machine.covey(*command, code=3)
 
 
 def test_a_rehearsal_that_still_lists_the_originals_spare_is_refused(env, directory):
