@@ -329,6 +329,8 @@ package struct Coordinator: Sendable {
             if isUnchanged {
                 try await operation.close("failed", error.text)
                 if error.kind == .refused { return error }
+                // A competing command has lost the majority, but has a promise of this host.
+                if error.cause == .fenced { return OperationError(.locked, text: "\(error.text); run the command again") }
                 return OperationError(
                     text: "\(error.text)\nNothing was changed by this operation, and it is closed.")
             }
