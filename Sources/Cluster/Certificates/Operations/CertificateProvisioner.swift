@@ -119,7 +119,8 @@ package struct CertificateProvisioner: Sendable {
         let record = operation.record
         guard record.activeMembership != nil, inventory.maintenance.replacesMembers || record.hasOperatorsWithoutCAs else { return }
         // A host that an operator has removed is trusted again only by `covey certs distribute-cas`.
-        for host in inventory.hosts where host.role == .spare && !record.revoked.contains(where: { $0.owner == host.name }) {
+        let removed = Set(record.revoked.filter { !$0.isOfAgent }.map(\.owner))
+        for host in inventory.hosts where host.role == .spare && !removed.contains(host.name) {
             do throws(OperationError) { try await installIntermediates([host.name]) } catch {
                 operation.console.log(host.name, "! it cannot replace a member yet: \(error.text). Later, run: \(Remedy.distributeCAs)")
             }
