@@ -16,7 +16,7 @@ enum ClonedHostCheck {
             if view.members[host.name]?.facts != nil, view.agents[host.name]?.unit?.mainProcess == 0 { return host }
             let old = AgentAddress(uid: record.uid, host: host.name, address: host.address, port: host.instance.agentPort)
             let request = AgentPB.ObserveRequest(cluster: record.inventory.inventory.name)
-            // The old address of a host that has moved does not respond.
+            // The old address may be unused, or another cluster's by now. A clone that could reach its original's member was found above.
             let other: AgentPB.ObserveResponse? = try? await transport.call(old, RPC.Agent.observe, request, seconds: 4, policy: .probe)
             return other.map { $0.agentCertificate?.serial != view.agents[host.name]?.agentCertificate?.serial } == true ? host : nil
         }
