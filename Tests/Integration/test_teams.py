@@ -108,6 +108,18 @@ def test_a_revocation_that_fails_leaves_nothing_pending(env, directory):
     assert access(cluster.operator)["operator", "bob"]["state"] == "active"
 
 
+def test_a_grant_that_was_refused_is_not_listed_later(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, request = cluster.operator, cluster.directory / "request"
+    request.write_text(cluster.machine("bob").covey("operator", "request", "bob").stdout)
+    for host in cluster.hosts:
+        host.kill()
+    operator.covey("operator", "add", request, "--full", code=3)
+    cluster.n1.start()
+    operator.covey("op", "pause", "--reason", "test")
+    assert ("operator", "bob") not in access(operator)
+
+
 def key_of(machine):
     return Credentials.at(machine.state / "main/operator/agent")
 

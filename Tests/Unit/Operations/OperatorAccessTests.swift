@@ -48,7 +48,7 @@ import Testing
         #expect(leaf.commonName == "operator:alice" && leaf.issuer == root.agents.certificate.subject)
         #expect(Principal(commonName: leaf.commonName) == .operator("alice") && Principal(commonName: "operators") == nil)
         #expect(try Certificate.load(identity.toMembers.certificate)[0].commonName == "root")
-        #expect(try root.issuedIndex.all(now: root.now).filter { $0.owner == "operator alice" }.count == 2)
+        #expect(try grant.entries().map(\.owner) == ["operator alice", "operator alice"])
         // The name in the request differs from the one in its CSR.
         request.name = "bob"
         #expect(throws: PKIError.self) { try OperatorCertificateGrant(request, by: root, seconds: 3600) }

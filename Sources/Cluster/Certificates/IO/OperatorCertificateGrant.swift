@@ -105,8 +105,8 @@ package struct OperatorCertificateGrant: Equatable {
 
     // MARK: Issuing
 
-    /// Only the keys are taken from the request.
-    package init(_ request: OperatorCSR, by caSet: ClusterCAs, seconds: Int64, isFull: Bool = false) throws(PKIError) {
+    /// Only the keys are taken from the request. The caller must record `entries` before it hands the grant out.
+    package init(_ request: OperatorCSR, by caSet: ClusterCAs, seconds: Int64) throws(PKIError) {
         let cluster = caSet.inventory.name
         func issue(_ role: CAKind, _ commonName: String, _ pem: String) throws(PKIError) -> String {
             guard caSet.currentCA(role) != nil else { return "" }
@@ -119,9 +119,7 @@ package struct OperatorCertificateGrant: Equatable {
                 commonName: commonName, organizations: [cluster], usages: [.client], now: caSet.now, validitySeconds: seconds)
             profile.setUnits(uid: caSet.inventory.uid)
             profile.backdate(for: role)
-            let leaf = try ca.issue(profile, for: csr)
-            try caSet.recordIssued(leaf, role, Self.owner(request.name), hasCAKeys: isFull && role == .agent)
-            return String(decoding: leaf.pem, as: UTF8.self)
+            return String(decoding: try ca.issue(profile, for: csr).pem, as: UTF8.self)
         }
         (name, self.cluster) = (request.name, cluster)
         agent = try issue(.agent, Self.commonName(request.name), request.agent)
@@ -129,6 +127,13 @@ package struct OperatorCertificateGrant: Equatable {
         client = try issue(.client, Self.root, request.client)
         agentCA = String(decoding: caSet.bundle(.agent), as: UTF8.self)
         clientCA = String(decoding: caSet.bundle(.client), as: UTF8.self)
+    }
+
+    package func entries() throws(PKIError) -> [AgentPB.IssuedCertificate] {
+        try [(CAKind.agent, agent), (.client, client)].filter { !$1.isEmpty }.map { role, pem throws(PKIError) in
+            let leaf = try Certificate.chain(pem: Array(pem.utf8), source: "the grant")[0]
+            return .init(leaf, by: role, owner: Self.owner(name), hasCAKeys: role == .agent && !kit.isEmpty)
+        }
     }
 
     // MARK: Requesting and accepting

@@ -1,6 +1,7 @@
 // `covey certs issue` and `revoke`: client certificates for applications.
 
 import Advice
+import AgentProtocol
 import CLI
 import Crypto
 import IO
@@ -69,9 +70,10 @@ extension ClusterCommand {
             throw OperationError(.usage, text: "--lifetime ends after the CA, which expires \(UTCTime.text(issuer.certificate.notAfter))")
         }
         let leaf = try issuer.issue(template, for: key)
-        try caSet.recordIssued(leaf, .client, CertificateOwners.applicationPrefix + name)
+        let entry = AgentPB.IssuedCertificate(leaf, by: .client, owner: CertificateOwners.applicationPrefix + name)
         // No certificate leaves this machine before any other operator's machine could revoke it.
-        try await session.coordinator.run(RecordUpdate(["certs", "issue", name]) { _ in }, view: view)
+        try await session.coordinator.run(RecordUpdate(["certs", "issue", name]) { $0.issued.append(entry) }, view: view)
+        try caSet.issuedIndex.add([entry], now: caSet.now)
         let credentials = TLSCredentials(trustedCA: output + "/ca.crt", certificate: output + "/client.crt", key: output + "/client.key")
         let environment = ClientEnvironment(inventory, credentials, try memberHosts())
         try FileSystem.makeDirectories(output)

@@ -100,17 +100,19 @@ extension ClusterCommand {
         let view = await session.reader.observe(.hosts, policy: .probe)
         try session.coordinator.retireReplacedCAs(view.record?.content)
         let caSet = try ClusterCAs(directory, inventory)
-        var grant = try OperatorCertificateGrant(request, by: caSet, seconds: seconds, isFull: isFull)
+        var grant = try OperatorCertificateGrant(request, by: caSet, seconds: seconds)
         grant.backupCAs = String(decoding: try OperatorCertificateGrant.backupCAs(in: directory).flatMap(\.pem), as: UTF8.self)
         if isFull { grant.kit = Base64.encode(RecoveryKit.encrypted(try RecoveryKit.files(of: directory), to: [recipient])) }
-        // Every operation adds this machine's new certificates to the record, as the first one of a new cluster will.
+        let entries = try grant.entries()
         if view.record != nil {
-            var update = RecordUpdate(["operator", "add", request.name]) { _ in }
+            var update = RecordUpdate(["operator", "add", request.name]) { $0.issued += entries }
             update.followUp = { await CertificateProvisioner($0).prepareSpares() }
             try await session.coordinator.run(update, view: view)
         } else {
             TerminalOutput.error("! The grant is not in the cluster record yet. The next operation from this machine adds it.\n")
         }
+        // Every operation adds this index to the record, so it must not have a grant that was refused.
+        try caSet.issuedIndex.add(entries, now: caSet.now)
 
         TerminalOutput.document(grant.json)
         let access =
