@@ -363,10 +363,15 @@ def test_an_original_that_returns_beside_its_successor_is_reported_and_keeps_its
         until(lambda: "backup.shared" in {finding["code"] for finding in machine.status()["findings"]}, "no finding")
 
     get = ["backup", "get", "--key", "who", *rehearsal.command[1:]]
+    own_timelines = {}
     for machine, name in ((production.operator, "original"), (successor, "successor")):
         assert "--timeline" in machine.covey(*rehearsal.command, "--dry-run", code=1)
-        own = re.search(r"(--timeline) (\w+) is the one that this machine", machine.covey(*get, code=1).output).groups()
-        assert machine.covey(*get, *own).stdout == "who\n%s\n" % name
+        own_timelines[name] = re.search(r"(--timeline) (\w+) is the one that this machine", machine.covey(*get, code=1).output).groups()
+        assert machine.covey(*get, *own_timelines[name]).stdout == "who\n%s\n" % name
+
+    production.operator.covey("backup", "pin", "latest", *own_timelines["original"])
+    [pin] = rehearsal.target.rglob("*.pin")
+    assert "another cluster" in successor.covey("backup", "unpin", "latest", *own_timelines["original"], code=1) and pin.exists()
 
 
 def test_a_clone_does_not_get_the_users_own_ca(env, directory):
@@ -538,10 +543,12 @@ def test_a_restore_does_not_begin_to_use_another_clusters_backup_location(env, d
 
 
 def test_cloned_machines_are_not_taken_for_hosts_that_have_moved(env, directory):
-    production = Deployment(env, directory + "/production").bootstrap()
+    backup = "{targets: {near: %s}}" % directory
+    production = Deployment(env, directory + "/production", backup=backup).bootstrap()
+    production.operator.covey("backup", "now", "--pin")
     laptop = Machine(env.covey, directory + "/laptop")
     shutil.copytree(production.operator.state, laptop.state)
-    clones = Deployment(env, directory + "/clones", laptop, production.n1.record().uid)
+    clones = Deployment(env, directory + "/clones", laptop, production.n1.record().uid, backup=backup)
     for original, clone in zip(production.hosts, clones.hosts):
         original.kill()
         shutil.copytree(original.root, clone.root, symlinks=True)
@@ -551,6 +558,11 @@ def test_cloned_machines_are_not_taken_for_hosts_that_have_moved(env, directory)
     for host in production.hosts:
         host.start()
     production.operator.wait_until_healthy()
+
+    def unpin_on(host, code):
+        return laptop.run("covey", "backup", "unpin", "latest", "-f", host.configuration / "cluster.yaml", "--state-dir", "none", code=code)
+    assert "does not answer" in laptop.covey("backup", "unpin", "latest", code=1) and "does not answer" in unpin_on(clones.n1, 1)
+    until(lambda: "is not pinned" in unpin_on(production.n1, (0, 1)), "the original's host cannot unpin its backup")
 
     members = production.operator.ctl("member", "list").stdout
     assert "only has its name" in laptop.covey("apply", "--yes", code=3)

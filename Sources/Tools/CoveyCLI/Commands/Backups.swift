@@ -183,17 +183,22 @@ private struct BackupCommand {
         let directory = try StateDirectory(command.values.text("state-dir"), of: file.inventory)
         let observer = ClusterObserver(file, directory)
         if source.uid == file.inventory.uid {
-            if observer.isOnHost { return file.inventory }
+            if try observer.localHost?.runsAtListedAddress() == true { return file.inventory }
             if let reader = try observer.reader(), case let view = blockOn({ await reader.observe(.hosts) }),
-                let inventory = view.records.isEmpty ? nil : view.record?.inventory.inventory,
-                !Set(inventory.hosts.map(\.address)).isDisjoint(with: file.inventory.voters.map(\.address))
+                let inventory = view.record?.inventory.inventory
             {
-                return inventory
+                let responding = inventory.voters.filter { view.records[$0.name] != nil && view.agents[$0.name]?.address == $0.address }
+                if !Set(responding.map(\.address)).isDisjoint(with: file.inventory.hosts.map(\.address)) { return inventory }
             }
         }
         throw BackupUsageError(
             description: "the cluster of these backups does not answer on the hosts in \(file.path), so nothing was changed.\n"
                 + "See: \(Remedy.show(.status).command(file: file.path)). If the cluster no longer exists, delete its files yourself")
+    }
+
+    /// The files that this machine's cluster may delete.
+    private func listing(of target: BackupCatalog.Source, _ catalog: BackupCatalog) -> BackupListing {
+        target.listing.withoutRivals(of: catalog.knownTimeline)
     }
 
     func setPinned(_ isPinned: Bool) throws -> Int32 {
@@ -208,7 +213,7 @@ private struct BackupCommand {
             if isPinned {
                 try target.archive.target.writeAll(name.pin, [])
             } else {
-                try BackupRemover(target.archive, target.listing, uid: source.uid ?? "").unpin(name)
+                try BackupRemover(target.archive, listing(of: target, catalog), uid: source.uid ?? "").unpin(name)
             }
             TerminalOutput.data("\(target.name): \(name.short) is \(isPinned ? "pinned" : "not pinned")\n")
             changed.append(.string(target.name))
@@ -231,8 +236,8 @@ private struct BackupCommand {
         for target in catalog.sources {
             let result: RetentionPolicy.Verdict
             do {
-                let listing = target.listing.withoutRivals(of: catalog.knownTimeline)
-                result = try BackupPruner.prune(target.archive, listing, uid: uid, retention, now: now, reallyRemoves: !dryRun)
+                result = try BackupPruner.prune(
+                    target.archive, listing(of: target, catalog), uid: uid, retention, now: now, reallyRemoves: !dryRun)
             } catch {
                 catalog.failures.append("\(error)")
                 continue

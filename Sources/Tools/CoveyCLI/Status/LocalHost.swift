@@ -3,6 +3,7 @@
 import Advice
 import IO
 import Inventory
+import JSON
 import Linux
 import Operations
 import Rules
@@ -22,9 +23,10 @@ final class LocalHost: Sendable {
 
     var ledgerPath: String { directory + "/ledger.json" }
 
+    private var identity: String { "\(FileSystem.parent(of: directory))/agent\(inventory.instance.suffix)" }
+
     private var agentCredentials: TLSCredentials {
-        let identity = "\(FileSystem.parent(of: directory))/agent\(inventory.instance.suffix)"
-        return TLSCredentials(trustedCA: identity + "/ca.crt", certificate: identity + "/agent.crt", key: identity + "/agent.key")
+        TLSCredentials(trustedCA: identity + "/ca.crt", certificate: identity + "/agent.crt", key: identity + "/agent.key")
     }
 
     var canCallAgents: Bool { bestEffort { try FileSystem.read(agentCredentials.key) } != nil }
@@ -49,6 +51,12 @@ final class LocalHost: Sendable {
     /// Nil unless the agent is running.
     func publishedHealth() throws(OperationError) -> PublishedHealth? {
         do { return try PublishedHealth(cluster: inventory.name, root: root) } catch { throw OperationError(error) }
+    }
+
+    /// False on a cloned machine, whose agent either cannot listen or was enrolled at another address.
+    func runsAtListedAddress() throws -> Bool {
+        let enrolled = HostRecord(try JSONValue(parsing: FileSystem.read(identity + "/host.json")))
+        return try publishedHealth() != nil && inventory.hosts.contains { $0.name == enrolled?.name && $0.address == enrolled?.address }
     }
 
     func name() throws(OperationError) -> String { try text("host") }
