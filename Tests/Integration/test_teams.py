@@ -598,6 +598,22 @@ def test_a_successor_cannot_stop_an_original_that_returns(env, directory):
     assert machine.status()["votersHealthy"] == 3
 
 
+def test_an_original_that_has_outlived_its_successors_rotation_is_not_reclaimed(env, directory):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    production, machine = rehearsal.production, rehearsal.machine
+    for host in production.hosts:
+        host.kill()
+    rehearsal.restore("--successor")
+    machine.covey("certs", "rotate-ca", "agent", "--yes")
+    for successor, original in zip(rehearsal.copy.hosts, production.hosts):
+        successor.kill()
+        original.start()
+    shutil.copy(production.operator.file, machine.file)
+    assert "Stop one of the two" in machine.covey("status", code=3)
+    assert "Stop one of the two" in machine.covey("host", "enroll", "--reclaim", *production.remote_shell, code=3)
+    assert production.operator.status()["votersHealthy"] == 1
+
+
 def test_a_revocation_in_a_copy_does_not_reach_the_original_through_a_state_directory(env, directory):
     production = Deployment(env, directory + "/production", voters=1).bootstrap()
     production.operator.covey("certs", "issue", "shop")

@@ -25,7 +25,7 @@ struct ClusterReclaim: Sendable {
 
     static func run(_ command: ClusterCommand) throws -> Int32 {
         let unfinished = command.directory.root + "/reclaim-after-rollback"
-        if try PKIFileSystem.local.exists(unfinished) || !command.directory.hostsWithRetiredCA(command.inventory).isEmpty {
+        if try PKIFileSystem.local.exists(unfinished) || !command.directory.hostsWithRetiredCA(command.file).isEmpty {
             try PKIFileSystem.local.write([], to: unfinished, mode: 0o600)
             let code = try ClusterReclaim(command: command, isAfterRollback: true).run()
             if code == 0 { try PKIFileSystem.local.remove(unfinished) }

@@ -122,7 +122,7 @@ struct ClusterObserver: Sendable {
             if view.agents.isEmpty {
                 report.level = .unknown
                 var advice = view.isCallerRejected && !isOnHost ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"
-                if view.isCallerRejected, !isOnHost, try !directory.hostsWithRetiredCA(file.inventory).isEmpty {
+                if view.isCallerRejected, !isOnHost, try !directory.hostsWithRetiredCA(file).isEmpty {
                     advice =
                         "the hosts were ROLLED BACK to before a rotation of the agent CA, so revoked operators may have access. To give "
                         + "them this machine's CA again: \(Remedy.enroll(host: nil, .reclaiming).command(file: file.path))"

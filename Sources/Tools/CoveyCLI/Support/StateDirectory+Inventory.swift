@@ -49,13 +49,23 @@ extension StateDirectory {
             "the client CA was rotated, so the members reject this machine's certificate. To get a new one: \(remedy.command(file: file))"
     }
 
-    /// The hosts whose agents have a certificate from a CA that this machine has rotated away, as they do after a rollback.
-    func hostsWithRetiredCA(_ inventory: Inventory) throws(OperationError) -> [String] {
+    /// The hosts whose agents have a certificate from a CA that this machine has rotated away, as they do after a rollback. Throws if
+    /// they are not the hosts that this machine manages, because an original that has outlived its successor's rotation looks the same.
+    func hostsWithRetiredCA(_ file: InventoryFile) throws(OperationError) -> [String] {
         guard ClusterCAs.areOnThisMachine(self) else { return [] }
         do {
             let retired = try CAStore(pki, .agent).retired()
             guard !retired.isEmpty else { return [] }
-            return try agentsOfOtherCAs(inventory).filter { $0.value.isIssued(by: retired) }.keys.sorted()
+            let hosts = try agentsOfOtherCAs(file.inventory).filter { $0.value.isIssued(by: retired) }.keys.sorted()
+            guard !hosts.isEmpty, let record = try OperatorFiles(inventoryPath: file.path, directory: self).knownRecord(),
+                case let managed = record.inventory.inventory.voters.map(\.address),
+                Set(managed).isDisjoint(with: file.inventory.hosts.map(\.address))
+            else { return hosts }
+            throw OperationError(
+                .refused,
+                text: "HOSTS: \(hosts.joined(separator: ", ")) run this cluster with an earlier agent CA, but this state directory manages "
+                    + "the one on \(managed.joined(separator: ", ")).\nStop one of the two, because they write to the same backups. "
+                    + "To manage the earlier one, import a recovery kit from its time into another state directory.")
         } catch { throw OperationError(error) }
     }
 
