@@ -250,6 +250,7 @@ def test_abandoned_hosts_are_the_last_resort_if_the_survivor_is_lost(env, direct
 def test_cluster_is_recovered_after_all_hosts_have_moved(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator = cluster.operator
+    left_behind = [host.intermediate("client").issue(cluster.directory / ("root-" + host.name), "/CN=root") for host in cluster.voters]
     for number, host in enumerate(cluster.voters):
         host.kill()
         # A loopback address cannot be removed, but its port can be made unusable.
@@ -269,6 +270,7 @@ def test_cluster_is_recovered_after_all_hosts_have_moved(env, directory):
         *re.search(r"covey (recover apply .*)", operator.follow(advice).output)[1].split(), "--yes", code=(0, 6)).code == 0, "no recovery")
     operator.wait_until_healthy()
     operator.expect_keys()
+    until(lambda: not any(host.accepts("client", root) for host in cluster.voters for root in left_behind), "a former machine is accepted")
 
 
 @pytest.mark.qualify("operations-failures")

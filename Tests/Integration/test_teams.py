@@ -1,5 +1,6 @@
 """What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
 
+import copy
 import hashlib
 import json
 import pathlib
@@ -66,6 +67,32 @@ def test_a_spare_whose_name_passes_to_another_machine_loses_its_access(env, dire
     cluster.n4.start()
     operator.covey("apply")
     until(lambda: not any(host.accepts("client", root) for host in cluster.voters), "a member accepts the discarded machine")
+
+
+def test_a_machine_loses_its_access_when_its_host_moves_to_a_copy_of_its_disk(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, pipeline = cluster.operator, cluster.add_operator("ci")
+    left_behind = []
+    for number, host in enumerate([cluster.n3, cluster.n4]):
+        host.kill()
+        root = host.intermediate("client").issue(cluster.directory / ("root-" + host.name), "/CN=root")
+        peer = host.intermediate("peer").issue(cluster.directory / ("peer-" + host.name), "/CN=" + host.name, ["IP:" + host.address])
+        left_behind += [("client", root, None), ("peer", peer, copy.copy(host))]
+        old, host.address = host.address, "%s.%d" % (cluster.subnet, 30 + number)
+        operator.edit(old + ",", host.address + ",")
+    assert all(cluster.n1.accepts(*attempt) for attempt in left_behind)
+
+    operator.covey("host", "enroll", "n3", "n4", *cluster.remote_shell)
+    cluster.n3.start()
+    cluster.n4.start()
+    shutil.copy(operator.file, pipeline.file)
+    assert "Ask a full operator" in pipeline.covey("apply", "--save-plan", "plan.json", code=3)
+    operator.covey("apply", "--soak", "0s")
+    until(lambda: not any(host.accepts(*attempt) for host in cluster.voters for attempt in left_behind), "a former machine is accepted")
+    operator.wait_until_healthy()
+    # The spare has new intermediate CAs.
+    pipeline.covey("member", "replace", "n1", "n4", "--yes")
+    operator.expect_keys()
 
 
 def test_any_operator_revokes_the_agent_of_a_spare_that_was_reinstalled(env, directory):

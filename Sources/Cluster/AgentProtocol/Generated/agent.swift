@@ -3003,10 +3003,12 @@ package enum AgentPB {
         package var notAfter: Int64 = 0
         package var revoked: Int64 = 0
         package var hasCaKeys: Bool = false
+        package var address: String = ""
 
         package init() {}
         package init(
-            ca: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0, hasCaKeys: Bool = false
+            ca: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0, hasCaKeys: Bool = false,
+            address: String = ""
         ) {
             self.ca = ca
             self.serial = serial
@@ -3014,6 +3016,7 @@ package enum AgentPB {
             self.notAfter = notAfter
             self.revoked = revoked
             self.hasCaKeys = hasCaKeys
+            self.address = address
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -3025,12 +3028,14 @@ package enum AgentPB {
                 case 4: try reader.read(&notAfter)
                 case 5: try reader.read(&revoked)
                 case 6: try reader.read(&hasCaKeys)
+                case 7: try reader.read(&address)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(7, address)
             writer.field(6, hasCaKeys)
             writer.field(5, revoked)
             writer.field(4, notAfter)
@@ -3048,6 +3053,7 @@ package enum AgentPB {
                 FieldDescriptor(4, "not_after", .int64),
                 FieldDescriptor(5, "revoked", .int64),
                 FieldDescriptor(6, "has_ca_keys", .bool),
+                FieldDescriptor(7, "address", .string),
             ])
     }
 

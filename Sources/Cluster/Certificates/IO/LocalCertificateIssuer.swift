@@ -50,7 +50,9 @@ package final class LocalCertificateIssuer: CertificateIssuer {
     private func issued(_ ca: CAKind, to host: Inventory.Host, _ issue: () throws -> Certificate) throws(OperationError) -> Issued {
         do {
             let certificate = try issue()
-            return (certificate.pem + cas.crossCertificate(ca), AgentPB.IssuedCertificate(certificate, by: ca, owner: host.name))
+            var entry = AgentPB.IssuedCertificate(certificate, by: ca, owner: host.name)
+            entry.address = host.address
+            return (certificate.pem + cas.crossCertificate(ca), entry)
         } catch { throw OperationError(text: "cannot issue a certificate to \(host.name): \(error)") }
     }
 

@@ -21,24 +21,26 @@ package struct CertificateProvisioner: Sendable {
         for host in hosts where inventory.renewsOnHosts && (isForced || !hasValidCertificates(host, view)) {
             if let refusal = clockRefusal(of: host, view, environment) { throw refusal }
         }
-        let revoked = (view.record?.revoked ?? []) + (try environment.certificates?.revoked() ?? [])
-        let missing = missingIntermediates(hosts, inventory, view, revoked: revoked, environment)
+        let revoked = try environment.certificates?.revoked() ?? []
+        let missing = missingIntermediates(hosts, inventory, view, view.record?.content, alsoRevoked: revoked, environment)
         guard let host = inventory.renewsOnHosts ? missing.first?.host : hosts.first else { return }
         _ = try issuer(for: host, inventory, view, environment)
     }
 
     /// Whether the host cannot get its certificates without the key of a CA.
     static func needsIssuer(_ host: String, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment) -> Bool {
-        !inventory.renewsOnHosts || !missingIntermediates([host], inventory, view, revoked: view.record?.revoked ?? [], environment).isEmpty
+        !inventory.renewsOnHosts || !missingIntermediates([host], inventory, view, view.record?.content, environment).isEmpty
     }
 
     private static func missingIntermediates(
-        _ hosts: [String], _ inventory: Inventory, _ view: ClusterView, revoked: [AgentPB.IssuedCertificate], _ environment: Environment
+        _ hosts: [String], _ inventory: Inventory, _ view: ClusterView, _ record: ClusterRecord?,
+        alsoRevoked: [AgentPB.IssuedCertificate] = [], _ environment: Environment
     ) -> [(host: String, role: CARole)] {
-        let revoked = Set(revoked.map(\.serial))
+        let ofOtherMachines = (record?.issued ?? []).filter { $0.isOfMember && !inventory.hosts.contains(where: $0.wasIssued) }
+        let unusable = Set(((record?.revoked ?? []) + alsoRevoked + ofOtherMachines).map(\.serial))
         return hosts.flatMap { host in CARole.issuedByCovey(inventory).map { (host, $0) } }.filter { host, role in
             let held = view.agents[host]?.intermediates.first {
-                $0.name == role.rawValue && $0.problem.isEmpty && !revoked.contains($0.serial)
+                $0.name == role.rawValue && $0.problem.isEmpty && !unusable.contains($0.serial)
             }
             guard let held else { return true }
             guard let issuer = environment.certificates else { return false }
@@ -82,7 +84,7 @@ package struct CertificateProvisioner: Sendable {
         }
     }
 
-    /// Installs the intermediate CAs that are missing, revoked or outdated, and returns the hosts that got one.
+    /// Installs the intermediate CAs that are missing, revoked, outdated or for another address, and returns the hosts that got one.
     @discardableResult
     package func installIntermediates(_ hosts: [String]) async throws(OperationError) -> Set<String> {
         guard inventory.renewsOnHosts else { return [] }
@@ -90,7 +92,7 @@ package struct CertificateProvisioner: Sendable {
         if let host = hosts.first(where: { view.agents[$0] == nil }) {
             throw OperationError(text: view.unreachable[host] ?? "\(host) is unreachable", cause: .unreachable)
         }
-        let missing = Self.missingIntermediates(hosts, inventory, view, revoked: operation.record.revoked, operation.environment)
+        let missing = Self.missingIntermediates(hosts, inventory, view, operation.record, operation.environment)
         guard let first = missing.first else { return [] }
         let issuer = try Self.issuer(for: first.host, inventory, view, operation.environment)
         let requests = try await missing.concurrently { host, role in
@@ -119,8 +121,8 @@ package struct CertificateProvisioner: Sendable {
         let record = operation.record
         guard record.activeMembership != nil, inventory.maintenance.replacesMembers || record.hasOperatorsWithoutCAs else { return }
         // A host that an operator has removed is trusted again only by `covey certs distribute-cas`.
-        let removed = Set(record.revoked.filter { !$0.isOfAgent }.map(\.owner))
-        for host in inventory.hosts where host.role == .spare && !removed.contains(host.name) {
+        func wasRemoved(_ host: Inventory.Host) -> Bool { record.revoked.contains { $0.isOfMember && $0.wasIssued(to: host) } }
+        for host in inventory.hosts where host.role == .spare && !wasRemoved(host) {
             do throws(OperationError) { try await installIntermediates([host.name]) } catch {
                 operation.console.log(host.name, "! it cannot replace a member yet: \(error.text). Later, run: \(Remedy.distributeCAs)")
             }

@@ -283,7 +283,10 @@ package struct Coordinator: Sendable {
             record.operation = operation
             record.target = proposal.target ?? record.target
             let absent = record.hosts.map(\.name).filter { view.agents[$0] == nil }
-            if isOperator { record.agents.start(absent: absent, issued: record.issued) }
+            if isOperator {
+                record.agents.start(absent: absent, issued: record.issued)
+                record.issued.addMissingAddresses(from: record.inventory.inventory)
+            }
             let known = Set((record.issued + record.revoked).map(\.serial))
             record.issued += enrolled.filter { !known.contains($0.serial) }
             let unwanted = revoked + abandoned + record.issued.filter { record.evicted.contains($0.owner) }

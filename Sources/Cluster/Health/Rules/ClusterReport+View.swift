@@ -160,7 +160,8 @@ extension ClusterReport {
         for fork in view.forks {
             worsen(.fork, .atRisk, "some hosts run timeline \(fork.token), which a second recovery started", .apply)
         }
-        for name in Set(record.content.certificatesOfHosts(absentFrom: inventory).map(\.owner)).sorted() where record.openOperation == nil {
+        let discarded = record.openOperation == nil ? record.content.certificatesOfHosts(absentFrom: inventory) : []
+        for name in Set(discarded.map { $0.holder(in: inventory) }).sorted() {
             notes.append("\(name) is not in the inventory, but its certificates are valid until an operator applies one without it")
         }
         // The agent CA comes first, because its holder could undo the other rotations.

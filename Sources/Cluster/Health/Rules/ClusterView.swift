@@ -264,7 +264,7 @@ package struct ClusterView: Sendable {
             guard membership.member(named: name) == nil, let agent = agents[name], let current = agent.agentCertificate?.serial,
                 identities.contains(where: { $0.owner == name && $0.serial != current })
             else { return [] }
-            let theirs = record.issued.filter { $0.owner == name && CARole(rawValue: $0.ca) != nil }
+            let theirs = record.issued.filter { $0.owner == name && $0.isOfMember }
             return Set(theirs.map(\.serial)).isDisjoint(with: agent.intermediates.map(\.serial)) ? theirs : []
         }
     }

@@ -83,8 +83,11 @@ package struct HostSteps: Sendable {
             record.membership?.isClosed = false
             record.joining = []
         }
-        for host in Set(discarded.map(\.owner)).sorted() {
-            operation.console.log(host, "is no longer in the inventory, so its certificates were revoked")
+        for holder in Set(discarded.map { $0.holder(in: operation.inventory) }).sorted() {
+            operation.console.log("\(holder) is no longer in the inventory, so its certificates were revoked")
+        }
+        if !discarded.isEmpty, operation.inventory.backup != nil {
+            operation.console.log("! a former machine can still write to the backup targets. Erase its disk, or replace their credentials")
         }
         operation.coordinator.noteIfFileIsCurrent()
         try await endMigrationIfComplete()

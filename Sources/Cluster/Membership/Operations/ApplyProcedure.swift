@@ -214,7 +214,7 @@ package final class ApplyProcedure: Procedure {
         }
         try coordinator.checking { try view.checkCanStartServer(on: plan.joining) }
         if !isResuming { try await coordinator.checkBackupTargetsAreFree(target, view) }
-        try CertificateProvisioner.checkCanProvision(plan.joining, target.inventory, view, coordinator.environment)
+        try CertificateProvisioner.checkCanProvision(plan.joining + plan.moving, target.inventory, view, coordinator.environment)
         if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {
             try target.inventory.refuseToStop(context.leaving)
             let term = try await SafetyChecker(coordinator).run(context, options.overrides, view).term

@@ -241,8 +241,10 @@ package struct MembershipChanger: Sendable {
         let host = try operation.host(name)
         let url = host.peerURL
         guard let id = operation.record.membership?.member(named: name)?.memberID else { return }
-        if await !operation.observe().runs(at: host) {
-            try await CertificateProvisioner(operation).provision([name], isForced: true)
+        let needsRestart = await !operation.observe().runs(at: host)
+        // The certificates for its former address are revoked when the inventory takes effect.
+        try await CertificateProvisioner(operation).provision([name], isForced: needsRestart)
+        if needsRestart {
             try await MemberRestarter(operation).prepareToStop(name)
             try await operation.commit { record in record.membership?.update(name) { $0.peerURL = url } }
             try await MemberRestarter(operation).prepareToStart(name)

@@ -52,7 +52,7 @@ extension ClusterRecord {
         }
         var changes = after.subtracting(before).map { "adds host \($0)" } + before.subtracting(after).map { "deletes host \($0)" }
         changes += settings.map { "changes \($0.dropFirst().replacing("/", with: "."))" }
-        changes += Set(certificatesOfHosts(absentFrom: target).map(\.owner)).map { "revokes the certificates of \($0)" }
+        changes += Set(certificatesOfHosts(absentFrom: target).map { $0.holder(in: target) }).map { "revokes the certificates of \($0)" }
         return changes.sorted()
     }
 

@@ -157,14 +157,14 @@ package struct ClusterRecord: Sendable, Equatable {
         caHistory = caHistory.filter { CARole(rawValue: $0.name) == nil } + stored.caHistory.filter { CARole(rawValue: $0.name) != nil }
     }
 
-    /// What would let a host reach the members although neither `inventory` nor the membership lists it. An agent's own certificate is not
-    /// among them, because a host that returns needs it to learn that its member was removed.
+    /// What would let a machine reach the members although neither `inventory` nor the membership lists its name and address. An agent's
+    /// own certificate is not among them, because a host that returns needs it to learn that its member was removed.
     package func certificatesOfHosts(absentFrom inventory: Inventory) -> [AgentPB.IssuedCertificate] {
         #if PLANTED_DEFECTS
             if PlantedDefect.discardedHostsKeepTrust.isPlanted { return [] }
         #endif
-        let listed = Set((inventory.hosts + memberHosts).map(\.name))
-        return issued.filter { $0.belongsToHost && CARole(rawValue: $0.ca) != nil && !listed.contains($0.owner) }
+        let listed = inventory.hosts + memberHosts
+        return issued.filter { $0.isOfMember && !listed.contains(where: $0.wasIssued) }
     }
 
     package var hasOperatorsWithoutCAs: Bool {
@@ -341,9 +341,28 @@ extension AgentPB.IssuedCertificate {
     /// Other owners are named with their kind, such as "operator alice".
     package var belongsToHost: Bool { !owner.contains(" ") }
     package var isOfAgent: Bool { belongsToHost && ca == CAKind.agent.rawValue }
+    /// A member's own certificate, or its host's intermediate CA.
+    package var isOfMember: Bool { belongsToHost && CARole(rawValue: ca) != nil }
+
+    /// A host may move by a copy of its disk, so what it got at another address belongs to another machine.
+    package func wasIssued(to host: Inventory.Host) -> Bool { owner == host.name && (address.isEmpty || address == host.address) }
+
+    /// The owner, with the address if the inventory has another machine of that name.
+    package func holder(in inventory: Inventory) -> String {
+        inventory.hosts.contains { $0.name == owner && !wasIssued(to: $0) } ? "\(owner) at \(address)" : owner
+    }
 
     package static let operatorPrefix = "operator "
     package var operatorName: String? { owner.hasPrefix(Self.operatorPrefix) ? String(owner.dropFirst(Self.operatorPrefix.count)) : nil }
     /// Release 0.1 did not mark the first operator's certificates.
     package var isOfFullOperator: Bool { hasCaKeys || operatorName == "root" }
+}
+
+extension [AgentPB.IssuedCertificate] {
+    /// Release 0.1 recorded no addresses.
+    package mutating func addMissingAddresses(from inventory: Inventory) {
+        for index in indices where self[index].isOfMember && self[index].address.isEmpty {
+            self[index].address = inventory.hosts.first(where: self[index].wasIssued)?.address ?? ""
+        }
+    }
 }
