@@ -671,6 +671,22 @@ def test_a_killed_restore_leaves_no_decrypted_file_and_can_be_repeated(env, dire
 
 
 @pytest.mark.qualify("backups")
+def test_a_killed_rehearsal_leaves_no_decrypted_file(env, directory):
+    cluster = BackedUpCluster(env, directory, voters=1)
+    scratch = cluster.directory / "scratch"
+    scratch.mkdir()
+
+    def kill_while_its_member_has_data():
+        rehearsal = cluster.operator.start("backup", "rehearse", "-i", "key.txt", "--scratch", scratch)
+        while rehearsal.popen.poll() is None and not any(os.path.exists(path / "data") for path in scratch.iterdir()):
+            pass
+        rehearsal.kill()
+        return any(scratch.iterdir())
+    until(kill_while_its_member_has_data, "the rehearsal always ends before it is killed")
+    until(lambda: not any(scratch.iterdir()), "the member's data stays")
+
+
+@pytest.mark.qualify("backups")
 @pytest.mark.parametrize("kit", ["new", "old"])
 def test_an_eviction_outlasts_the_loss_of_all_hosts(env, directory, kit):
     cluster = BackedUpCluster(env, directory)

@@ -4,6 +4,7 @@ import Backup
 import BackupModel
 import CLI
 import Crypto
+import Glibc
 import IO
 import JSON
 import Linux
@@ -106,7 +107,12 @@ private struct BackupTrial {
         guard let binary = MemberProcess.ownBinary() else {
             throw BackupSource.UsageError(description: "cannot find the covey binary through /proc/self/exe")
         }
-        return blockOn { await TestRestore(binary: binary, directory: file.place + ".trial").difference(of: file.path, from: backup.facts) }
+        let directory = file.place + ".trial"
+        // The member needs named files. If this process is killed, the unnamed one vanishes, and a shell then deletes the others.
+        let script = #"while [ -e "$1" ]; do sleep 1; done; sleep 1; rm -rf -- "$0""#
+        let cleanup = try SupervisedProcess.start("/bin/sh", ["sh", "-c", script, directory, file.path], log: "/dev/null")
+        defer { cleanup.send(SIGKILL) }
+        return blockOn { await TestRestore(binary: binary, directory: directory).difference(of: file.path, from: backup.facts) }
     }
 
     func rehearse(_ word: String?) throws -> Int32 {
