@@ -303,6 +303,8 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     assert "run a clone" in machine.covey("status", code=2)
     for command in (["prune"], ["unpin", "latest"]):
         assert "does not answer" in machine.covey("backup", *command, code=1)
+    if not from_kit:
+        assert "may be a copy" in machine.covey("kit", "export", code=3) and "may be a copy" in machine.covey("backup", "pin", "latest", code=1)
     clone.ctl("put", "data/staging", "")
     machine.covey(*rehearsal.command, "--yes")
     clone.expect_keys()

@@ -196,6 +196,13 @@ private struct BackupCommand {
                 + "See: \(Remedy.show(.status).command(file: file.path)). If the cluster no longer exists, delete its files yourself")
     }
 
+    /// A pin needs no running cluster, and with a location not even an inventory.
+    private func checkFileIsNoCopy() throws {
+        guard BackupSource.explicitTarget(command.values) == nil else { return }
+        let file = try InventoryFile.read(command.values.text("file"))
+        _ = try StateDirectory(command.values.text("state-dir"), of: file.inventory).memberHosts(file)
+    }
+
     /// The files that this machine's cluster may delete.
     private func listing(of target: BackupCatalog.Source, _ catalog: BackupCatalog) -> BackupListing {
         target.listing.withoutRivals(of: catalog.knownTimeline)
@@ -205,7 +212,7 @@ private struct BackupCommand {
         guard let word = command.arguments.first else {
             throw BackupUsageError(description: "specify a backup; see: \(Remedy.show(.backups))")
         }
-        if !isPinned { _ = try inventoryInEffect() }
+        if isPinned { try checkFileIsNoCopy() } else { _ = try inventoryInEffect() }
         let catalog = try source.catalog()
         let name = try catalog.find(word, in: try source.timeline(catalog))
         var changed: [JSONValue] = []

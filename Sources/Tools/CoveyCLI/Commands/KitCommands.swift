@@ -68,6 +68,8 @@ extension ClusterCommand {
                 session.console.log("! no agent is reachable, so the kit lists only the evictions that this machine has seen")
             }
             try session.coordinator.retireReplacedCAs(session.reader.record?.content)
+            // The kit contains the file, which must not be one for a copy.
+            _ = try command.directory.memberHosts(command.file)
             if let key = recipients.first(where: { session.reader.record?.exposedRecipients.contains($0.description) == true }) {
                 throw OperationError(
                     .refused,
