@@ -1064,6 +1064,8 @@ def test_an_old_checkout_is_refused_without_any_generation(env, directory):
 
     bob.edit("quietTime: 1s", "quietTime: 2s")
     assert "changes spec.storage.maxFsyncP99" in bob.covey("member", "replace", "n2", "n4", code=3)
+    for command in (["upgrade"], ["migrate", "--to", "etcd"]):
+        assert "changes spec.storage.maxFsyncP99" in bob.covey(*command, "--yes", code=3)
     bob.covey("apply")
     bob.edit("maxFsyncP99: 900ms", "maxFsyncP99: 1s")
     assert "UNDOES" in bob.covey("apply")

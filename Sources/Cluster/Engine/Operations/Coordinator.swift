@@ -385,6 +385,15 @@ package struct Coordinator: Sendable {
         }
     }
 
+    /// For commands that put the file into effect without a plan. `settings` are the paths of those that are the command's subject.
+    package func checkFileChanges(only settings: [String], _ view: ClusterView) throws(OperationError) {
+        guard let edits = view.record?.inventory.inventory.edits(by: inventory, except: settings), !edits.isEmpty else { return }
+        throw OperationError(
+            .refused,
+            text: "\(file) has other edits, which this command would put into effect:\n" + edits.map { "  * \($0)\n" }.joined()
+                + "Take them back, or first apply them: \(Remedy.apply.command(file: file))")
+    }
+
     func noteIfFileIsCurrent(_ written: InventoryDocument? = nil) {
         guard let record = reader.record, (written ?? document).inventory.digest == record.inventory.inventory.digest else { return }
         do throws(OperationError) { try environment.files.rememberMatch(with: record.fileVersion) } catch {

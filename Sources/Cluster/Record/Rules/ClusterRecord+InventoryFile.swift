@@ -43,17 +43,10 @@ extension ClusterRecord {
         return settings(revertedBy: file).contains { $0.hasPrefix("spec.backup.") }
     }
 
-    /// What putting the inventory into effect changes. Values are left out, because plans end up in logs.
+    /// What putting the inventory into effect changes.
     package func changes(by target: Inventory) -> [String] {
-        let (old, new) = (CanonicalInventory.settings(inventory.inventory.resolved), CanonicalInventory.settings(target.resolved))
-        let (before, after) = (Set(inventory.inventory.hosts.map(\.name)), Set(target.hosts.map(\.name)))
-        let settings = Set(old.keys).union(new.keys).filter { path in
-            old[path] != new[path] && !before.symmetricDifference(after).contains { path.contains("/hosts/\($0)/") }
-        }
-        var changes = after.subtracting(before).map { "adds host \($0)" } + before.subtracting(after).map { "deletes host \($0)" }
-        changes += settings.map { "changes \($0.dropFirst().replacing("/", with: "."))" }
-        changes += Set(certificatesOfHosts(absentFrom: target).map { $0.holder(in: target) }).map { "revokes the certificates of \($0)" }
-        return changes.sorted()
+        let holders = Set(certificatesOfHosts(absentFrom: target).map { $0.holder(in: target) })
+        return inventory.inventory.edits(by: target) + holders.sorted().map { "revokes the certificates of \($0)" }
     }
 
     /// The settings that the file takes back to what an earlier one had.
@@ -117,5 +110,19 @@ extension AgentPB.InventoryDeviations {
         if engine { parts.append("the engine is \(target.engine.name)") }
         return parts.isEmpty
             ? nil : "unlike in \(file), \(parts.joined(separator: ", ")). The cluster remembers this; the file needs no edit"
+    }
+}
+
+extension Inventory {
+    /// How `target` differs, apart from the settings at and below these paths. Values are left out, because plans end up in logs.
+    package func edits(by target: Inventory, except ignored: [String] = []) -> [String] {
+        let (old, new) = (CanonicalInventory.settings(resolved), CanonicalInventory.settings(target.resolved))
+        let (before, after) = (Set(hosts.map(\.name)), Set(target.hosts.map(\.name)))
+        let settings = Set(old.keys).union(new.keys).filter { path in
+            old[path] != new[path] && !before.symmetricDifference(after).contains { path.contains("/hosts/\($0)/") }
+        }
+        let names = settings.map { $0.dropFirst().replacing("/", with: ".") }
+        let edits = after.subtracting(before).map { "adds host \($0)" } + before.subtracting(after).map { "deletes host \($0)" }
+        return (edits + names.filter { name in !ignored.contains { (name + ".").hasPrefix($0 + ".") } }.map { "changes \($0)" }).sorted()
     }
 }

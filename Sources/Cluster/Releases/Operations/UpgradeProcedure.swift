@@ -25,6 +25,7 @@ package struct UpgradeProcedure: Procedure {
         let target = isResuming ? view.record?.target ?? coordinator.document : coordinator.document
         if !isResuming { try coordinator.checkFileIsCurrent() }
         try coordinator.checking { try view.checkEngine(of: target.inventory, on: view.agents.keys.sorted()) }
+        if !isResuming { try coordinator.checkFileChanges(only: ["spec.server.artifact", "spec.server.version"], view) }
         // Mixed versions are expected in a partly completed upgrade.
         let isBegun = isResuming || Set((view.ledger?.voters ?? []).compactMap { view.agents[$0.name]?.runningRelease }).count > 1
         let checks = SafetyCheck.change.filter { !isBegun || $0 != .version }
@@ -54,7 +55,8 @@ package struct UpgradeProcedure: Procedure {
             },
             .unlisted {
                 try await ReleaseDistributor(operation).record(under: operation.inventory)
-                try await publishIfOnlyReleaseChanged(operation)
+                let isFileNew = operation.record.inventory.inventory.digest != operation.inventory.digest
+                if isFileNew { try await HostSteps(operation).publish() }
                 try await AgentReplacer(operation).replaceAll()
                 if behind.isEmpty, changed.isEmpty { return }
                 operation.console.log("to revert: \(Remedy.rollBack). To make the upgrade permanent: \(Remedy.finalize)")
@@ -74,19 +76,6 @@ package struct UpgradeProcedure: Procedure {
                 text: "no host has received \(chosen.directoryName), so the upgrade has to start again", cause: .stepFailed)
         }
         return Dictionary(uniqueKeysWithValues: operation.voters.map { ($0, chosen.directoryName) })
-    }
-
-    /// Other changes are left to `covey apply`, which shows them first.
-    private func publishIfOnlyReleaseChanged(_ operation: OpenOperation) async throws(OperationError) {
-        guard operation.record.inventory.inventory.digest != operation.inventory.digest else { return }
-        let agents = await operation.observe(.hosts).agents
-        guard operation.inventory.voters.map(\.name).sorted() == operation.voters.sorted(),
-            agents.values.allSatisfy({ $0.differences.isEmpty && !$0.needsRestart })
-        else {
-            return operation.console.log(
-                "\(operation.coordinator.file) has changes other than the release; apply them with: \(Remedy.apply)")
-        }
-        try await HostSteps(operation).publish()
     }
 
     package var completionOfAbort: Remedy { .rollBack }

@@ -56,7 +56,8 @@ private struct MigrationPlan {
             return
         }
         try session.inventory.refuseToStop(ledger.members.map(\.name))
-        try Self.requireNoOtherChange(coordinator, view)
+        try coordinator.checkFileIsCurrent(mayUndo: true)
+        try coordinator.checkFileChanges(only: ["spec.server.engine"], view)
         let fit = try await Self.fit(wanted, session, ledger)
         if let obstacle = fit.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
         isIrreversible = fit.isIrreversible
@@ -89,18 +90,6 @@ private struct MigrationPlan {
             if let obstacle = try await fit(wanted, session, ledger).obstacle { return "this cannot be reverted as it is: \(obstacle)" }
         } catch { return "whether this can be reverted is unknown: \(error.text)" }
         return "to revert: \(Remedy.migrate(engine: other).command(file: session.coordinator.file))"
-    }
-
-    /// Refuses if the inventory changes more than the engine, so that `covey apply` can show those changes first.
-    private static func requireNoOtherChange(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) {
-        guard let current = view.record?.inventory.inventory else { return }
-        try coordinator.checkFileIsCurrent(mayUndo: true)
-        let digest = try coordinator.checking { try coordinator.document.withEngine(current.engine.name).inventory.digest }
-        guard digest != current.digest else { return }
-        throw OperationError(
-            .refused,
-            text: "\(coordinator.file) changes more than the engine: it differs from the inventory in effect.\nFirst apply the other "
-                + "changes with the current engine: \(Remedy.apply.command(file: coordinator.file)).")
     }
 
     private static func fit(_ wanted: Inventory, _ session: OperatorSession, _ ledger: Ledger) async throws(OperationError)
