@@ -1003,6 +1003,23 @@ def test_a_full_operator_outlasts_rotations_repairs_a_host_and_removes_the_found
     bob.wait_until_healthy()
 
 
+def test_an_eviction_keeps_the_other_full_operators_and_a_compromise_does_not_split_the_cas(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
+    operator.covey("host", "evict", "n4", "--rotate-cas", "--yes")
+    bob.covey("inventory", "pull")
+    assert ca_keys(bob) == ca_keys(operator)
+    bob.expect_keys()
+
+    assert "new grants with --full" in operator.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
+    assert "grant with --full" in bob.covey("status")
+    assert "grant with --full" in bob.covey("certs", "rotate-ca", "agent", "--yes", code=3)
+    assert "grant with --full" in bob.covey("status")
+    cluster.add_operator("bob", "--full").covey("certs", "rotate-ca", "agent", "--yes")
+    operator.covey("inventory", "pull")
+    assert ca_keys(bob) == ca_keys(operator)
+
+
 def test_a_routine_rotation_does_not_complete_the_departure_of_somebody_who_has_used_the_kit(env, directory):
     cluster = backed_up(env, directory, voters=1)
     operator, bob = cluster.operator, cluster.add_operator("bob")

@@ -985,15 +985,17 @@ package enum AgentPB {
         package var quietSeconds: Int64 = 0
         package var waived: [String] = []
         package var isCompromised: Bool = false
+        package var followsEviction: Bool = false
 
         package init() {}
         package init(
-            from: String = "", quietSeconds: Int64 = 0, waived: [String] = [], isCompromised: Bool = false
+            from: String = "", quietSeconds: Int64 = 0, waived: [String] = [], isCompromised: Bool = false, followsEviction: Bool = false
         ) {
             self.from = from
             self.quietSeconds = quietSeconds
             self.waived = waived
             self.isCompromised = isCompromised
+            self.followsEviction = followsEviction
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1003,12 +1005,14 @@ package enum AgentPB {
                 case 2: try reader.read(&quietSeconds)
                 case 3: try reader.read(&waived)
                 case 4: try reader.read(&isCompromised)
+                case 5: try reader.read(&followsEviction)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(5, followsEviction)
             writer.field(4, isCompromised)
             writer.field(3, waived)
             writer.field(2, quietSeconds)
@@ -1022,6 +1026,7 @@ package enum AgentPB {
                 FieldDescriptor(2, "quiet_seconds", .int64),
                 FieldDescriptor(3, "waived", .string, .repeated),
                 FieldDescriptor(4, "is_compromised", .bool),
+                FieldDescriptor(5, "follows_eviction", .bool),
             ])
     }
 

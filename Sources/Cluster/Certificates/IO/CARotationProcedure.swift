@@ -27,6 +27,9 @@ package struct CARotationProcedure: Procedure {
     let isCompromised: Bool
     /// Otherwise they count as stolen together with a compromised CA, because they can decrypt it.
     package var areBackupKeysSafe = false
+    /// A host never has a CA's own key, so nobody is shut out who has one.
+    package var followsEviction = false
+    fileprivate var shutsOutKeyHolders: Bool { isCompromised && !followsEviction }
     package var overrides = SafetyCheckOverrides()
 
     /// Continues the rotation that is under way, or begins one. After a theft it does both, because every existing key is suspect.
@@ -43,6 +46,7 @@ package struct CARotationProcedure: Procedure {
     package var options: OperationOptions {
         var options = OperationOptions(overrides)
         options.rotation = .init(from: from, quietSeconds: quietPeriod, waived: waived.sorted(), isCompromised: isCompromised)
+        options.rotation?.followsEviction = followsEviction
         return options
     }
 
@@ -55,6 +59,7 @@ package struct CARotationProcedure: Procedure {
         quietPeriod = rotation.quietSeconds
         waived = Set(rotation.waived)
         isCompromised = rotation.isCompromised
+        followsEviction = rotation.followsEviction
         overrides = options.overrides
     }
 
@@ -82,6 +87,7 @@ package struct CARotationProcedure: Procedure {
                 .revokeOperator(holder, rotatingCAs: true))
             throw OperationError(refusal, file: coordinator.file)
         }
+        if !shutsOutKeyHolders { try checkCanShare(coordinator, view) }
         // A host that does not learn of the new CA would reject all others.
         let unreachable = (role == .agent ? coordinator.agents.hosts : membership.members.map(\.name)).filter { view.agents[$0] == nil }
         guard unreachable.isEmpty else {
@@ -122,8 +128,18 @@ package struct CARotationProcedure: Procedure {
         }
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised || view.record?.exposedCAs.contains { $0.role == role.rawValue } == true
-        if isCompromised, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }
+        if shutsOutKeyHolders, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }
         return proposal
+    }
+
+    /// Otherwise the CAs would be split between two machines, and neither could do every repair.
+    private func checkCanShare(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) {
+        guard let issuer = coordinator.environment.certificates as? LocalCertificateIssuer, let record = view.record?.content,
+            let notice = try coordinator.checking({ try SharedCAs(issuer.cas.directory).exclusionNotice(record) })
+        else { return }
+        let takeOver = Remedy.rotateCA(role: issuer.lostCAs.first?.rawValue, isCompromised: true).command(file: coordinator.file)
+        throw OperationError(
+            .refused, text: "ACCESS: \(notice)\nOnly if their machine and their recovery kit are lost, shut both out: \(takeOver)")
     }
 
     private func undoneRotations(_ environment: Environment, _ view: ClusterView) throws(OperationError) -> [UndoneRotation] {
@@ -270,7 +286,7 @@ private struct CARotationSteps: Sendable {
     private func createCA(_ store: inout CAStore) async throws {
         operation.noteChange()
         try await operation.commit { $0.hasRecoveryKit = false }
-        if rotation.isCompromised { try SharedCAs(issuer.cas.directory).replaceKey() }
+        if rotation.shutsOutKeyHolders { try SharedCAs(issuer.cas.directory).replaceKey() }
         let lifetime = CARole(rawValue: role.rawValue).map { $0.settings(inventory).lifetime / GoDuration.second } ?? 10 * 365 * 86_400
         try store.createNext(now: operation.runtime.now, seconds: lifetime)
         try reloadCredentials()

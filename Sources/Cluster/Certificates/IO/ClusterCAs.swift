@@ -207,7 +207,8 @@ package struct ClusterCAs: Sendable {
         throw .library(
             what: "\(directory.pki)/\(role.rawValue)-ca.key",
             reason:
-                "does not exist, so this CA cannot issue certificates. Restore the key (\(Remedy.importRecoveryKit())), or replace the CA: "
+                "does not exist, so this CA cannot issue certificates. If a colleague has it, ask for a grant with --full "
+                + "(\(Remedy.requestGrant(name: "NAME"))). Otherwise restore it (\(Remedy.importRecoveryKit())), or replace the CA: "
                 + Remedy.rotateCA(role: role.rawValue).description)
     }
 

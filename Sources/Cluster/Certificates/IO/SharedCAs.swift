@@ -5,6 +5,7 @@
 //     shared.version    the number of the last version that this machine has written or installed
 //     shared.update     a version that is being installed
 
+import Advice
 import AgentProtocol
 import Crypto
 import Digest
@@ -78,6 +79,19 @@ package struct SharedCAs: Sendable {
         try files.write(encrypted, to: updatePath, mode: 0o600)
         try finishUpdate()
         return .installed
+    }
+
+    /// Nil unless another machine has replaced a CA for a compromise, so that this one has neither its key nor a way to get later ones.
+    package func exclusionNotice(_ record: ClusterRecord) throws(PKIError) -> String? {
+        guard !record.sharedCAs.isEmpty, try decrypt(record.sharedCAs) == nil else { return nil }
+        for role in CARole.allCases.map(\.rawValue) {
+            guard let pem = try files.readIfExists("\(directory)/\(role)-ca.crt") else { continue }
+            let hasKey = try files.exists("\(directory)/\(role)-ca.key")
+            guard !hasKey || record.successor(of: pem, role) != nil else { continue }
+            return "this machine lacks the \(role) CA's key since a rotation for a compromise. Ask the operator who has it for a new "
+                + "grant with --full: \(Remedy.requestGrant(name: "NAME"))"
+        }
+        return nil
     }
 
     /// Several files cannot be replaced atomically, so this is repeated before the CAs are used.

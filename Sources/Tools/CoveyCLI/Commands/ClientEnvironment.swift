@@ -21,7 +21,7 @@ package struct ClientEnvironment {
     /// With the certificate that this machine has: an operator's, or on a host the host's.
     init(_ file: InventoryFile, _ directory: StateDirectory) throws(OperationError) {
         let members = try directory.memberHosts(file)
-        if let notice = directory.outdatedClientNotice(try directory.knownRecord(), file: file.path) {
+        if let notice = try directory.outdatedAccessNotice(directory.knownRecord(), file: file.path) {
             TerminalOutput.error("! \(notice)\n")
         }
         ClusterCAs.renewOperator(directory, file.inventory)

@@ -38,8 +38,7 @@ extension ClusterCommand {
         }
         for role in roles {
             var rotation = try CARotationProcedure(CAKind(role), in: directory, quietPeriod: 0, waived: [], isCompromised: true)
-            // No host has them.
-            rotation.areBackupKeysSafe = true
+            rotation.followsEviction = true
             try await session.coordinator.run(rotation)
             rotated.append(role)
         }

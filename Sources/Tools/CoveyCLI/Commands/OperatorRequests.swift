@@ -99,6 +99,9 @@ extension ClusterCommand {
 
         let view = await session.reader.observe(.hosts, policy: .probe)
         try session.coordinator.retireReplacedCAs(view.record?.content)
+        if isFull, let record = view.record, let notice = try SharedCAs(directory).exclusionNotice(record.content) {
+            throw OperationError(.refused, text: notice)
+        }
         let caSet = try ClusterCAs(directory, inventory)
         var grant = try OperatorCertificateGrant(request, by: caSet, seconds: seconds)
         grant.backupCAs = String(decoding: try OperatorCertificateGrant.backupCAs(in: directory).flatMap(\.pem), as: UTF8.self)

@@ -79,6 +79,10 @@ extension ClusterCommand {
             if flag("compromised"), !flag("keep-backup-keys"), inventory.backup?.caRecipients.isEmpty == false {
                 TerminalOutput.error("The backup keys could decrypt the old CA. After the last rotation, replace them in spec.backup.\n")
             }
+            if flag("compromised") {
+                let request = Remedy.requestGrant(name: "NAME")
+                TerminalOutput.error("Any other full operators lack the new CA, and need new grants with --full: \(request)\n")
+            }
             let kits = flag("compromised") ? "lack the new CA" : "get the new CA only from a host or a backup target"
             TerminalOutput.error(
                 "Earlier recovery kits \(kits). Store a new one: \(Remedy.exportRecoveryKit.command(file: file.path))\n")

@@ -118,7 +118,7 @@ struct ClusterObserver: Sendable {
             report = ClusterReport(
                 source: file.document, view, file: isOnHost ? Remedy.defaultFile : file.path, now: Clock.wall(), isOnHost: isOnHost)
             if view.record?.openOperation == nil { report.notes += unfinishedRotations(distrusted: view.record?.distrustedCAs ?? []) }
-            if let notice = directory.outdatedClientNotice(view.record, file: file.path) { report.notes.append(notice) }
+            if let notice = try directory.outdatedAccessNotice(view.record, file: file.path) { report.notes.append(notice) }
             if view.agents.isEmpty {
                 report.level = .unknown
                 var advice = view.isCallerRejected && !isOnHost ? ClusterCAs.outdatedAdvice(directory.root) : "check this machine's network"

@@ -38,8 +38,13 @@ extension StateDirectory {
                 + "does not list. The file may be a copy that has kept the UID.\nSee: \(Remedy.show(.status).command(file: file.path))")
     }
 
-    /// Nil unless the members no longer trust any CA that this machine knows for its client certificate.
-    func outdatedClientNotice(_ record: VerifiedRecord?, file: String) -> String? {
+    /// Nil unless a rotation has left this machine out, or the members no longer trust any CA that it knows for its client certificate.
+    func outdatedAccessNotice(_ record: VerifiedRecord?, file: String) throws(OperationError) -> String? {
+        do {
+            if let record, ClusterCAs.areOnThisMachine(self), let notice = try SharedCAs(self).exclusionNotice(record.content) {
+                return notice
+            }
+        } catch { throw OperationError(error) }
         // Whatever needs the file reports why it is unreadable.
         guard let record, let cas = try? Certificate.load(client + "/ca.crt"),
             cas.allSatisfy({ record.distrustedCAs.contains(Hexadecimal.encode($0.fingerprint)) })
