@@ -80,7 +80,7 @@ def record(env, directory, archive):
     (operator.directory / "backup.key").touch(0o600)
     (operator.directory / "backup.key").write_text(AGE_IDENTITY)
     operator.configure(backup=None)
-    operator.covey("apply", "--soak", "0s")
+    operator.covey("apply", "--yes", "--soak", "0s")
     (cluster.directory / "contents.json").write_text(json.dumps(contents(operator), indent=1))
 
     # Without a release, an agent starts its own binary.

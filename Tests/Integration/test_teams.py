@@ -49,7 +49,7 @@ def test_a_host_that_is_deleted_from_the_inventory_loses_its_access(env, directo
     assert "its certificates were revoked" in operator.covey("apply")
     until(lambda: not any(host.accepts("client", root) for host in cluster.voters), "a member accepts the discarded host")
     operator.edit("    n3: {", "    n4: {%s, role: spare}\n    n3: {" % discarded.inventory_entry)
-    operator.covey("apply")
+    operator.covey("apply", "--yes")
     assert not cluster.n1.accepts("agent", discarded.credentials("agent"))
     operator.covey("host", "evict", "n4", "--yes")
 
@@ -1085,7 +1085,8 @@ def test_an_old_checkout_is_refused_without_any_generation(env, directory):
         assert "changes spec.storage.maxFsyncP99" in bob.covey(*command, "--yes", code=3)
     bob.covey("apply")
     bob.edit("maxFsyncP99: 900ms", "maxFsyncP99: 1s")
-    assert "UNDOES" in bob.covey("apply")
+    assert "UNDOES" in bob.covey("apply", code=3)
+    bob.covey("apply", "--yes")
 
 
 def test_a_pipeline_applies_the_reviewed_plan_or_nothing(env, directory):

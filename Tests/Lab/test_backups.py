@@ -56,7 +56,7 @@ def test_a_mistake_is_undone_from_a_backup(testbed):
     finally:
         fleet.settings = []
         fleet.write_inventory()
-        fleet.operate("apply")
+        fleet.operate("apply", "--yes")
     print(f"verified {took:.1f} s after backups were enabled, {len(listed)} backups")
 
 

@@ -66,7 +66,7 @@ def test_a_member_moves_to_a_new_address(testbed):
         host.change_address(address)
         fleet.write_inventory()
         fleet.enroll(host)
-        output = fleet.operate("apply")
+        output = fleet.operate("apply", "--yes")
         expect(f"move {host.name} to its new address" in output, f"the plan does not move {host.name}:\n{output}")
         fleet.wait_healthy()
         expect(fleet.client(host).status()["member_id"] == member_id, f"{host.name} has another member")
@@ -147,7 +147,7 @@ def test_a_change_waits_after_an_unplanned_election(testbed):
     fleet.settings = ["policy: {quietTime: 30s}"]
     fleet.write_inventory()
     try:
-        fleet.operate("apply")
+        fleet.operate("apply", "--yes")
         fleet.operate("member", "move-leader")
         output = fleet.operate("restart", fleet.followers()[0].name)
         expect("unplanned leader election" not in output, f"the restart waits after a planned leadership transfer:\n{output}")

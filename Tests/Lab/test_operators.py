@@ -160,7 +160,7 @@ def test_a_setting_is_changed(testbed):
         fleet.inventory.write_text(
             original.replace("quota: 256MiB", "quota: 300MiB").replace("  hosts:", f"  limits: {{openFiles: {files}}}\n  hosts:"))
         fleet.crash_agent_at(victim, "render/written")
-        _, outcome = fleet.run_to_completion("apply", "--soak", "1s")
+        _, outcome = fleet.run_to_completion("apply", "--yes", "--soak", "1s")
         fleet.wait_for_crash(victim)
         for host in fleet.hosts:
             text = host.text("cat", f"/etc/covey/{NAME}/server.yaml")
@@ -174,7 +174,7 @@ def test_a_setting_is_changed(testbed):
         fleet.write_inventory()
     # The same crash while reverting, with no later step on that host: the agent's periodic check must trigger the daemon-reload.
     fleet.crash_agent_at(victim, "render/written")
-    started = fleet.start_command("apply", "--soak", "1s")
+    started = fleet.start_command("apply", "--yes", "--soak", "1s")
     fleet.wait_for_crash(victim)
     fleet.wait_for_agent(victim)
     until(lambda: victim.property(UNIT, "NeedDaemonReload") == "no", 30, f"systemd on {victim.name} does not read the unit's file")

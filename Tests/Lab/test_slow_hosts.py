@@ -236,7 +236,7 @@ def test_leadership_moves_away_from_a_slow_disk(testbed):
     # The check fails at 150 ms, so that the machine's own disk passes.
     fleet.inventory.write_text(original.replace("maxFsyncP99: 1s", "maxFsyncP99: 60ms"))
     try:
-        fleet.operate("apply")
+        fleet.operate("apply", "--yes")
         # From 300 ms on, the server hands over by itself, long before its agent would (ADR 46).
         slow.slow_sync(UNIT, 180)
         at = time.monotonic()
@@ -250,7 +250,7 @@ def test_leadership_moves_away_from_a_slow_disk(testbed):
     finally:
         slow.normal_sync(UNIT)
         fleet.write_inventory()
-        fleet.operate("apply")
+        fleet.operate("apply", "--yes")
     print(f"after {took:.0f} s: {entry['MESSAGE']}; {longest_gap_summary(testbed, started_at)}")
 
 

@@ -36,7 +36,7 @@ def enable_backups(fleet, target=None):
         host.run(["sh", "-c", "umask 077; cat > /run/backup.key"], input=KEY)
     fleet.settings = ["backup: {targets: {near: %s}, encryptTo: [%s], changes: 1s}" % (target.setting, RECIPIENT)]
     fleet.write_inventory()
-    fleet.operate("apply")
+    fleet.operate("apply", "--yes")
     host, _ = until(lambda: backup_host(fleet), 40, "no host takes backups")
     until(lambda: target_report(fleet).get("verified"), 60, "no backup is verified")
     return host
@@ -45,4 +45,4 @@ def enable_backups(fleet, target=None):
 def disable_backups(fleet):
     fleet.settings = []
     fleet.write_inventory()
-    fleet.operate("apply")
+    fleet.operate("apply", "--yes")

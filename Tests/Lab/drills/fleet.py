@@ -73,7 +73,7 @@ class Fleet(Cluster):
         def apply(lines):
             self.settings = lines
             self.write_inventory()
-            self.operate("apply")
+            self.operate("apply", "--yes")
 
         apply(settings)
         yield

@@ -344,7 +344,7 @@ def rehearse_a_recovery(site, oracle, random):
     for name in spares:
         site.add_spare(name)
     site.enroll(spares)
-    operator.run("covey apply; covey certs distribute-cas")
+    operator.run("covey apply --yes; covey certs distribute-cas")
 
 
 @step(has_outage=True)

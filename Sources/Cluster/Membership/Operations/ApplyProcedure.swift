@@ -78,11 +78,11 @@ package final class ApplyProcedure: Procedure {
             let obstacle = options.isDryRun ? nil : coordinator.obstacle(view)
             if let obstacle, view.record?.openOperation != nil { throw obstacle }
 
+            showDeviations(coordinator)
             let plan = try await procedure.planOnceStarted(coordinator, target, &view)
             let changes = plan.kind == .nothing ? [] : view.record?.content.changes(by: target.inventory) ?? []
             let saved = SavedPlan(plan, file: coordinator.source.inventory, changes: changes, view.record?.content)
             try coordinator.checking { try options.approved?.check(allows: saved) }
-            describeFile(coordinator)
             if options.isDryRun || coordinator.undoesChanges {
                 coordinator.console.show(changes.map { "  * \($0)\n" }.joined())
             } else if !(options.adding + options.removing + options.rebuilding).isEmpty {
@@ -155,12 +155,11 @@ package final class ApplyProcedure: Procedure {
         coordinator.console.show("This ALSO applies the edits in \(coordinator.file):\n" + edits.map { "  * \($0)\n" }.joined())
     }
 
-    private static func describeFile(_ coordinator: Coordinator) {
+    private static func showDeviations(_ coordinator: Coordinator) {
         let deviations = AgentPB.InventoryDeviations(of: coordinator.inventory, from: coordinator.source.inventory)
         if let summary = deviations.summary(of: coordinator.inventory, file: coordinator.file) {
             coordinator.console.show("Note: \(summary).\n")
         }
-        if coordinator.undoesChanges { coordinator.console.show("! \(coordinator.file) UNDOES changes that were applied recently.\n") }
     }
 
     private func plan(_ coordinator: Coordinator, _ target: InventoryDocument, _ view: ClusterView) throws(OperationError) -> ChangePlan {
@@ -170,6 +169,7 @@ package final class ApplyProcedure: Procedure {
         desired.acceptsEvenCount = options.acceptsEvenCount || target.inventory.allowsEvenVoters
         desired.hadData = try coordinator.environment.certificates?.isInherited() ?? false
         desired.mayRevoke = coordinator.environment.signatures.principal.isOperator
+        desired.undoesChanges = desired.mayRevoke && self.target != nil && coordinator.undoesChanges
         if coordinator.environment.signatures.principal.isOperator, self.target != nil, let record = view.record {
             desired.endsDeviations = record.deviations != .init(of: target.inventory, from: coordinator.source.inventory)
         }

@@ -33,6 +33,8 @@ package struct DesiredState: Sendable, Equatable {
     package var mayRevoke = false
     /// The file has caught up with a change that a command or an agent has made.
     package var endsDeviations = false
+    /// The file takes back changes that were applied recently.
+    package var undoesChanges = false
 
     package init(inventory: Inventory) { self.inventory = inventory }
 }
@@ -58,6 +60,9 @@ package struct ChangePlanner {
             try planner.planChange(membership)
         } else {
             try planner.planBootstrap()
+        }
+        if desired.undoesChanges, let index = planner.plan.steps.firstIndex(where: { $0.action == .publish }) {
+            planner.plan.steps[index].losses.append(.recentChanges)
         }
         return planner.plan
     }

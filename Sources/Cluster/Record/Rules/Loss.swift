@@ -32,6 +32,8 @@ package enum Loss: Sendable, Hashable {
     case allCAs
     /// Grants and revocations that a rollback has undone are repeated.
     case access(of: String)
+    /// The inventory file resembles an earlier one. A revert cannot be distinguished from an old branch in the same checkout.
+    case recentChanges
 
     /// The form in which a record lists the loss.
     package var key: String {
@@ -49,6 +51,7 @@ package enum Loss: Sendable, Hashable {
         case .presentData: "present data"
         case .allCAs: "all CAs"
         case .access(let summary): "repeat \(summary)"
+        case .recentChanges: "undo"
         case .leaveEtcd34: "leave 3.4"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
         }
@@ -75,6 +78,7 @@ package enum Loss: Sendable, Hashable {
             "ROTATES all CAs: other operators and existing kits lose access, applications will need new certificates, "
                 + "and existing backups can be restored only with --accept-unsigned"
         case .access(let summary): "REPEATS what a rollback has undone: \(summary)"
+        case .recentChanges: "UNDOES changes that were applied recently. If the file is outdated, update your checkout instead"
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
         case .distrustUnknownCA: "DISTRUSTS an older client CA without waiting for its clients: their certificates stop working"
         case .bypassHosts(let hosts):

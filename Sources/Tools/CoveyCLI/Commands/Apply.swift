@@ -18,7 +18,7 @@ extension Subcommand {
                 Hosts without an agent are first installed and enrolled over SSH (spec.ssh), and a new cluster's hosts must pass
                 `covey host preflight`. The command can be run again after any failure.
                 Shows the plan, locks the cluster, and executes the plan step by step. Anything that already matches is left alone.
-                A plan that removes a member, stops the quorum or quarantines data needs confirmation, or --yes.
+                A plan that removes a member, stops the quorum, quarantines data or undoes recent changes needs confirmation, or --yes.
                 Members whose settings have changed are restarted one by one, the leader last. Manual changes on a host are shown and
                 reverted; put host-specific settings in /etc/covey/NAME/server.d/*.yaml on that host.
                 Exit codes: 0 done, 1 failed and rolled back, 3 refused and nothing changed, 4 stopped midway, 5 locked by another
