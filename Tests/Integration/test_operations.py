@@ -347,6 +347,16 @@ def test_canary_that_fails_requests_is_rolled_back(env, directory):
 
 
 @pytest.mark.qualify("operations")
+def test_a_rollback_after_a_failed_upgrade_does_not_undo_the_one_before(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    use_release(cluster, "9.9.8", "true")
+    cluster.operator.covey("upgrade", "--canary", "0s", "--soak", "0s")
+    use_release(cluster, "9.9.9", "exit 1")
+    cluster.operator.covey("upgrade", code=1)
+    assert "has left every member on 9.9.8" in cluster.operator.covey("release", "rollback", code=3)
+
+
+@pytest.mark.qualify("operations")
 def test_canary_that_corrupts_data_is_rolled_back(env, directory):
     cluster = Deployment(env, directory)
     operator = cluster.operator
