@@ -318,8 +318,8 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     assert rehearsal.production_state() == before and len(list(rehearsal.target.glob("main/*"))) == 1
 
 
-def is_published(cluster, target):
-    digest = hashlib.sha256(cluster.n1.record_files[0].read_bytes()).hexdigest()
+def is_published(cluster, target, host=None):
+    digest = hashlib.sha256((host or cluster.n1).record_files[0].read_bytes()).hexdigest()
     return any(json.loads(path.read_text())["sha256"] == digest for path in target.glob("main/*/record.json"))
 
 
@@ -510,6 +510,30 @@ def test_a_rehearsal_on_a_reinstalled_spare_creates_a_clone(env, directory):
     assert "CLONE" in rehearsal.machine.covey(*rehearsal.command, code=3)
 
 
+@pytest.mark.parametrize("is_enrolled", [False, True])
+def test_a_rehearsal_on_former_hosts_does_not_succeed_the_cluster(env, directory, is_enrolled):
+    cluster = backed_up(env, directory, voters=1)
+    operator, former, laptop = cluster.operator, cluster.n1, Machine(env.covey, directory + "/laptop")
+    operator.covey("backup", "pin", "latest")
+    [pin] = cluster.target.rglob("*.pin")
+    operator.covey("member", "replace", "n1", "n2", "--yes")
+    operator.covey("inventory", "pull")
+    operator.file.write_text(re.sub(r" +n1:.*\n", "", operator.file.read_text()))
+    operator.covey("apply")
+    until(lambda: is_published(cluster, cluster.target, cluster.n2), "the record is not in the target")
+    for host in cluster.hosts:
+        host.kill()
+    shutil.rmtree(former.root)
+
+    import_kit(cluster, laptop)
+    laptop.file.write_text(re.sub(r" +n[234]:.*\n", "", laptop.file.read_text()))
+    restore = ["restore", pin.stem.lstrip("0"), "-i", "key.txt"]
+    if is_enrolled:
+        laptop.covey("host", "enroll", *cluster.remote_shell)
+        former.start()
+    assert "--successor" in laptop.covey(*restore, code=3)
+
+
 def test_a_cluster_that_still_writes_backups_is_not_taken_for_dead(env, directory):
     """Stopped agents stand for a production network that the rehearsal, which has the same addresses, cannot reach."""
     cluster = backed_up(env, directory, voters=1)
@@ -519,6 +543,14 @@ def test_a_cluster_that_still_writes_backups_is_not_taken_for_dead(env, director
     until(lambda: any(cluster.target.glob("main/*/changes/*")), "no change is uploaded")
     cluster.n1.agent.send(signal.SIGSTOP)
     assert "CLONE" in laptop.covey("restore", "-i", "key.txt", code=3)
+
+    # The spare stands for a host of the rehearsal that was enrolled beforehand.
+    cluster.n2.kill()
+    shutil.rmtree(cluster.n2.root)
+    laptop.file.write_text(re.sub(r" +n[134]:.*\n", "", laptop.file.read_text()).replace(", role: spare", ""))
+    laptop.covey("host", "enroll", *cluster.remote_shell)
+    cluster.n2.start()
+    assert "still writing backups" in laptop.covey("restore", "-i", "key.txt", code=3)
 
 
 def test_hosts_that_were_enrolled_with_a_kit_do_not_take_over_by_mistake(env, directory):
@@ -558,7 +590,7 @@ def test_a_rehearsal_that_still_lists_the_originals_spare_is_refused(env, direct
     for host in rehearsal.copy.voters:
         host.start()
     for command in (rehearsal.command, ["restore", "snapshot.db"]):
-        assert "not known to have run on them" in machine.covey(*command, "--yes", code=3)
+        assert "has last run on others" in machine.covey(*command, "--yes", code=3)
         assert "is not dead" in machine.covey(*command, "--successor", "--yes", code=3)
     assert rehearsal.production_state() == before
 

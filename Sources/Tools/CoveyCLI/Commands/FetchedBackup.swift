@@ -174,9 +174,8 @@ struct BackupDownloader {
                     + "changed.\nTo restore another cluster's data, add: --from-cluster \(origin)")
         }
         let isSameCluster = command.inventory.uid.map { $0 == origin } ?? named.isEmpty
-        var identity = try RestoreIdentity(command, files)
-        identity.source = candidate.source
-        if isSameCluster, !["key", "prefix"].contains(where: command.values.isSet), try identity.needsClone(of: origin) {
+        let identity = try RestoreIdentity(command, files, stored: record)
+        if isSameCluster, !["key", "prefix"].contains(where: command.values.isSet), try identity.needsClone(of: origin, candidate.source) {
             clonedCluster = origin
             if isForAll {
                 command = try identity.confirmClone(readingFrom: source.targets)

@@ -157,7 +157,9 @@ private struct RestoreBackupCommand {
         let hasExisted = fetched.map { $0.operatorFiles != nil } ?? isKnownHere
         // A copied inventory may still list one of the original's spares, which has the record.
         guard hasExisted, !session.inventory.voters.isMajority({ view.records[$0.name]?.membership != nil }) else { return }
-        try RestoreIdentity(command, fetched?.operatorFiles ?? []).checkMayContinue(try command.uid)
+        let identity = try RestoreIdentity(command, fetched?.operatorFiles ?? [], stored: fetched?.record)
+        // A host that has survived may write backups itself.
+        try identity.checkMayContinue(try command.uid, watchingTargets: fetched != nil && view.records.isEmpty)
     }
 
     private func restore(_ path: String) async throws(OperationError) -> Int32 {

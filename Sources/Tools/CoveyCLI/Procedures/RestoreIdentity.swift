@@ -14,43 +14,43 @@ import Rules
 
 struct RestoreIdentity {
     private let command: ClusterCommand
-    /// What this machine and the backup know about the cluster.
+    /// What this machine, the backup and the targets know about the cluster.
     private let formerInventories: [Inventory]
-    /// Where the backup was found.
-    var source: BackupCatalog.Source?
+    /// Those that nothing is known to have replaced. An old backup or checkout lists hosts that the cluster has left since.
+    private let latestInventories: [Inventory]
 
-    /// `files` are those of the backup, and empty for a snapshot file.
-    init(_ command: ClusterCommand, _ files: [OperatorBundleFile]) throws(OperationError) {
+    /// `files` are those of the backup, and empty for a snapshot file. `stored` is the newest record in the targets.
+    init(_ command: ClusterCommand, _ files: [OperatorBundleFile], stored: ClusterRecord?) throws(OperationError) {
         self.command = command
-        let known = try OperatorFiles(inventoryPath: command.file.path, directory: command.directory).knownRecord()?.inventory
+        let known = try OperatorFiles(inventoryPath: command.file.path, directory: command.directory).knownRecord()?.content
+        let records = [known, stored].compactMap(\.self)
         // An inventory that this release cannot parse names no hosts, so all hosts count as other ones.
-        let stored = files.first { $0.name == OperatorBundleFile.inventory }
-            .flatMap { try? InventoryDocument(parsing: String(decoding: $0.bytes, as: UTF8.self)) }
-        formerInventories = [known, stored].compactMap { $0?.inventory }
+        let ofBackup = files.filter { $0.name == OperatorBundleFile.inventory }
+            .compactMap { try? InventoryDocument(parsing: String(decoding: $0.bytes, as: UTF8.self)).inventory }
+        formerInventories = ofBackup + records.map(\.inventory.inventory)
+        let latest = records.filter { record in !records.contains { record.order(relativeTo: $0) == .older } }
+        latestInventories = (stored == nil ? ofBackup : []) + latest.map(\.inventory.inventory)
     }
 
     private var isAtOtherAddresses: Bool {
-        Set(command.inventory.voters.map(\.address)).isDisjoint(with: formerInventories.flatMap(\.hosts).map(\.address))
+        Set(command.inventory.voters.map(\.address)).isDisjoint(with: latestInventories.flatMap(\.hosts).map(\.address))
     }
 
-    /// Whether to create a clone of the cluster with this UID. Throws if it is declared dead, but is not.
-    func needsClone(of uid: String) throws(OperationError) -> Bool {
+    /// Whether to create a clone of the cluster with this UID. Throws if it is declared dead, but is not. `source` has the backup.
+    func needsClone(of uid: String, _ source: BackupCatalog.Source) throws(OperationError) -> Bool {
         // The cluster may have moved to these hosts since.
         if command.inventory.voters.contains(where: { hasAgent(of: uid, $0) }) { return false }
         guard try mayKeepIdentity(uid) else { return true }
         if command.flag("successor") { try checkCloneIsGone() }
-        guard try areBackupsAdvancing(uid) else { return false }
+        guard try areBackupsAdvancing(uid, in: source) else { return false }
         guard command.flag("successor") else { return true }
         throw OperationError(
-            .refused,
-            text:
-                "cluster \(uid) is still writing backups.\nFor a rehearsal, omit --successor. Otherwise switch its hosts off"
-        )
+            .refused, text: "cluster \(uid) is still writing backups.\nFor a rehearsal, omit --successor. Otherwise switch its hosts off")
     }
 
     /// The only sign of life that a cluster in another network gives. This waits only if the newest backup is less than a minute old.
-    private func areBackupsAdvancing(_ uid: String) throws(OperationError) -> Bool {
-        guard let source, let interval = formerInventories.last?.backup?.changesSeconds, interval > 0, let last = source.listing.lastUpload
+    private func areBackupsAdvancing(_ uid: String, in source: BackupCatalog.Source) throws(OperationError) -> Bool {
+        guard let interval = formerInventories.last?.backup?.changesSeconds, interval > 0, let last = source.listing.lastUpload
         else { return false }
         // An idle cluster sends a heartbeat after twelve intervals, which an operator who has declared it dead need not wait for.
         let silenceMax = min((command.flag("successor") ? 1 : 12) * interval, 60) + 3
@@ -66,14 +66,21 @@ struct RestoreIdentity {
     }
 
     /// For hosts that are enrolled with the cluster's identity, but have never had its record.
-    func checkMayContinue(_ uid: String) throws(OperationError) {
-        if try mayKeepIdentity(uid) { return }
+    func checkMayContinue(_ uid: String, watchingTargets: Bool) throws(OperationError) {
+        let forCopy = "For a copy, reinstall the hosts, and give the inventory another metadata.uid"
+        guard try mayKeepIdentity(uid) else {
+            throw OperationError(
+                .refused,
+                text: "these hosts are enrolled for cluster \(uid), which has last run on others. They would take over its backups.\n"
+                    + "If that cluster is dead, add: --successor. \(forCopy)")
+        }
+        guard watchingTargets else { return }
+        do {
+            let sources = try BackupSource(command.values, command.file, excluded: command.values.list("exclude")).catalog().sources
+            guard try sources.contains(where: { try areBackupsAdvancing(uid, in: $0) }) else { return }
+        } catch { throw OperationError(error) }
         throw OperationError(
-            .refused,
-            text: """
-                these hosts are enrolled for cluster \(uid), which is not known to have run on them. They would take over its backups.
-                If that cluster is dead, add: --successor. For a copy, reinstall the hosts, and give the inventory another metadata.uid
-                """)
+            .refused, text: "cluster \(uid) is still writing backups from other hosts. To replace it, switch those off.\n\(forCopy)")
     }
 
     private func mayKeepIdentity(_ uid: String) throws(OperationError) -> Bool {
