@@ -1064,6 +1064,22 @@ def test_a_routine_rotation_does_not_complete_the_departure_of_somebody_who_has_
         assert "covey operator revoke bob" in operator.covey("certs", "rotate-ca", role, "--yes", code=3)
 
 
+def test_a_colleague_takes_over_a_departure_without_cutting_applications_off(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    lost, bob, carol = cluster.operator, cluster.add_operator("bob", "--full"), cluster.add_operator("carol", "--full")
+    lost.covey("certs", "issue", "shop")
+    lost.before_step("issue", "kill -KILL $PPID")
+    lost.covey("operator", "revoke", "bob", "--yes", code=-signal.SIGKILL)
+
+    aside = (carol.state / "main").rename(carol.directory / "aside")
+    assert "first copy it" in carol.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+    shutil.copy(aside / "pki/client-ca.key", carol.state / "main/pki")
+    assert cluster.n1.accepts("client", Credentials.at(lost.directory / "shop/client"))
+    carol.covey("operator", "revoke", "bob", "--rotate-cas", "--yes", code=4)
+    assert cluster.n1.accepts("client", Credentials.at(lost.directory / "shop/client"))
+    assert not cluster.n1.accepts("agent", key_of(bob))
+
+
 def test_a_departure_does_not_cut_applications_off_for_lack_of_the_client_ca(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     operator, bob = cluster.operator, cluster.add_operator("bob", "--full")

@@ -195,7 +195,9 @@ struct ClusterReclaim: Sendable {
         }
         for role in [CARole.peer, .client] where CARole.issuedByCovey(inventory).contains(role) {
             if session.identity.caSet?.localCA(CAKind(role)) == nil {
-                steps.append("\(Remedy.rotateCA(role: role.rawValue).command(file: command.file.path))")
+                let first = "if an earlier state directory has the current client-ca.key, first copy it to \(command.directory.pki)"
+                let note = role == .client ? "   (cuts applications off; \(first))" : ""
+                steps.append(Remedy.rotateCA(role: role.rawValue).command(file: command.file.path) + note)
             }
         }
         if isAfterRollback { steps.append("\(Remedy.apply.command(file: command.file.path))   (repeats the revocations)") }
