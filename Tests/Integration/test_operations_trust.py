@@ -594,7 +594,7 @@ def test_old_kit_recovers_a_cluster_whose_peer_ca_it_lacks(env, directory):
     laptop.covey("recover", "apply", "recovery-main.json", "--yes")
     laptop.expect_keys()
     laptop.covey("member", "remove", "n2", "--accept-even", "--yes")
-    laptop.covey("certs", "rotate-ca", "peer", "--yes")
+    laptop.covey("certs", "rotate-ca", "peer", "--compromised", "--yes")
     laptop.covey("member", "add", "n4")
     laptop.wait_until_healthy(["n1", "n3", "n4"])
 

@@ -1088,6 +1088,21 @@ def test_a_departure_does_not_cut_applications_off_for_lack_of_the_client_ca(env
     assert "CUT OFF" in operator.covey("certs", "rotate-ca", "client", code=3)
 
 
+def test_a_departure_does_not_shut_out_the_colleague_who_has_the_client_ca(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    founder, bob, _ = cluster.operator, cluster.add_operator("bob", "--full"), cluster.add_operator("carol", "--full")
+    bob.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
+    assert "grant with --full" in founder.covey("operator", "revoke", "carol", "--yes", code=4)
+    assert "grant with --full" in founder.covey("kit", "export", code=3)
+
+    request, grant = founder.directory / "request", founder.directory / "grant"
+    request.write_text(founder.covey("operator", "request", "alice").stdout)
+    grant.write_text(bob.covey("operator", "add", request, "--full").stdout)
+    founder.covey("operator", "accept", grant)
+    assert "this machine does not" not in founder.covey("operator", "revoke", "carol", "--rotate-cas", "--yes", code=(0, 4))
+    founder.expect_keys()
+
+
 def test_only_listed_operators_have_access_and_one_command_lists_all_access(env, directory):
     cluster = backed_up(env, directory, voters=1)
     operator, bob = cluster.operator, cluster.add_operator("bob")

@@ -65,7 +65,8 @@ extension ClusterCommand {
         guard isPlainName(name), name != OperatorCertificateGrant.root else {
             throw OperatorUsageError(description: "\"\(name)\" is not a valid name: use letters, digits and dashes, and not root")
         }
-        guard !ClusterCAs.areOnThisMachine(directory) || ClusterCAs.grantedName(directory) != nil else {
+        let isFounder = ClusterCAs.areOnThisMachine(directory) && ClusterCAs.grantedName(directory) == nil
+        guard try !isFounder || directory.knownRecord().flatMap({ try SharedCAs(directory).exclusionNotice($0.content) }) != nil else {
             throw OperatorUsageError(
                 description: "this machine has the CAs of \(inventory.name) (\(directory.pki)), so it already has access. "
                     + "If they no longer work, move that directory aside")

@@ -63,6 +63,7 @@ private struct Departure {
 
         let others = Set(session.reader.record?.issued.compactMap(\.operatorName) ?? [])
             .subtracting([ClusterCAs.grantedName(command.directory) ?? OperatorCertificateGrant.root])
+        try checkNoColleagueHasNewerCAs()
         var unfinished: [String] = []
         // The agent CA comes first, because its holder could read or undo the other rotations.
         for role in [CAKind.agent, .peer, .client] {
@@ -76,6 +77,21 @@ private struct Departure {
             + "Each begins with: \(Remedy.requestGrant(name: "NAME"))"
         show(unfinished + (others.isEmpty ? [] : [grants]), hadCAs: true)
         return unfinished.isEmpty ? 0 : CommandFailure.exitCode(.stopped)
+    }
+
+    /// The rotations would shut that colleague out, and with them the only key of a CA.
+    private func checkNoColleagueHasNewerCAs() throws(OperationError) {
+        let own = ClusterCAs.grantedName(command.directory) ?? OperatorCertificateGrant.root
+        guard let record = session.reader.record?.content, record.issued.contains(where: { $0.isOfFullOperator && $0.operatorName != own }),
+            let notice = try session.coordinator.checking({ try SharedCAs(command.directory).exclusionNotice(record) })
+        else { return }
+        throw OperationError(
+            .stopped,
+            text: """
+                \(name) STILL HAS the CAs, which were not rotated: \(notice)
+                Then, or on that operator's machine, run: \(Remedy.revokeOperator(name, rotatingCAs: true).command(file: file))
+                If nobody who stays has that key, first run: \(Remedy.rotateCA(role: "agent", isCompromised: true).command(file: file))
+                """)
     }
 
     private func currentCAs(_ view: ClusterView) throws(OperationError) -> [AgentPB.ExposedCA] {
@@ -128,10 +144,14 @@ private struct Departure {
             }
         }
         if hadCAs { items.append("Store a new recovery kit: \(Remedy.exportRecoveryKit.command(file: file))") }
+        // Otherwise the rotations end all of those certificates.
+        if !hadCAs || CARotationProcedure.obstacle(.client, inventory) != nil {
+            items.append(
+                "Revoke the applications and pipelines whose keys they have handled, and then give them new certificates: "
+                    + Remedy.show(.operators).command(file: file))
+        }
         items += [
             "Remove their SSH keys from the hosts, and their access to the inventory's repository and to the pipeline's secrets.",
-            "Revoke the applications and pipelines whose keys they have handled, and then give them new certificates: "
-                + Remedy.show(.operators).command(file: file),
             "Review etcd's users and roles, set new passwords, and rotate the secrets that the cluster stores.",
             "Replace any webhook URL, issuer credentials and release signing key that they knew.",
         ]
