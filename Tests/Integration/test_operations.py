@@ -353,7 +353,8 @@ def test_a_rollback_after_a_failed_upgrade_does_not_undo_the_one_before(env, dir
     cluster.operator.covey("upgrade", "--canary", "0s", "--soak", "0s")
     use_release(cluster, "9.9.9", "exit 1")
     cluster.operator.covey("upgrade", code=1)
-    assert "has left every member on 9.9.8" in cluster.operator.covey("release", "rollback", code=3)
+    cluster.operator.covey("member", "move-leader")
+    assert "nothing to roll back" in cluster.operator.covey("release", "rollback", code=3)
 
 
 @pytest.mark.qualify("operations")

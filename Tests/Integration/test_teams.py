@@ -1227,4 +1227,4 @@ def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
     operator.covey("restore", "saved.db", "--yes")
     operator.covey("restart", "--soak", "0s")
     assert {host.release() for host in cluster.hosts} == {old}
-    assert "nothing to roll back to" in operator.covey("release", "rollback", code=3)
+    assert "nothing to roll back" in operator.covey("release", "rollback", code=3)

@@ -17,6 +17,8 @@ package struct MemberRestarter: Sendable {
         case staged([String: String], canary: Duration)
         /// The releases that the members ran before, which need no canary.
         case previous([String: String])
+
+        fileprivate var isRollback: Bool { if case .previous = self { true } else { false } }
     }
 
     /// What to restore if a member does badly with its new release.
@@ -57,6 +59,7 @@ package struct MemberRestarter: Sendable {
         case .previous(let installed): staged = installed
         }
         if let staged { try await checkUpgradePath(order, staged, view) }
+        if let staged, !target.isRollback { try await releases.forgetPrevious(beforeUpgradeTo: Set(staged.values)) }
         var phases: [Phase] = []
         for name in order {
             let (release, activates) = (staged?[name], staged != nil)

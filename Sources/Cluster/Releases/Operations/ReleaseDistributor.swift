@@ -83,6 +83,14 @@ package struct ReleaseDistributor: Sendable {
         try await operation.commit { $0.setRelease(release, under: inventory, isRollback: isRollback) }
     }
 
+    /// A rollback undoes the last upgrade, so after one that has failed it must not undo the one before.
+    func forgetPrevious(beforeUpgradeTo names: Set<String>) async throws(OperationError) {
+        guard operation.record.previousRelease != nil, names.contains(where: { $0 != operation.record.release?.directoryName }) else {
+            return
+        }
+        try await operation.commit { $0.previousRelease = nil }
+    }
+
     /// For a cluster that an earlier release or the agents have created.
     func recordIfUnknown() async throws(OperationError) {
         let inventory = operation.record.inventory.inventory

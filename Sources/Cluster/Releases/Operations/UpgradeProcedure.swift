@@ -92,22 +92,14 @@ package struct RollbackProcedure: Procedure {
     package var arguments: [String] { options.rollbacks.map(\.host) }
 
     private static let noTarget = OperationError(
-        .refused, text: "there is nothing to roll back to: the cluster has no previous release, or \(Remedy.finalize) has removed it")
+        .refused,
+        text: "there is nothing to roll back: the last upgrade is finalized or already undone. To choose a release: "
+            + Remedy.upgradeToBinary.description)
 
     package init(planningWith coordinator: Coordinator) async throws(OperationError) {
         let view = await coordinator.reader.observe(.hosts)
         let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
         if let target = view.rollbackTarget {
-            // Whoever runs this after a failure does not expect to go back behind the upgrade before it.
-            if let last = view.record?.operation, last.kind == UpgradeProcedure.kind, !["open", "done"].contains(last.state),
-                !last.isAborted,
-                let current = view.record?.release, current != target
-            {
-                throw OperationError(
-                    .refused,
-                    text: "there is nothing to roll back: the last upgrade has left every member on \(current.directoryName).\n"
-                        + "To go back further, to \(target.directoryName): \(Remedy.upgradeToBinary)")
-            }
             coordinator.console.show("The cluster returns to \(target.directoryName).\n")
             options = OperationOptions(rollbacks: members.map { .init(host: $0, release: target.directoryName) }, release: target.bytes)
             return
