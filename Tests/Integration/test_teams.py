@@ -10,7 +10,7 @@ import signal
 
 import pytest
 
-from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Machine, message, openssl, until
+from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Machine, message, openssl, until, write_script
 
 pytestmark = pytest.mark.qualify("teams")
 OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
@@ -1101,6 +1101,30 @@ def test_a_departure_does_not_shut_out_the_colleague_who_has_the_client_ca(env, 
     founder.covey("operator", "accept", grant)
     assert "this machine does not" not in founder.covey("operator", "revoke", "carol", "--rotate-cas", "--yes", code=(0, 4))
     founder.expect_keys()
+
+
+def test_a_restore_from_scratch_does_not_install_a_release_that_was_rolled_back(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, rejected = cluster.operator, cluster.directory / "rejected"
+    write_script(rejected, 'case "$*" in --version) echo "covey 9.9.9" ;; *) exec %s "$@" ;; esac' % env.covey)
+    operator.configure(server="{artifact: {file: %s, allowUnsigned: true}}" % rejected)
+    operator.covey("upgrade", "--canary", "0s", "--yes")
+    operator.covey("release", "rollback", "--yes")
+    until(lambda: is_published(cluster, cluster.target), "the record is not in the target")
+    release = cluster.n1.release()
+    for host in cluster.hosts:
+        host.kill()
+        shutil.rmtree(host.root)
+
+    laptop = cluster.machine("laptop")
+    import_kit(cluster, laptop)
+    cluster.operator = laptop
+    cluster.enroll()
+    restore = ["restore", "-i", "key.txt", "--successor", "--yes"]
+    assert "may have been rolled back" in laptop.covey(*restore, code=3)
+    laptop.configure(server=None)
+    laptop.covey(*restore)
+    assert cluster.n1.release() == release
 
 
 def test_only_listed_operators_have_access_and_one_command_lists_all_access(env, directory):

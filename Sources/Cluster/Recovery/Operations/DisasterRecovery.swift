@@ -144,7 +144,14 @@ package struct DisasterRecovery: EmergencyProcedure {
             view.record == nil || view.hosts(with: release).isEmpty
         else { return }
         let host: AgentPB.DescribeResponse = try await coordinator.agents.call(spec.host, RPC.Agent.describe, AgentPB.DescribeRequest())
-        guard try coordinator.artifact(of: coordinator.inventory)?.manifest.sha256 ?? host.binaryDigest != release.sha256 else { return }
+        let named = try coordinator.artifact(of: coordinator.inventory)?.manifest
+        guard named?.sha256 ?? host.binaryDigest != release.sha256 else { return }
+        if let named, view.record == nil {
+            throw OperationError(
+                .refused,
+                text: "RELEASE: the cluster ran \(release.directoryName), but spec.server.artifact is \(named.directoryName), which may "
+                    + "have been rolled back.\nName the cluster's binary there, or delete that setting to run the one that the hosts have")
+        }
         coordinator.console.show(
             "  - The cluster ran \(release.directoryName), which these hosts do not have, so it gets ANOTHER RELEASE. To keep that one,\n"
                 + "    name its binary in spec.server.artifact, or switch to it afterwards: \(Remedy.upgradeToBinary)\n")
