@@ -29,7 +29,9 @@ struct RestoreIdentity {
             .compactMap { try? InventoryDocument(parsing: String(decoding: $0.bytes, as: UTF8.self)).inventory }
         formerInventories = ofBackup + records.map(\.inventory.inventory)
         let latest = records.filter { record in !records.contains { record.order(relativeTo: $0) == .older } }
-        latestInventories = (stored == nil ? ofBackup : []) + latest.map(\.inventory.inventory)
+        // That option skips the records that this machine cannot decrypt, so it may not know the hosts at all.
+        let mayBeOutdated = known == nil && command.flag("accept-unverified")
+        latestInventories = mayBeOutdated ? [] : (stored == nil ? ofBackup : []) + latest.map(\.inventory.inventory)
     }
 
     private var isAtOtherAddresses: Bool {
