@@ -10,7 +10,8 @@ import signal
 
 import pytest
 
-from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Machine, message, openssl, until, write_script
+from harness.addresses import free_ports
+from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, until, write_script
 
 pytestmark = pytest.mark.qualify("teams")
 OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
@@ -122,6 +123,27 @@ def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_li
 
 
 # Former operators
+
+
+@pytest.mark.parametrize("is_cluster_running", [True, False])
+def test_a_host_that_is_enrolled_but_not_applied_yet_refuses_former_operators(env, directory, is_cluster_running):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, eve, bob = cluster.operator, cluster.add_operator("eve"), cluster.add_operator("bob")
+    operator.covey("operator", "revoke", "eve")
+    new = Host(env.covey, cluster.directory, "n5", cluster.subnet + ".5", free_ports(3))
+    new.record = cluster.n1.record
+    operator.edit("    n1: {", "    n5: {%s, role: spare}\n    n1: {" % new.inventory_entry)
+    if not is_cluster_running:
+        cluster.n1.kill()
+    operator.covey("host", "enroll", "n5", *cluster.remote_shell)
+    new.start()
+    assert new.accepts("agent", key_of(bob)) and not new.accepts("agent", key_of(eve))
+
+    if is_cluster_running:
+        # This file does not list the new host.
+        eve.file.rename(operator.file)
+        operator.covey("operator", "revoke", "bob")
+        until(lambda: not new.accepts("agent", key_of(bob)), "the new host does not learn of a later revocation")
 
 
 def test_a_revocation_that_fails_leaves_nothing_pending(env, directory):

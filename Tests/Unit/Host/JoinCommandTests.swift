@@ -31,7 +31,7 @@ import Testing
         try command.savePendingHost(testHostRecord(uid: uid))
         do {
             _ = try command.installCertificate(
-                certificate: leaf.pem, ca: ca.pem, pin: CAFingerprint.of(ca), release: release, reclaim: reclaim)
+                certificate: leaf.pem, ca: ca.pem, pin: CAFingerprint.of(ca), trust: .init(), release: release, reclaim: reclaim)
             return nil
         } catch let error as JoinCommand.Refusal { return error.description }
     }

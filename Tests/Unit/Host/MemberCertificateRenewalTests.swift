@@ -155,7 +155,7 @@ import Testing
         let (join, ca) = (JoinCommand(directories: host.paths.agent), cas.agents.certificate)
         let pem = try cas.issueAgent(cas.inventory.hosts[0], Array(join.prepare("kv1").utf8)).pem
         try join.savePendingHost(host.machine.host)
-        _ = try join.installCertificate(certificate: pem, ca: ca.pem, pin: CAFingerprint.of(ca), release: "")
+        _ = try join.installCertificate(certificate: pem, ca: ca.pem, pin: CAFingerprint.of(ca), trust: .init(), release: "")
     }
 
     private func servePort(from path: String, isReloading: Bool) throws {

@@ -111,6 +111,7 @@ package enum AllAgentMessages {
         AgentPB.GetCAResponse.self,
         AgentPB.JoinRequest.self,
         AgentPB.JoinResponse.self,
+        AgentPB.InitialTrust.self,
     ]
 
     /// The types by full proto name, such as `etcdserverpb.PutRequest`.

@@ -5061,14 +5061,16 @@ package enum AgentPB {
         package var certificate: Bytes = []
         package var ca: Bytes = []
         package var record: String = ""
+        package var trust: AgentPB.InitialTrust? = nil
 
         package init() {}
         package init(
-            certificate: Bytes = [], ca: Bytes = [], record: String = ""
+            certificate: Bytes = [], ca: Bytes = [], record: String = "", trust: AgentPB.InitialTrust? = nil
         ) {
             self.certificate = certificate
             self.ca = ca
             self.record = record
+            self.trust = trust
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -5077,12 +5079,14 @@ package enum AgentPB {
                 case 1: try reader.read(&certificate)
                 case 2: try reader.read(&ca)
                 case 3: try reader.read(&record)
+                case 4: try reader.read(&trust)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(4, trust)
             writer.field(3, record)
             writer.field(2, ca)
             writer.field(1, certificate)
@@ -5094,6 +5098,43 @@ package enum AgentPB {
                 FieldDescriptor(1, "certificate", .bytes),
                 FieldDescriptor(2, "ca", .bytes),
                 FieldDescriptor(3, "record", .string),
+                FieldDescriptor(4, "trust", .message({ AgentPB.InitialTrust.descriptor }), .explicit),
+            ])
+    }
+
+    /// For a host that has no cluster record yet, and would otherwise admit former operators.
+    package struct InitialTrust: WireMessage {
+        package var record: Bytes = []
+        package var revoked: [String] = []
+
+        package init() {}
+        package init(
+            record: Bytes = [], revoked: [String] = []
+        ) {
+            self.record = record
+            self.revoked = revoked
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&record)
+                case 2: try reader.read(&revoked)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, revoked)
+            writer.field(1, record)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.InitialTrust",
+            [
+                FieldDescriptor(1, "record", .bytes),
+                FieldDescriptor(2, "revoked", .string, .repeated),
             ])
     }
 }

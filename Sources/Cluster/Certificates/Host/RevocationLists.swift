@@ -29,8 +29,11 @@ package struct RevocationLists {
 
     /// Lets the agent open its port before it has a record. An existing list is kept, because the record may only be unreadable.
     package func createAgentListIfMissing() throws(AgentError) {
-        if try !machine.exists(machine.paths.revokedIdentities) { try write([], to: machine.paths.revokedIdentities) }
+        if try !machine.exists(machine.paths.revokedIdentities) { try writeAgentList([]) }
     }
+
+    /// Applies until the host has a record.
+    package func writeAgentList(_ serials: [String]) throws(AgentError) { try write(serials, to: machine.paths.revokedIdentities) }
 
     private func write(_ serials: [String], to path: String) throws(AgentError) {
         let (serials, now) = (Array(Set(serials.compactMap { Hexadecimal.decode($0) })), machine.now)

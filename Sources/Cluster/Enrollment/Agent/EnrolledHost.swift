@@ -24,6 +24,17 @@ struct EnrolledHost {
         return try bytes.map { try ClusterRecord(payload: AgentPB.SignedRecord(decoding: $0).payload) }
     }
 
+    /// With the record, the agent also finds the other hosts, and learns of later revocations from them.
+    func adopt(_ trust: AgentPB.InitialTrust) throws {
+        let files = [machine.paths.record, machine.paths.recordCopy]
+        guard try !files.contains(where: FileSystem.entryExists) else { return }
+        try RevocationLists(machine).writeAgentList(trust.revoked)
+        guard !trust.record.isEmpty else { return }
+        // The agent restores the other copy, and derives its files from it.
+        try FileSystem.makeDirectories(machine.paths.records, mode: 0o700)
+        try FileSystem.write(trust.record, to: machine.paths.record, mode: 0o600)
+    }
+
     /// Throws unless the host is known to have neither member data nor a running server.
     func checkHasNoMember(to action: String = "be released to another cluster", otherwise advice: String = "") throws {
         machine.recordState = .success(machine.renderedInventory == nil ? try storedRecord() : nil)

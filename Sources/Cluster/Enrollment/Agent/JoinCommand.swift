@@ -2,12 +2,15 @@
 // the host, and `install` delivers the certificate. The input is JSON on standard input, because other users can see a command line.
 
 import Advice
+import AgentProtocol
 import Crypto
 import Glibc
 import Host
 import IO
 import JSON
 import Linux
+import Primitives
+import Protobuf
 import Rules
 import Systemd
 
@@ -121,15 +124,17 @@ struct JoinCommand {
         guard let certificate = input["certificate"]?.string, let ca = input["ca"]?.string,
             let pin = input["pin"]?.string
         else { throw Refusal(description: "the request contains no certificate") }
+        let trust = try AgentPB.InitialTrust(decoding: Base64.decode((input["trust"]?.string ?? "").utf8) ?? [])
         let isStarted = try installCertificate(
-            certificate: Array(certificate.utf8), ca: Array(ca.utf8), pin: pin, release: input["release"]?.string ?? "",
+            certificate: Array(certificate.utf8), ca: Array(ca.utf8), pin: pin, trust: trust, release: input["release"]?.string ?? "",
             reclaim: input["reclaim"]?.bool == true)
         return .object([.init("started", .string(isStarted ? "systemd" : "no"))])
     }
 
     /// Returns true when the agent was started with it.
-    func installCertificate(certificate: [UInt8], ca issuingCA: [UInt8], pin: String, release: String, reclaim: Bool = false) throws -> Bool
-    {
+    func installCertificate(
+        certificate: [UInt8], ca issuingCA: [UInt8], pin: String, trust: AgentPB.InitialTrust, release: String, reclaim: Bool = false
+    ) throws -> Bool {
         let ca = try Certificate.chain(pem: issuingCA, source: "CA certificate")
         guard CAFingerprint.matches(pin, ca[0]) else {
             throw Refusal(description: "the CA does not match the expected fingerprint (\(pin.prefix(16)))")
@@ -157,6 +162,7 @@ struct JoinCommand {
             try FileSystem.rename(from, to: to)
         }
         try FileSystem.syncParent(of: directories.key)
+        try EnrolledHost(directories)?.adopt(trust)
         guard SystemdDBusClient.isPresent && directories.root.isEmpty else { return false }
         let bus = try SystemdDBusClient()
         try HostInstallation.restoreMissingParts()

@@ -51,7 +51,8 @@ struct TokenJoinCommand: Sendable {
             }
             try command.savePendingHost(record)
             let started = try command.installCertificate(
-                certificate: response.certificate, ca: response.ca, pin: CAFingerprint.of(ca), release: release)
+                certificate: response.certificate, ca: response.ca, pin: CAFingerprint.of(ca), trust: response.trust ?? .init(),
+                release: release)
             TerminalOutput.data("\(host) joined; its agent \(started ? "runs" : "starts with: \(Remedy.onAgent(.run))")\n")
             return nil
         } catch let error as ClientError {

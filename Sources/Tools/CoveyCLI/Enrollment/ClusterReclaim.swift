@@ -63,7 +63,7 @@ struct ClusterReclaim: Sendable {
         let caSet = try ClusterCAs.creatingIfMissing(command.directory, inventory)
         for event in caSet.events { events.log(event) }
         let enrolled = attempt(wanted.filter { responses[$0.name] != nil }) { host in
-            if let started = try enrollment.install(host, responses[host.name] ?? .null, caSet) {
+            if let started = try enrollment.install(host, responses[host.name] ?? .null, caSet, AgentPB.InitialTrust()) {
                 try enrollment.waitForAgent(on: host, presenting: started)
             }
         }

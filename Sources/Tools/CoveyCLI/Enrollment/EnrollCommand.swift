@@ -15,6 +15,7 @@ import JSON
 import Linux
 import Operations
 import Primitives
+import Protobuf
 import Rules
 
 extension Subcommand {
@@ -154,10 +155,12 @@ struct EnrollCommand: Sendable {
             for event in caSet.events { events.log(event) }
             if let token {
                 return try EnrollmentServer.run(
-                    caSet, wanted, listen: token.listen, advertise: token.advertise, seconds: token.seconds, events)
+                    caSet, wanted, trust: { try initialTrust(caSet) }, listen: token.listen, advertise: token.advertise,
+                    seconds: token.seconds, events)
             }
+            let trust = try initialTrust(caSet)
             _ = try Array(zip(wanted, responses)).mapOnThreads { host, response in
-                if let certificate = try install(host, response, caSet) { try waitForAgent(on: host, presenting: certificate) }
+                if let certificate = try install(host, response, caSet, trust) { try waitForAgent(on: host, presenting: certificate) }
             }.values()
             return 0
         } catch { throw OperationError(error) }
@@ -240,6 +243,23 @@ struct EnrollCommand: Sendable {
         }
     }
 
+    /// The record is withheld from hosts that may become a copy of the cluster, because they are recognized by not having it.
+    func initialTrust(_ caSet: ClusterCAs) throws -> AgentPB.InitialTrust {
+        var view = ClusterView()
+        if try directory.knownRecord() != nil || directory.isInherited(), let reader = try ClusterObserver(file, directory).reader() {
+            view = blockOn { await reader.observe(.hosts, policy: .probe) }
+        }
+        let revoked = try caSet.revoked.all(now: caSet.now) + (view.record?.revoked ?? [])
+        var trust = AgentPB.InitialTrust(revoked: revoked.filter { $0.operatorName != nil && $0.ca == CAKind.agent.rawValue }.map(\.serial))
+        guard let record = view.record, let voters = record.activeMembership?.voters.map(\.name) else { return trust }
+        let isRunning = voters.isMajority { name in
+            view.records[name] != nil
+                && file.inventory.hosts.contains { $0.name == name && !record.hosts.lists(name, elsewhereThan: $0.address) }
+        }
+        if isRunning { trust.record = record.signed.encoded() }
+        return trust
+    }
+
     /// Has the host generate a key. The response contains the signing request.
     func request(_ host: Inventory.Host) throws -> JSONValue {
         let path = directory.pki + "/agent-ca.crt"
@@ -253,7 +273,7 @@ struct EnrollCommand: Sendable {
     }
 
     /// Issues and installs the certificate for a response of `request`. Returns it if the host has started its agent.
-    func install(_ host: Inventory.Host, _ response: JSONValue, _ caSet: ClusterCAs) throws -> Certificate? {
+    func install(_ host: Inventory.Host, _ response: JSONValue, _ caSet: ClusterCAs, _ trust: AgentPB.InitialTrust) throws -> Certificate? {
         let leaf = try caSet.issueAgent(host, Array((response["request"]?.string ?? "").utf8))
         let result = try join(
             host, "install",
@@ -261,6 +281,7 @@ struct EnrollCommand: Sendable {
                 .init("certificate", .string(String(decoding: leaf.pem, as: UTF8.self))),
                 .init("ca", .string(String(decoding: caSet.bundle(.agent), as: UTF8.self))),
                 .init("pin", .string(Hexadecimal.encode(caSet.agents.certificate.fingerprint))),
+                .init("trust", .string(Base64.encode(trust.encoded()))),
             ])
         AuditCheckpoints.markReenrolled(host.name, in: directory)
         ProgressLog(file.inventory).log(host.name, "enrolled: agent on \(host.address) port \(host.instance.agentPort)")

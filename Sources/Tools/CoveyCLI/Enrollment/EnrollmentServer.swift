@@ -25,6 +25,7 @@ final class EnrollmentServer {
     private let tls: TLSContext
     private let listener: Listener
     private let caSet: ClusterCAs
+    private var trust = AgentPB.InitialTrust()
     private let tokens: EnrollmentTokens
     private let events: ProgressLog
     private var waiting: Set<String>
@@ -34,7 +35,8 @@ final class EnrollmentServer {
 
     /// `listen`: ADDRESS:PORT, with port 0 for any free one. `advertise`: the address that hosts use, if it is a different one.
     static func run(
-        _ caSet: ClusterCAs, _ hosts: [Inventory.Host], listen: String, advertise: String, seconds: Int64,
+        _ caSet: ClusterCAs, _ hosts: [Inventory.Host], trust: () throws -> AgentPB.InitialTrust, listen: String, advertise: String,
+        seconds: Int64,
         _ events: ProgressLog
     ) throws -> Int32 {
         let loop = try EventLoop()
@@ -42,6 +44,7 @@ final class EnrollmentServer {
         let signals = try SignalHandler(loop) { _ in loop.stop() }
         defer { withExtendedLifetime(signals) {} }
         let server = try EnrollmentServer(loop, caSet, hosts, listen, events)
+        server.trust = try trust()
         var commands: [JSONValue] = []
         for host in hosts {
             let token = try server.tokens.create(for: host.name, lifetimeSeconds: seconds, now: server.now)
@@ -168,6 +171,6 @@ final class EnrollmentServer {
         // The pause lets the response be sent first.
         if waiting.isEmpty { loop.schedule(after: 500_000_000) { [loop] in loop.stop() } }
         return AgentPB.JoinResponse(
-            certificate: certificate.pem, ca: caSet.bundle(.agent), record: record.json.text())
+            certificate: certificate.pem, ca: caSet.bundle(.agent), record: record.json.text(), trust: trust)
     }
 }
