@@ -78,7 +78,7 @@ package final class ApplyProcedure: Procedure {
             let obstacle = options.isDryRun ? nil : coordinator.obstacle(view)
             if let obstacle, view.record?.openOperation != nil { throw obstacle }
 
-            showDeviations(coordinator)
+            showWhatTheClusterRemembers(coordinator)
             let plan = try await procedure.planOnceStarted(coordinator, target, &view)
             let changes = plan.kind == .nothing ? [] : view.record?.content.changes(by: target.inventory) ?? []
             let saved = SavedPlan(plan, file: coordinator.source.inventory, changes: changes, view.record?.content)
@@ -155,8 +155,13 @@ package final class ApplyProcedure: Procedure {
         coordinator.console.show("This ALSO applies the edits in \(coordinator.file):\n" + edits.map { "  * \($0)\n" }.joined())
     }
 
-    private static func showDeviations(_ coordinator: Coordinator) {
+    private static func showWhatTheClusterRemembers(_ coordinator: Coordinator) {
         let deviations = AgentPB.InventoryDeviations(of: coordinator.inventory, from: coordinator.source.inventory)
+        if let record = coordinator.reader.record, let release = record.content.release(for: coordinator.inventory),
+            record.inventory.inventory.artifact.file != nil, coordinator.inventory.artifact.file == nil
+        {
+            coordinator.console.show("Note: the members stay on \(release.directoryName). To undo an upgrade: \(Remedy.rollBack)\n")
+        }
         if let summary = deviations.summary(of: coordinator.inventory, file: coordinator.file) {
             coordinator.console.show("Note: \(summary).\n")
         }
