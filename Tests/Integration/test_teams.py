@@ -1246,6 +1246,22 @@ def test_a_pipeline_applies_the_reviewed_plan_or_nothing(env, directory):
 # Releases
 
 
+def test_a_plan_runs_nothing_from_its_branch_and_covers_the_hooks(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator = cluster.operator
+    # Whatever runs it refuses it, with another message than these.
+    binary = write_script(cluster.directory / "unreviewed", "exit 1")
+    for settings, code, text in (("}", 3, "not signed"), (", allowUnsigned: true}", 3, "a plan does not run it"),
+                                 (", allowUnsigned: true}, version: 9.9.9", (0, 3), "IS NOT SIGNED")):
+        operator.configure(server="{artifact: {file: %s%s}" % (binary, settings))
+        assert text in operator.covey("apply", "--save-plan", "plan.json", code=code)
+
+    operator.configure(server=None, policy="{quietTime: 2s}")
+    operator.covey("apply", "--save-plan", "plan.json")
+    operator.before_step("any", "true")
+    assert "has changed since the plan" in operator.covey("apply", "--plan", "plan.json", code=3)
+
+
 def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, old = cluster.operator, cluster.n1.release()

@@ -226,7 +226,7 @@ private struct WorkstationFiles: LocalFiles, @unchecked Sendable {
 
     func lastMatchedVersion() -> String? { machine.lastMatchedVersion }
     func rememberMatch(with version: String) { if !isDead() { machine.lastMatchedVersion = version } }
-    func release(_ inventory: Inventory) -> LocalRelease? { inventory.artifact.file.flatMap(world.release) }
+    func release(_ inventory: Inventory, mayRun: Bool) -> LocalRelease? { inventory.artifact.file.flatMap(world.release) }
 
     /// The chunks are small, so that an upload has several.
     func readChunk(_ path: String, at offset: UInt64) -> [UInt8] {

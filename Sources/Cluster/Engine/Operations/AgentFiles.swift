@@ -15,7 +15,7 @@ package struct AgentFiles: LocalFiles {
     package func remember(_ record: VerifiedRecord) {}
     package func lastMatchedVersion() -> String? { nil }
     package func rememberMatch(with version: String) {}
-    package func release(_ inventory: Inventory) -> LocalRelease? { nil }
+    package func release(_ inventory: Inventory, mayRun: Bool) -> LocalRelease? { nil }
 
     package func replaceInventory(_ old: InventoryDocument, with new: InventoryDocument) throws(OperationError) {
         throw OperationError(text: "an agent does not change \(inventoryPath)")

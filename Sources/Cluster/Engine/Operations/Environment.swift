@@ -131,8 +131,8 @@ package protocol LocalFiles: Sendable {
     /// The record's `fileVersion` when this copy of the inventory file last matched it.
     func lastMatchedVersion() throws(OperationError) -> String?
     func rememberMatch(with version: String) throws(OperationError)
-    /// The release that the inventory names, after checking it; nil if it names none.
-    func release(_ inventory: Inventory) throws(OperationError) -> LocalRelease?
+    /// The release that the inventory names, after checking it; nil if it names none. `mayRun` allows running it for its version.
+    func release(_ inventory: Inventory, mayRun: Bool) throws(OperationError) -> LocalRelease?
     /// Up to 1 MiB of a release or a backup.
     func readChunk(_ path: String, at offset: UInt64) throws(OperationError) -> [UInt8]
 }

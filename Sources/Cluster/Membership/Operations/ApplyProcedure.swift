@@ -46,8 +46,10 @@ package final class ApplyProcedure: Procedure {
     private let checkedTerm = Mutex<UInt64?>(nil)
     /// The inventory that was in effect when the target was chosen.
     private let basis: InventoryDocument?
+    private let isDryRun: Bool
 
-    private init(_ options: OperationOptions, target: InventoryDocument?, basis: InventoryDocument?) {
+    private init(_ options: OperationOptions, target: InventoryDocument?, basis: InventoryDocument?, isDryRun: Bool = false) {
+        self.isDryRun = isDryRun
         self.options = options
         self.target = target
         self.basis = basis
@@ -73,7 +75,7 @@ package final class ApplyProcedure: Procedure {
             }
             var recorded = OperationOptions(rebuilds: rebuilds, acceptsEvenCount: options.acceptsEvenCount)
             recorded.overrides = options.overrides
-            let procedure = ApplyProcedure(recorded, target: target, basis: basis)
+            let procedure = ApplyProcedure(recorded, target: target, basis: basis, isDryRun: options.isDryRun)
             // Looking is always allowed, and so is finding nothing to do in a paused cluster.
             let obstacle = options.isDryRun ? nil : coordinator.obstacle(view)
             if let obstacle, view.record?.openOperation != nil { throw obstacle }
@@ -179,7 +181,9 @@ package final class ApplyProcedure: Procedure {
             desired.endsDeviations = record.deviations != .init(of: target.inventory, from: coordinator.source.inventory)
         }
         // Agents cannot upload a release, so members keep theirs.
-        if coordinator.environment.signatures.principal.isOperator, let release = try coordinator.pendingArtifact(of: target.inventory) {
+        if coordinator.environment.signatures.principal.isOperator,
+            let release = try coordinator.pendingArtifact(of: target.inventory, mayRun: !isDryRun)
+        {
             desired.release = .init(
                 name: release.manifest.directoryName, sha256: release.manifest.sha256, isUnsigned: release.signature.isEmpty)
         }
@@ -213,7 +217,9 @@ package final class ApplyProcedure: Procedure {
         }
         // An unreachable host that will have no member would only cost timeouts.
         coordinator.agents.exclude(view.unreachable.keys.filter { name in !target.inventory.voters.contains { $0.name == name } })
-        if plan.kind != .nothing, let release = try coordinator.pendingArtifact(of: target.inventory), release.signature.isEmpty {
+        if plan.kind != .nothing, let release = try coordinator.pendingArtifact(of: target.inventory, mayRun: !isDryRun),
+            release.signature.isEmpty
+        {
             coordinator.console.show(
                 "! \(release.manifest.directoryName) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
         }

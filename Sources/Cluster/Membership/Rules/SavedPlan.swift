@@ -15,7 +15,9 @@ package struct SavedPlan: Sendable, Equatable {
 
     package init(_ plan: ChangePlan, file: Inventory, changes: [String], _ record: ClusterRecord?) {
         uid = file.uid ?? ""
-        self.file = file.digest.hex
+        // The digest leaves the hooks out, but they run with the operator's keys.
+        let hooks = Hooks.Event.allCases.map(file.hooks.command)
+        self.file = file.digest.hex + (file.hooks.isEmpty ? "" : InventoryHash.of("\(hooks)"))
         basis = record.map { $0.inventory.inventory.digest.hex + $0.fileVersion } ?? ""
         var effects = changes + plan.steps.map(\.action.text) + plan.impact.losses.map(\.text)
         effects += plan.differences.flatMap { drift in ([drift.found.what] + drift.found.lines).map { "\(drift.host): \($0)" } }

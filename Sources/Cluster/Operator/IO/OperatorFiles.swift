@@ -68,7 +68,9 @@ package struct OperatorFiles: LocalFiles {
         do { try FileSystem.write(Array((matchPrefix + version).utf8), to: matchFile, mode: 0o600) } catch { throw OperationError(error) }
     }
 
-    package func release(_ inventory: Inventory) throws(OperationError) -> LocalRelease? { try ReleaseArtifact(inventory)?.release }
+    package func release(_ inventory: Inventory, mayRun: Bool) throws(OperationError) -> LocalRelease? {
+        try ReleaseArtifact(inventory, mayRun: mayRun)?.release
+    }
 
     package func readChunk(_ path: String, at offset: UInt64) throws(OperationError) -> [UInt8] {
         try FileChunkReader(path).read(at: offset)

@@ -23,17 +23,29 @@ package struct ReleaseArtifact: Sendable {
     package static func manifestPath(_ binary: String) -> String { binary + ".manifest" }
     package static func signaturePath(_ binary: String) -> String { binary + ".manifest.sig" }
 
-    /// Nil if the inventory names no release.
-    package init?(_ inventory: Inventory) throws(OperationError) {
+    /// Nil if the inventory names no release. `mayRun` is false for a plan, whose file may come from a branch that nobody has reviewed.
+    package init?(_ inventory: Inventory, mayRun: Bool) throws(OperationError) {
         guard let path = inventory.artifact.file else { return nil }
         do throws(ReleaseError) {
-            try self.init(path)
+            try self.init(path) { facts throws(ReleaseError) in
+                if mayRun, inventory.artifact.allowsUnsigned { return try Self.describe(path, facts) }
+                // `check` refuses an unsigned binary whatever its version, unless the inventory allows it.
+                guard let version = inventory.artifact.allowsUnsigned ? inventory.version : inventory.version ?? "0" else {
+                    throw ReleaseError("it has no manifest, and a plan does not run it. Sign it, or set spec.server.version")
+                }
+                return ArtifactManifest(
+                    engine: inventory.engine.name, version: version, platform: BinaryInfo.platform, size: facts.size, sha256: facts.sha256)
+            }
             try check(inventory)
         } catch { throw OperationError(.refused, text: "ARTIFACT: \(path): \(error).") }
     }
 
     /// Reads the binary's manifest. Without one, the binary is run to get its version.
     package init(_ path: String) throws(ReleaseError) {
+        try self.init(path) { facts throws(ReleaseError) in try Self.describe(path, facts) }
+    }
+
+    private init(_ path: String, withoutManifest describe: (FileDigest) throws(ReleaseError) -> ArtifactManifest) throws(ReleaseError) {
         let facts: FileDigest
         do throws(PKIError) { facts = try PKIFileSystem.local.digest(path) } catch { throw ReleaseError("\(error)") }
         self.path = path
@@ -41,7 +53,7 @@ package struct ReleaseArtifact: Sendable {
         let signaturePath = Self.signaturePath(path)
         guard FileSystem.mayExist(manifestPath) else {
             guard !FileSystem.mayExist(signaturePath) else { throw ReleaseError("\(signaturePath) exists, but \(manifestPath) is missing") }
-            manifest = try Self.describe(path, facts)
+            manifest = try describe(facts)
             text = Array(manifest.text.utf8)
             signature = []
             return

@@ -129,7 +129,7 @@ package struct StorageFormat: Sendable, Equatable {
 
 extension Coordinator {
     /// The release that `wanted` names. Its binary may be run on this machine, so this machine's own file must name the same one.
-    func artifact(of wanted: Inventory) throws(OperationError) -> LocalRelease? {
+    func artifact(of wanted: Inventory, mayRun: Bool = true) throws(OperationError) -> LocalRelease? {
         guard let path = wanted.artifact.file else { return nil }
         guard path == inventory.artifact.file else {
             throw OperationError(
@@ -139,12 +139,12 @@ extension Coordinator {
                     + "If that is correct, set spec.server.artifact.file to it"
             )
         }
-        return try environment.files.release(wanted)
+        return try environment.files.release(wanted, mayRun: mayRun)
     }
 
     /// Nil once it has been rolled out, so that a rollback lasts, and other operators need no copy of the file.
-    func pendingArtifact(of wanted: Inventory) throws(OperationError) -> LocalRelease? {
-        reader.record?.content.release(for: wanted) == nil ? try artifact(of: wanted) : nil
+    func pendingArtifact(of wanted: Inventory, mayRun: Bool) throws(OperationError) -> LocalRelease? {
+        reader.record?.content.release(for: wanted) == nil ? try artifact(of: wanted, mayRun: mayRun) : nil
     }
 }
 
