@@ -1111,9 +1111,13 @@ def test_a_departure_does_not_cut_applications_off_for_lack_of_the_client_ca(env
 
 
 def test_a_departure_does_not_shut_out_the_colleague_who_has_the_client_ca(env, directory):
-    cluster = Deployment(env, directory, voters=1).bootstrap()
+    cluster = backed_up(env, directory, voters=1)
     founder, bob, _ = cluster.operator, cluster.add_operator("bob", "--full"), cluster.add_operator("carol", "--full")
-    bob.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
+    bob.covey("certs", "rotate-ca", "client", "--compromised", "--keep-backup-keys", "--yes")
+    bob.covey("backup", "now")
+    archive = (cluster.n1.configuration / "ca-keys.tar.age").read_bytes()
+    founder.covey("backup", "now")
+    assert (cluster.n1.configuration / "ca-keys.tar.age").read_bytes() == archive
     assert "grant with --full" in founder.covey("operator", "revoke", "carol", "--yes", code=4)
     assert "grant with --full" in founder.covey("kit", "export", code=3)
 

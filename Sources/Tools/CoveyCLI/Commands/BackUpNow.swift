@@ -82,6 +82,10 @@ extension RecoveryKit {
             return nil
         }
         do {
+            if let notice = try command.directory.exclusionNotice() {
+                ProgressLog(command.inventory).log("! the CAs in the backups stay as they are, because \(notice)")
+                return nil
+            }
             return encrypted(try files(of: command.directory), to: recipients)
         } catch { throw OperationError(text: "\(error)") }
     }

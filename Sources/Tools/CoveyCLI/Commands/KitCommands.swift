@@ -70,11 +70,7 @@ extension ClusterCommand {
             try session.coordinator.retireReplacedCAs(session.reader.record?.content)
             // The kit contains the file, which must not be one for a copy.
             _ = try command.directory.memberHosts(command.file)
-            if let record = session.reader.record?.content,
-                let notice = try session.coordinator.checking({ try SharedCAs(command.directory).exclusionNotice(record) })
-            {
-                throw OperationError(.refused, text: notice)
-            }
+            if let notice = try command.directory.exclusionNotice() { throw OperationError(.refused, text: notice) }
             if let key = recipients.first(where: { session.reader.record?.exposedRecipients.contains($0.description) == true }) {
                 throw OperationError(
                     .refused,

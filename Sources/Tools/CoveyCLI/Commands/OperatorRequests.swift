@@ -66,7 +66,7 @@ extension ClusterCommand {
             throw OperatorUsageError(description: "\"\(name)\" is not a valid name: use letters, digits and dashes, and not root")
         }
         let isFounder = ClusterCAs.areOnThisMachine(directory) && ClusterCAs.grantedName(directory) == nil
-        guard try !isFounder || directory.knownRecord().flatMap({ try SharedCAs(directory).exclusionNotice($0.content) }) != nil else {
+        guard try !isFounder || directory.exclusionNotice() != nil else {
             throw OperatorUsageError(
                 description: "this machine has the CAs of \(inventory.name) (\(directory.pki)), so it already has access. "
                     + "If they no longer work, move that directory aside")
@@ -100,9 +100,7 @@ extension ClusterCommand {
 
         let view = await session.reader.observe(.hosts, policy: .probe)
         try session.coordinator.retireReplacedCAs(view.record?.content)
-        if isFull, let record = view.record, let notice = try SharedCAs(directory).exclusionNotice(record.content) {
-            throw OperationError(.refused, text: notice)
-        }
+        if isFull, let notice = try directory.exclusionNotice() { throw OperationError(.refused, text: notice) }
         let caSet = try ClusterCAs(directory, inventory)
         var grant = try OperatorCertificateGrant(request, by: caSet, seconds: seconds)
         grant.backupCAs = String(decoding: try OperatorCertificateGrant.backupCAs(in: directory).flatMap(\.pem), as: UTF8.self)

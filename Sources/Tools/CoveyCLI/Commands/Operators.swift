@@ -83,7 +83,7 @@ private struct Departure {
     private func checkNoColleagueHasNewerCAs() throws(OperationError) {
         let own = ClusterCAs.grantedName(command.directory) ?? OperatorCertificateGrant.root
         guard let record = session.reader.record?.content, record.issued.contains(where: { $0.isOfFullOperator && $0.operatorName != own }),
-            let notice = try session.coordinator.checking({ try SharedCAs(command.directory).exclusionNotice(record) })
+            let notice = try command.directory.exclusionNotice()
         else { return }
         throw OperationError(
             .stopped,

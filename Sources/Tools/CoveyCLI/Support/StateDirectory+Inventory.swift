@@ -38,13 +38,15 @@ extension StateDirectory {
                 + "does not list. The file may be a copy that has kept the UID.\nSee: \(Remedy.show(.status).command(file: file.path))")
     }
 
+    /// Nil unless a rotation for a compromise has left this machine with incomplete CAs, which it must not pass on.
+    func exclusionNotice() throws(OperationError) -> String? {
+        guard ClusterCAs.areOnThisMachine(self), let record = try knownRecord() else { return nil }
+        do { return try SharedCAs(self).exclusionNotice(record.content) } catch { throw OperationError(error) }
+    }
+
     /// Nil unless a rotation has left this machine out, or the members no longer trust any CA that it knows for its client certificate.
     func outdatedAccessNotice(_ record: VerifiedRecord?, file: String) throws(OperationError) -> String? {
-        do {
-            if let record, ClusterCAs.areOnThisMachine(self), let notice = try SharedCAs(self).exclusionNotice(record.content) {
-                return notice
-            }
-        } catch { throw OperationError(error) }
+        if let notice = try exclusionNotice() { return notice }
         // Whatever needs the file reports why it is unreadable.
         guard let record, let cas = try? Certificate.load(client + "/ca.crt"),
             cas.allSatisfy({ record.distrustedCAs.contains(Hexadecimal.encode($0.fingerprint)) })
