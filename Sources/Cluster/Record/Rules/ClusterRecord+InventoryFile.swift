@@ -116,8 +116,10 @@ extension AgentPB.InventoryDeviations {
 extension Inventory {
     /// How `target` differs, apart from the settings at and below these paths. Values are left out, because plans end up in logs.
     package func edits(by target: Inventory, except ignored: [String] = []) -> [String] {
-        let (old, new) = (CanonicalInventory.settings(resolved), CanonicalInventory.settings(target.resolved))
-        let (before, after) = (Set(hosts.map(\.name)), Set(target.hosts.map(\.name)))
+        let old = CanonicalInventory.settings(resolved)
+        let new = CanonicalInventory.settings(target.resolved)
+        let before = Set(hosts.map(\.name))
+        let after = Set(target.hosts.map(\.name))
         let settings = Set(old.keys).union(new.keys).filter { path in
             old[path] != new[path] && !before.symmetricDifference(after).contains { path.contains("/hosts/\($0)/") }
         }
