@@ -532,8 +532,8 @@ def test_a_rehearsal_on_a_reinstalled_spare_creates_a_clone(env, directory):
     assert "CLONE" in rehearsal.machine.covey(*rehearsal.command, code=3)
 
 
-@pytest.mark.parametrize("is_enrolled", [False, True])
-def test_a_rehearsal_on_former_hosts_does_not_succeed_the_cluster(env, directory, is_enrolled):
+@pytest.mark.parametrize("is_enrolled, is_key_retired", [(False, False), (True, False), (True, True)])
+def test_a_rehearsal_on_former_hosts_does_not_succeed_the_cluster(env, directory, is_enrolled, is_key_retired):
     cluster = backed_up(env, directory, voters=1)
     operator, former, laptop = cluster.operator, cluster.n1, Machine(env.covey, directory + "/laptop")
     operator.covey("backup", "pin", "latest")
@@ -541,7 +541,10 @@ def test_a_rehearsal_on_former_hosts_does_not_succeed_the_cluster(env, directory
     operator.covey("member", "replace", "n1", "n2", "--yes")
     operator.covey("inventory", "pull")
     operator.file.write_text(re.sub(r" +n1:.*\n", "", operator.file.read_text()))
+    if is_key_retired:
+        operator.edit(AGE_RECIPIENT, OTHER_RECIPIENT)
     operator.covey("apply")
+    operator.covey("backup", "now")
     until(lambda: is_published(cluster, cluster.target, cluster.n2), "the record is not in the target")
     for host in cluster.hosts:
         host.kill()
@@ -549,7 +552,7 @@ def test_a_rehearsal_on_former_hosts_does_not_succeed_the_cluster(env, directory
 
     import_kit(cluster, laptop)
     laptop.file.write_text(re.sub(r" +n[234]:.*\n", "", laptop.file.read_text()))
-    restore = ["restore", pin.stem.lstrip("0"), "-i", "key.txt"]
+    restore = ["restore", pin.stem.lstrip("0"), "-i", "key.txt", *(["--accept-unverified"] if is_key_retired else [])]
     if is_enrolled:
         laptop.covey("host", "enroll", *cluster.remote_shell)
         former.start()
@@ -822,9 +825,29 @@ def test_a_rollback_does_not_forget_the_intermediate_cas_that_a_spare_got_since(
 
     until(lambda: "the revocation of host n4" in json.dumps(bob.status()), "the rollback is not reported")
     bob.covey("host", "evict", "n4", "--yes")
-    until(lambda: "the revocation of host n4" in json.dumps(bob.status()), "the eviction has ended the finding")
+    assert "the revocation of host n4" in json.dumps(bob.status())
     bob.covey("apply", "--yes")
     assert not cluster.n1.accepts("client", root)
+
+
+def test_a_restarted_backup_worker_does_not_forget_an_undone_revocation(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    bob, pipeline = cluster.add_operator("bob"), cluster.add_operator("ci")
+    revert = take_snapshot(cluster)
+    cluster.operator.covey("operator", "revoke", "bob")
+    until(lambda: is_published(cluster, cluster.target), "the record does not reach the target")
+    revert()
+    start_all(cluster)
+    until(lambda: "operator bob" in json.dumps(pipeline.status()), "the rollback is not reported")
+
+    cluster.n1.kill()
+    cluster.target.rename(cluster.target.with_name("away"))
+    cluster.target.touch()
+    cluster.n1.start()
+    report = cluster.n1.root / "var/lib/covey-backup/main/report.json"
+    until(lambda: "recordFailure" in json.loads(report.read_text())["targets"][0], "the target does not fail")
+    pipeline.covey("apply", "--yes")
+    assert not cluster.n1.accepts("agent", key_of(bob))
 
 
 def test_a_machine_does_not_impose_its_later_record_on_hosts_that_were_rolled_back(env, directory):
@@ -1135,6 +1158,10 @@ def test_a_restore_from_scratch_does_not_install_a_release_that_was_rolled_back(
     write_script(rejected, 'case "$*" in --version) echo "covey 9.9.9" ;; *) exec %s "$@" ;; esac' % env.covey)
     operator.configure(server="{artifact: {file: %s, allowUnsigned: true}}" % rejected)
     operator.covey("upgrade", "--canary", "0s", "--yes")
+    upgraded = operator.file.read_text()
+    operator.configure(server=None)
+    assert "the members stay on 9.9.9" in operator.covey("apply", "--dry-run")
+    operator.file.write_text(upgraded)
     operator.covey("release", "rollback", "--yes")
     until(lambda: is_published(cluster, cluster.target), "the record is not in the target")
     release = cluster.n1.release()

@@ -25,6 +25,8 @@ final class BackupReportFile: Sendable {
                 fresh.verified = known.verified
                 fresh.hasCAKeys = known.hasCAKeys
                 fresh.snapshotBytes = known.snapshotBytes
+                // Only a comparison with the target may end this.
+                fresh.keptRecord = known.keptRecord
             }
             return fresh
         }

@@ -140,7 +140,10 @@ package final class BackupRunner: Sendable {
                 await poller.poll()
                 reportFile.setElected(poller.isBackupHost)
                 // Other hosts may have uploaded backups, so every host lists the targets itself.
-                with(targets.filter(\.isFree), &group) { await $0.refresh($1) }
+                with(targets.filter(\.isFree), &group) { runner, place in
+                    await runner.refresh(place)
+                    await runner.recheckKeptRecord(place)
+                }
                 if poller.isBackupHost {
                     log("this host takes the backups of \(settings.cluster)")
                     await work(&group)
@@ -273,14 +276,7 @@ package final class BackupRunner: Sendable {
             do {
                 let signed = try settings.signedRecord()
                 if signed != done?.signed || mayWrite && done?.wasWritten == false {
-                    let record = try settings.record(signed, timeline.id)
-                    let kept = try await place.changes.run { [settings, timeline, fullBackup] target throws(ArchiveError) in
-                        try record?.publish(
-                            of: timeline, in: BackupArchive(target, settings.credentials.trust), uid: settings.uid,
-                            to: fullBackup.recipients, settings.credentials, mayWrite: mayWrite)
-                    }
-                    reportFile.update(place.name) { $0.keptRecord = kept }
-                    done = kept == nil ? (signed, mayWrite) : nil
+                    done = try await offer(signed, to: place, mayWrite: mayWrite) ? (signed, mayWrite) : nil
                 }
             } catch {
                 failure = "the cluster record cannot be uploaded: \(error)"
@@ -290,6 +286,26 @@ package final class BackupRunner: Sendable {
             // Cancellation ends the loop through its condition.
             try? await Task.sleep(for: .seconds(done == nil ? 5 : 1))
         }
+    }
+
+    /// Returns false if the target keeps its own record, which is then reported.
+    private func offer(_ signed: [UInt8], to place: TargetState, mayWrite: Bool) async throws -> Bool {
+        let record = try settings.record(signed, timeline.id)
+        let kept = try await place.changes.run { [settings, timeline, fullBackup] target throws(ArchiveError) in
+            try record?.publish(
+                of: timeline, in: BackupArchive(target, settings.credentials.trust), uid: settings.uid, to: fullBackup.recipients,
+                settings.credentials, mayWrite: mayWrite)
+        }
+        reportFile.update(place.name) { $0.keptRecord = kept }
+        return kept == nil
+    }
+
+    /// A host that no longer takes the backups goes on reporting the target's record until it has seen that there is no reason to.
+    private func recheckKeptRecord(_ place: TargetState) async {
+        guard reportFile.targetReport(place.name).keptRecord != nil, !poller.isBackupHost else { return }
+        do {
+            _ = try await offer(try settings.signedRecord(), to: place, mayWrite: false)
+        } catch { log("\(place.name): cannot compare the cluster record: \(error)") }
     }
 
     /// Listing a target costs fees, so it is done after each backup, and otherwise at intervals that grow to five minutes.

@@ -171,12 +171,11 @@ package final class ManagedHost {
         return seen
     }
 
-    /// The records that the backup worker has not replaced, because they have further grants or revocations.
+    /// The records that the backup worker has not replaced, because they have further grants or revocations. They count also while the
+    /// worker restarts or stands by. A former member's report is no longer updated.
     private func recordsInTargets() throws -> [AgentPB.SignedRecord] {
-        guard let kept = try machine.backupReport()?.targets.compactMap(\.keptRecord), !kept.isEmpty,
-            try machine.currentBackupReport()?.isTaking == true
-        else { return [] }
-        return try kept.map { try AgentPB.SignedRecord(decoding: $0) }
+        guard machine.knownRecord?.activeMembership?.member(named: machine.name) != nil else { return [] }
+        return try machine.backupReport()?.targets.compactMap(\.keptRecord).map { try AgentPB.SignedRecord(decoding: $0) } ?? []
     }
 
     /// The inventory that is being applied, or else the one that the reconciler would apply next.
