@@ -199,7 +199,7 @@ def test_client_tls_is_switched_on_and_off(env, directory):
     for setting, scheme in ((None, "https:"), ("{clientCA: {mode: none}}", "http:")):
         operator.configure(tls=setting)
         operator.covey("host", "enroll", "n4", *cluster.remote_shell)
-        operator.covey("apply", "--soak", "0s")
+        operator.covey("apply", "--soak", "0s", "--yes")
         operator.wait_until_healthy()
         assert operator.client_variables()["ETCDCTL_ENDPOINTS"].startswith(scheme)
         operator.expect_keys()
