@@ -3,15 +3,18 @@
 import copy
 import hashlib
 import json
+import os
 import pathlib
 import re
 import shutil
 import signal
+import socket
 
 import pytest
 
 from harness.addresses import free_ports
-from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, until, write_script
+from harness.agents import (
+    AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
 
 pytestmark = pytest.mark.qualify("teams")
 OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
@@ -1205,6 +1208,14 @@ def test_the_api_servers_certificate_is_listed_at_once(env, directory):
 
 
 # Checkouts and pipelines
+
+
+def test_the_api_servers_certificate_comes_from_the_ca_that_a_colleague_has_made(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    bob = cluster.add_operator("bob", "--full")
+    cluster.operator.covey("certs", "rotate-ca", "client", "--yes", "--quiet-period", "0s")
+    bob.covey("kubeadm")
+    assert cluster.n1.accepts("client", Credentials.at(bob.directory / "kubeadm-etcd/apiserver-etcd-client"))
 
 
 def test_an_old_checkout_is_refused_without_any_generation(env, directory):

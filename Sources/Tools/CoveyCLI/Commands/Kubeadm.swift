@@ -23,8 +23,20 @@ extension Subcommand {
     ) { command in
         command.reportingFailureSync { () throws(OperationError) in
             // A name alone must not select the CA of a hosted cluster.
-            if ClusterCAs.areOnThisMachine(command.directory) { _ = try command.uid }
+            if ClusterCAs.areOnThisMachine(command.directory) {
+                _ = try command.uid
+                if case let code = catchUpWithRotations(command), code != 0 { return code }
+            }
             return kubeadm(command, endpoints: try command.memberEndpoints(), overrides: try KubeadmOverride.all(command))
+        }
+    }
+
+    /// A colleague may have replaced the client CA. Returns an exit code.
+    private static func catchUpWithRotations(_ command: ClusterCommand) -> Int32 {
+        command.run { _, first throws(OperationError) in
+            let session = try await first.withRotatedCAs()
+            try session.coordinator.retireReplacedCAs(await session.reader.observe(.hosts, policy: .probe).record?.content)
+            return 0
         }
     }
 
