@@ -1,23 +1,4 @@
-"""What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
-
-import copy
-import hashlib
-import json
-import os
-import pathlib
-import re
-import shutil
-import signal
-import socket
-
-import pytest
-
-from harness.addresses import free_ports
-from harness.agents import (
-    AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
-
-pytestmark = pytest.mark.qualify("teams")
-OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
+# Releases
 
 
 def import_kit(cluster, machine):
@@ -125,7 +106,7 @@ def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_li
     assert "Nothing to do" in bob.covey("apply")
 
 
-# Former operators
+# Releases
 
 
 @pytest.mark.parametrize("is_cluster_running", [True, False])
@@ -268,7 +249,7 @@ def test_a_record_outlives_the_certificate_of_its_signer(env, directory):
     cluster.operator.covey("op", "unpause")
 
 
-# Rehearsals
+# Releases
 
 
 class Rehearsal:
@@ -526,6 +507,17 @@ def test_a_retention_policy_deletes_nothing_until_it_is_applied(env, directory):
     assert "is not in effect" in operator.covey("backup", "prune", code=1)
     operator.covey("apply")
     operator.covey("backup", "prune")
+
+
+def test_a_copied_file_with_other_host_names_enrolls_nothing(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator = cluster.operator
+    operator.ctl("snapshot", "save", "saved.db", host=cluster.n1)
+    renamed = re.sub(r"    n(\d):", r"    s\1:", operator.file.read_text())
+    operator.file.write_text(renamed.replace(cluster.subnet + ".", cluster.subnet + ".1"))
+    for command in (["restore", "saved.db", "--yes"], ["host", "enroll", *cluster.remote_shell]):
+        assert "delete its metadata.uid" in operator.covey(*command, code=3)
+    assert not (cluster.directory / "s1").exists()
 
 
 def test_a_rehearsal_on_a_reinstalled_spare_creates_a_clone(env, directory):
@@ -949,7 +941,7 @@ def test_a_backup_location_has_one_writer(env, directory):
     assert len(list(pathlib.Path(directory).glob("late/main/*"))) == 1
 
 
-# Kits and rotations
+# Releases
 
 
 def rotate_all(operator, *options):
@@ -1034,7 +1026,7 @@ def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env,
     until(lambda: "; with the CA keys" in operator.covey("status"), "the backups lack the new CAs")
 
 
-# Operators
+# Releases
 
 
 def access(machine):
@@ -1207,7 +1199,7 @@ def test_the_api_servers_certificate_is_listed_at_once(env, directory):
     assert access(bob)["application", "kubeadm"]["state"] == "active"
 
 
-# Checkouts and pipelines
+# Releases
 
 
 def test_the_api_servers_certificate_comes_from_the_ca_that_a_colleague_has_made(env, directory):

@@ -170,6 +170,7 @@ private struct RestoreBackupCommand {
         let view = try await session.observeForRecovery()
         let absent = view.unreachable.keys.sorted()
         guard let host = RecoveryPlanner(session.coordinator).firstHostOfRestore(view) else {
+            try session.coordinator.checking { try view.checkIsDescribed(by: session.inventory) }
             throw OperationError(
                 .refused,
                 text: "no voter's agent is reachable, so there is no host to restore to. Enroll new hosts first: "

@@ -120,6 +120,7 @@ struct EnrollCommand: Sendable {
         guard try command.directory.knownRecord() != nil || command.directory.isInherited() else {
             return try command.enroll(command.words)
         }
+        try checkIsNoCopy(command)
         let index = IssuedCertificateIndex(command.directory.pki + "/issued")
         let before = Set(try index.all(now: 0).map(\.serial))
         let result = Result { try command.enroll(command.words) }
@@ -134,6 +135,18 @@ struct EnrollCommand: Sendable {
             return 0
         }
         return max(code, try result.get())
+    }
+
+    /// The hosts of a copied file would get the identity of a cluster that runs without them.
+    private static func checkIsNoCopy(_ command: ClusterCommand) throws {
+        guard let voters = try command.directory.knownRecord()?.activeMembership?.voters.map(\.name),
+            !command.inventory.hosts.contains(where: { voters.contains($0.name) }),
+            let reader = try ClusterObserver(command.file, command.directory).reader()
+        else { return }
+        let view = blockOn { await reader.observe(.hosts, policy: .probe) }
+        do throws(Refusal) { try view.checkIsDescribed(by: command.inventory) } catch {
+            throw OperationError(error, file: command.file.path)
+        }
     }
 
     /// `willCreate` is called when the checks have passed, before anything is written on this machine.
