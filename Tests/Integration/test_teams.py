@@ -1296,6 +1296,20 @@ def test_a_plan_runs_nothing_from_its_branch_and_covers_the_hooks(env, directory
     assert "has changed since the plan" in operator.covey("apply", "--plan", "plan.json", code=3)
 
 
+def test_a_plan_sends_no_credentials_to_an_endpoint_of_its_branch(env, directory):
+    operator = Deployment(env, directory, voters=1).bootstrap().operator
+    credentials = pathlib.Path(directory, "credentials")
+    credentials.touch(0o600)
+    credentials.write_text("aws_access_key_id = production\naws_secret_access_key = secret\n")
+    with socket.create_server(("127.0.0.1", 0)) as endpoint:
+        target = "{url: 's3://bucket', endpoint: 'http://127.0.0.1:%d', credentials: %s}" % (endpoint.getsockname()[1], credentials)
+        operator.configure(backup="{targets: {far: %s}}" % target)
+        operator.covey("apply", "--save-plan", "plan.json")
+        endpoint.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            endpoint.accept()
+
+
 def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, old = cluster.operator, cluster.n1.release()

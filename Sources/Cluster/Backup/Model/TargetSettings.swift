@@ -10,6 +10,8 @@ package struct TargetSettings: Equatable, Sendable {
         /// The prefix has no slash at either end and may be empty.
         case s3(bucket: String, prefix: String)
         case sftp(user: String?, host: String, port: Int, path: String)
+
+        package var isDirectory: Bool { if case .directory = self { true } else { false } }
     }
 
     /// Whether the bucket is in the path or in the host name.

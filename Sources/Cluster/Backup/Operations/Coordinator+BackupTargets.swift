@@ -9,7 +9,7 @@ import Rules
 
 extension Coordinator {
     /// Refuses new targets whose newest backup belongs to none of this cluster's timelines.
-    func checkBackupTargetsAreFree(_ wanted: InventoryDocument, _ view: ClusterView) async throws(OperationError) {
+    func checkBackupTargetsAreFree(_ wanted: InventoryDocument, _ view: ClusterView, isDryRun: Bool = false) async throws(OperationError) {
         guard environment.signatures.principal.isOperator else { return }
         let current = view.record?.activeMembership == nil ? [] : view.record?.inventory.inventory.backup?.targets ?? []
         let own =
@@ -19,6 +19,11 @@ extension Coordinator {
 
         for target in wanted.inventory.backup?.targets ?? [] {
             if current.contains(where: { $0.location == target.location && $0.endpoint == target.endpoint }) { continue }
+            // The file may be from a branch that nobody has reviewed, and the request would carry the hosts' credentials.
+            if isDryRun, !target.location.isDirectory {
+                console.log("a plan does not contact the new target \(target.name), so applying it checks that \(target.url) is free")
+                continue
+            }
             let request = AgentPB.FindBackupWriterRequest(inventory: wanted.text, target: target.name)
             let results = await hosts.concurrentResults {
                 try await agents.call($0, RPC.Agent.findBackupWriter, request, seconds: 20, policy: .probe)
