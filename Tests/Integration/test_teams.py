@@ -130,6 +130,17 @@ def test_a_host_that_is_enrolled_but_not_applied_yet_refuses_former_operators(en
         until(lambda: not new.accepts("agent", key_of(bob)), "the new host does not learn of a later revocation")
 
 
+def test_a_departure_names_the_enrolled_hosts_that_no_rotation_reaches(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, main = cluster.operator, cluster.operator.file.read_text()
+    cluster.add_operator("eve", "--full")
+    new = Host(env.covey, cluster.directory, "n5", cluster.subnet + ".5", free_ports(3))
+    operator.edit("    n1: {", "    n5: {%s, role: spare}\n    n1: {" % new.inventory_entry)
+    operator.covey("host", "enroll", "n5", *cluster.remote_shell)
+    operator.file.write_text(main)
+    assert "Reinstall or switch off n5." in operator.covey("operator", "revoke", "eve", "--yes", code=4)
+
+
 def test_a_revocation_that_fails_leaves_nothing_pending(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     cluster.add_operator("bob", "--full")

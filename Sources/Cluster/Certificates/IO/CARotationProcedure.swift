@@ -261,6 +261,7 @@ private struct CARotationSteps: Sendable {
             case .wait(let clients): return show(clients, needing: store.names.previous ?? "")
             case .retire:
                 try await revokeGrants(ofPrevious: store)
+                if role == .agent { showUnlistedHosts() }
                 let old = try operation.record.replacedCAs(role) + store.inherited + [store.previous].compactMap(\.self)
                 let fingerprints = Set(old.map { Hexadecimal.encode($0.fingerprint) })
                 try await operation.commit { $0.distrust(fingerprints, of: role) }
@@ -442,6 +443,13 @@ private struct CARotationSteps: Sendable {
             operation.console.log("! these have only certificates of the old CA, and need new ones: \(owners.joined(separator: ", "))")
         }
         if !ended.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(ended, now: now) } }
+    }
+
+    private func showUnlistedHosts() {
+        guard case let names = operation.record.unlistedHosts, !names.isEmpty else { return }
+        let advice = rotation.shutsOutKeyHolders ? "Whoever has its key is root there, so reinstall them" : "Enroll them again"
+        operation.console.log(
+            "! these machines are not in the inventory, and keep the old CA: \(names.joined(separator: ", ")). \(advice) before any use")
     }
 
     private func show(_ clients: [CARotation.Client], needing ca: String) {

@@ -66,7 +66,8 @@ struct TrustAnchorPin {
                 was changed.
                 To manage its cluster from another machine, run there: \(Remedy.requestGrant(name: nil))
                 To enroll it again, run on the machine that has this CA: \(Remedy.enroll(host: nil))
-                If the host missed a rotation of that CA, run on this host: \(command)
+                If the host missed a routine rotation of that CA, run on this host: \(command)
+                If it missed one for a compromise or a departure, reinstall it.
                 If that CA is lost: \(Remedy.importRecoveryKit()), or \(Remedy.enroll(host: nil, .reclaiming)), or on this host: \(command)
                 """)
     }

@@ -53,6 +53,11 @@ package struct AgentAllowlist: Sendable, Equatable {
     }
 }
 
+extension ClusterRecord {
+    /// Machines that were enrolled, but are not or no longer in the inventory. No rotation reaches them.
+    package var unlistedHosts: [String] { Set(issued.filter(\.isOfAgent).map(\.owner)).subtracting(hosts.map(\.name)).sorted() }
+}
+
 extension [Inventory.Host] {
     /// Whether a machine at this address only has the name of one of the hosts.
     package func lists(_ name: String, elsewhereThan address: String?) -> Bool { contains { $0.name == name && $0.address != address } }

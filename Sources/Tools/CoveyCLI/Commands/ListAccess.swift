@@ -70,7 +70,8 @@ private struct AccessList {
         guard !record.hosts.contains(where: { $0.name == name }) else {
             return add("host", name, theirs, hasDataAccess ? "agents and data" : "agents")
         }
-        add("former host", name, theirs, "\(hasDataAccess ? "data, and " : "")signing backups; to end that: \(Remedy.evict(host: name))")
+        let advice = hasDataAccess ? "to end that" : "unless it is about to be added, end that"
+        add("former host", name, theirs, "\(hasDataAccess ? "data, and " : "")signing backups; \(advice): \(Remedy.evict(host: name))")
     }
 
     private mutating func addBackupKeys() {

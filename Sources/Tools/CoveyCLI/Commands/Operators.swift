@@ -129,6 +129,11 @@ private struct Departure {
 
     private func show(_ first: [String], hadCAs: Bool) {
         var items = first
+        if hadCAs, let names = session.reader.record?.content.unlistedHosts, !names.isEmpty {
+            items.append(
+                "Reinstall or switch off \(names.joined(separator: ", ")). They are enrolled, but not in the inventory, so \(name) is "
+                    + "STILL ROOT there.")
+        }
         if let backup = inventory.backup {
             if hadCAs {
                 items.append(
