@@ -141,6 +141,18 @@ def test_a_departure_names_the_enrolled_hosts_that_no_rotation_reaches(env, dire
     assert "Reinstall or switch off n5." in operator.covey("operator", "revoke", "eve", "--yes", code=4)
 
 
+def test_a_revocation_ends_the_connections_that_etcd_has(env, directory):
+    cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
+    operator = cluster.operator
+    for name in ("eve", "bob"):
+        cluster.add_operator(name)
+    before = cluster.server_pids()
+    operator.covey("operator", "revoke", "eve")
+    assert all(cluster.server_pids()[name] != pid for name, pid in before.items())
+    operator.covey("op", "pause", "--reason", "no restarts")
+    assert "STILL HAS any connection" in operator.covey("operator", "revoke", "bob", code=1)
+
+
 def test_a_revocation_that_fails_leaves_nothing_pending(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     cluster.add_operator("bob", "--full")

@@ -89,6 +89,9 @@ package struct HostSteps: Sendable {
         if !discarded.isEmpty, operation.inventory.backup != nil {
             operation.console.log("! a former machine can still write to the backup targets. Erase its disk, or replace their credentials")
         }
+        if !discarded.isEmpty, operation.inventory.engine.binary != nil {
+            operation.console.log("! etcd keeps the connections that a former machine has open. To end them: \(Remedy.restart(host: nil))")
+        }
         operation.coordinator.noteIfFileIsCurrent()
         try await endMigrationIfComplete()
         let hosts = await configurable(operation.inventory.hosts.map(\.name))

@@ -18,7 +18,8 @@ extension Subcommand {
             "revoke", "NAME", "end an operator's access, and list what else they could hold",
             description: """
                 For a full operator, this also rotates the agent and peer CAs, and begins to rotate the client CA.
-                Exit codes: 0 done, 1 a host has not learned of it yet, 4 a CA that they have is still trusted.
+                Exit codes: 0 done, 1 a host has not learned of it yet or etcd could not be restarted,
+                4 a CA that they have is still trusted.
                 """,
             options: CommonOptions.standard + [
                 CommonOptions.yes, Option("rotate-cas", .bool, "Rotate the CAs anyway, for somebody who could decrypt a kit or a backup."),
@@ -155,6 +156,11 @@ private struct Departure {
                 "Revoke the applications and pipelines whose keys they have handled, and then give them new certificates: "
                     + Remedy.show(.operators).command(file: file))
         }
+        if !hadCAs, inventory.clientCA.isNone {
+            items.append("Keep them away from the client ports, which have no TLS.")
+        } else if !hadCAs, inventory.clientCA.externalDirectory != nil {
+            items.append("Revoke their client certificate at your own CA. Until the members know of that, it STILL REACHES the data.")
+        }
         items += [
             "Remove their SSH keys from the hosts, and their access to the inventory's repository and to the pipeline's secrets.",
             "Review etcd's users and roles, set new passwords, and rotate the secrets that the cluster stores.",
@@ -217,7 +223,26 @@ struct CertificateOwners {
             let reason = after.unreachable[host] ?? "it has an older cluster record"
             session.console.log(host, "still accepts \(name): \(reason); it learns of the revocation from the other agents when it is back")
         }
+        // The rotation of a member CA restarts them anyway.
+        let isRestartDue = cas.contains { $0.role == CAKind.peer.rawValue }
+        if !isRestartDue, theirs.contains(where: { $0.ca == CAKind.client.rawValue }), await !closeConnections(of: name, after) { return 1 }
         if missing.isEmpty { session.console.log("revoked \(name) on all hosts") }
         return missing.isEmpty ? 0 : 1
+    }
+
+    /// etcd checks for revocation only in a handshake. Returns false if its members could not be restarted.
+    private func closeConnections(of name: String, _ view: ClusterView) async -> Bool {
+        guard let record = view.record, case let inventory = record.inventory.inventory, !inventory.clientCA.isNone,
+            inventory.engine.binary != nil || record.membership?.isMigrating == true
+        else { return true }
+        session.console.log("etcd keeps the connections that \(name) has open, so the members are restarted one by one")
+        do throws(OperationError) {
+            try await session.coordinator.run(RollingRestart(only: nil, SafetyCheckOverrides()))
+            return true
+        } catch {
+            let restart = Remedy.restart(host: nil).command(file: session.coordinator.file)
+            session.console.log("! \(error.text)\n\(name) is revoked, but STILL HAS any connection that is open. To end those: \(restart)")
+            return false
+        }
     }
 }
