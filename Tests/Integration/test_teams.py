@@ -1233,6 +1233,28 @@ def test_the_api_servers_certificate_comes_from_the_ca_that_a_colleague_has_made
     assert cluster.n1.accepts("client", Credentials.at(bob.directory / "kubeadm-etcd/apiserver-etcd-client"))
 
 
+def test_a_pulled_file_neither_makes_the_cluster_forget_nor_undoes_later_commits(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    on_call, pipeline = cluster.operator, cluster.add_operator("ci")
+
+    def commit(old, new):
+        pipeline.edit(old, new)
+        plan = pipeline.covey("apply", "--save-plan", "plan.json")
+        pipeline.covey("apply", "--plan", "plan.json")
+        return plan
+
+    on_call.covey("member", "replace", "n2", "n4", "--yes")
+    on_call.covey("inventory", "pull")
+    assert "Nothing to do" in on_call.covey("apply")
+    on_call.covey("member", "rebuild", "n3", "--yes")
+    assert "REMOVES" not in commit("quietTime: 1s", "quietTime: 2s")
+    assert "OUTDATED" in on_call.covey("apply", "--yes", code=3)
+
+    on_call.covey("inventory", "pull")
+    commit(pipeline.file.read_text(), on_call.file.read_text())
+    assert not cluster.n1.record().deviations.roles
+
+
 def test_an_old_checkout_is_refused_without_any_generation(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, bob = cluster.operator, cluster.add_operator("bob")

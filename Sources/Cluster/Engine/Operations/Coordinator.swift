@@ -186,7 +186,9 @@ package struct Coordinator: Sendable {
         if let resuming {
             options.source = resuming.options?.source
         } else if let target = proposal.target, environment.signatures.principal.isOperator {
-            options.source = .init(fingerprint: .init(source.inventory), deviations: .init(of: target.inventory, from: source.inventory))
+            options.source = .init(
+                fingerprint: .init(source.inventory),
+                deviations: .init(of: target.inventory, from: source, isReviewed: proposal.isReviewed, after: view.record?.content))
         }
         let operation = try await begin(kind, procedure.arguments, options, proposal, view, resuming: resuming)
         defer { environment.runtime.deferSignals(false) }

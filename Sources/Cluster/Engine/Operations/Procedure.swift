@@ -47,6 +47,8 @@ package struct Proposal: Sendable {
     package var isImpactShown = false
     /// The inventory to put into effect; nil to keep the one in effect.
     package var target: InventoryDocument?
+    /// The operator's file is that of a saved plan.
+    package var isReviewed = false
     /// Identifies the plan in the audit log.
     package var plan = ""
     /// Every voter's host must take part, and not only a majority.

@@ -26,6 +26,7 @@ package final class ApplyProcedure: Procedure {
         package var save: (@Sendable (SavedPlan) throws(OperationError) -> Void)?
         /// The only plan that may be executed.
         package var approved: SavedPlan?
+        fileprivate var isReviewed: Bool { save != nil || approved != nil }
 
         package init() {}
     }
@@ -47,9 +48,11 @@ package final class ApplyProcedure: Procedure {
     /// The inventory that was in effect when the target was chosen.
     private let basis: InventoryDocument?
     private let isDryRun: Bool
+    private let isReviewed: Bool
 
-    private init(_ options: OperationOptions, target: InventoryDocument?, basis: InventoryDocument?, isDryRun: Bool = false) {
-        self.isDryRun = isDryRun
+    private init(_ options: OperationOptions, target: InventoryDocument?, basis: InventoryDocument?, _ command: Options = Options()) {
+        isDryRun = command.isDryRun
+        isReviewed = command.isReviewed
         self.options = options
         self.target = target
         self.basis = basis
@@ -75,7 +78,7 @@ package final class ApplyProcedure: Procedure {
             }
             var recorded = OperationOptions(rebuilds: rebuilds, acceptsEvenCount: options.acceptsEvenCount)
             recorded.overrides = options.overrides
-            let procedure = ApplyProcedure(recorded, target: target, basis: basis, isDryRun: options.isDryRun)
+            let procedure = ApplyProcedure(recorded, target: target, basis: basis, options)
             // Looking is always allowed, and so is finding nothing to do in a paused cluster.
             let obstacle = options.isDryRun ? nil : coordinator.obstacle(view)
             if let obstacle, view.record?.openOperation != nil { throw obstacle }
@@ -126,7 +129,7 @@ package final class ApplyProcedure: Procedure {
             try view.checkRecordIsKnown()
             try view.checkIsDescribed(by: coordinator.inventory)
         }
-        try coordinator.checkFileIsCurrent(mayUndo: options.save != nil || options.approved != nil)
+        try coordinator.checkFileIsCurrent(mayUndo: options.isReviewed)
         guard !named.isEmpty else { return coordinator.document }
         let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
         let listed = coordinator.inventory.hosts.map(\.name)
@@ -178,7 +181,8 @@ package final class ApplyProcedure: Procedure {
         desired.mayRevoke = coordinator.environment.signatures.principal.isOperator
         desired.undoesChanges = desired.mayRevoke && self.target != nil && coordinator.undoesChanges
         if coordinator.environment.signatures.principal.isOperator, self.target != nil, let record = view.record {
-            desired.endsDeviations = record.deviations != .init(of: target.inventory, from: coordinator.source.inventory)
+            desired.endsDeviations =
+                record.deviations != .init(of: target.inventory, from: coordinator.source, isReviewed: isReviewed, after: record.content)
         }
         // Agents cannot upload a release, so members keep theirs.
         if coordinator.environment.signatures.principal.isOperator,
@@ -233,6 +237,7 @@ package final class ApplyProcedure: Procedure {
             if !isResuming { checkedTerm.withLock { $0 = term } }
         }
         var proposal = Proposal(impact: plan.impact, target: target)
+        proposal.isReviewed = isReviewed
         // They take effect together with the lock.
         for case .repeatAccessChanges(let changes) in plan.steps.map(\.action) {
             proposal.change = { [now = coordinator.environment.runtime.now] in changes.apply(to: &$0, now: now) }

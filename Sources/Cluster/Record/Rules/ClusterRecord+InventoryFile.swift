@@ -19,9 +19,12 @@ extension ClusterRecord {
         if deviations.engine {
             resolved = try resolved.withEngine(inventory.inventory.engine.name).withoutAdoptedUnits(on: deviations.droppedUnits)
         }
-        // A file without a host that stands in for a voter wants that voter back.
-        if listed.isSuperset(of: standIns) {
-            resolved = try resolved.withVoters(Set(file.inventory.voters.map(\.name)).subtracting(deviations.roles).union(standIns))
+        let voters = Set(file.inventory.voters.map(\.name))
+        // A file without a host that stands in for a voter wants that voter back. One that names enough other voters replaces it.
+        let hasOtherVoters =
+            voters.count >= inventory.inventory.voters.count && voters.intersection(deviations.roles).isSubset(of: standIns)
+        if listed.isSuperset(of: standIns), !hasOtherVoters {
+            resolved = try resolved.withVoters(voters.subtracting(deviations.roles).union(standIns))
         }
         for host in deviations.evicted where listed.contains(host) { resolved = try resolved.withoutHost(host) }
         return resolved
@@ -65,7 +68,12 @@ extension ClusterRecord {
     package mutating func putTargetIntoEffect() {
         if let source = operation?.options?.source, let fingerprint = source.fingerprint {
             if appliedFiles.isEmpty { appliedFiles = [.init(inventory.inventory)] }
-            if appliedFiles.last != fingerprint { appliedFiles = appliedFiles.suffix(Self.appliedFilesMax - 1) + [fingerprint] }
+            if appliedFiles.last != fingerprint {
+                // A copy that was pulled differs from the last file by the deviations.
+                let pulled = AgentPB.InventoryFingerprint(inventory.inventory)
+                if pulled != appliedFiles.last, pulled != fingerprint { appliedFiles.append(pulled) }
+                appliedFiles = appliedFiles.suffix(Self.appliedFilesMax - 1) + [fingerprint]
+            }
             deviations = source.deviations ?? .init()
             addKeysWithCAs(caRecipients(of: inventory.inventory).filter { !caRecipients(of: target.inventory).contains($0) }, ofKit: false)
         }
@@ -101,6 +109,21 @@ extension AgentPB.InventoryDeviations {
             if host.role != listed.role { roles.append(host.name) }
             if host.unit != listed.unit { droppedUnits.append(host.name) }
         }
+    }
+
+    /// What the record has once `target`, which was derived from `file`, is in effect. In a team, a file without edits may have been
+    /// pulled, and then says nothing about the one in the repository. It ends the entries that it agrees with only if it `isReviewed`.
+    package init(of target: Inventory, from file: InventoryDocument, isReviewed: Bool, after record: ClusterRecord?) {
+        self.init(of: target, from: file.inventory)
+        guard let record, !isReviewed, Set(record.issued.compactMap(\.operatorName)).count > 1 else { return }
+        let (current, old) = (record.inventory.inventory, record.deviations)
+        // A file that cannot be resolved is refused before it is applied.
+        guard (try? record.resolving(file))?.inventory.digest == current.digest else { return }
+        let visible = Self(of: current, from: file.inventory)
+        roles = Set(old.roles).subtracting(visible.roles).union(roles).sorted()
+        droppedUnits = Set(old.droppedUnits).subtracting(visible.droppedUnits).union(droppedUnits).sorted()
+        evicted = Set(old.evicted).union(evicted).sorted()
+        engine = engine || old.engine && !visible.engine
     }
 
     /// Nil if there are none.
