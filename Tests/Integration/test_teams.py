@@ -1,4 +1,23 @@
-# Releases
+"""What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
+
+import copy
+import hashlib
+import json
+import os
+import pathlib
+import re
+import shutil
+import signal
+import socket
+
+import pytest
+
+from harness.addresses import free_ports
+from harness.agents import (
+    AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
+
+pytestmark = pytest.mark.qualify("teams")
+OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
 
 
 def import_kit(cluster, machine):
@@ -106,7 +125,7 @@ def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_li
     assert "Nothing to do" in bob.covey("apply")
 
 
-# Releases
+# Former operators
 
 
 @pytest.mark.parametrize("is_cluster_running", [True, False])
@@ -272,7 +291,7 @@ def test_a_record_outlives_the_certificate_of_its_signer(env, directory):
     cluster.operator.covey("op", "unpause")
 
 
-# Releases
+# Rehearsals
 
 
 class Rehearsal:
@@ -964,7 +983,7 @@ def test_a_backup_location_has_one_writer(env, directory):
     assert len(list(pathlib.Path(directory).glob("late/main/*"))) == 1
 
 
-# Releases
+# Kits and rotations
 
 
 def rotate_all(operator, *options):
@@ -1049,7 +1068,7 @@ def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env,
     until(lambda: "; with the CA keys" in operator.covey("status"), "the backups lack the new CAs")
 
 
-# Releases
+# Operators
 
 
 def access(machine):
@@ -1222,7 +1241,7 @@ def test_the_api_servers_certificate_is_listed_at_once(env, directory):
     assert access(bob)["application", "kubeadm"]["state"] == "active"
 
 
-# Releases
+# Checkouts and pipelines
 
 
 def test_the_api_servers_certificate_comes_from_the_ca_that_a_colleague_has_made(env, directory):
@@ -1353,6 +1372,67 @@ def test_a_plan_sends_no_credentials_to_an_endpoint_of_its_branch(env, directory
         endpoint.setblocking(False)
         with pytest.raises(BlockingIOError):
             endpoint.accept()
+
+
+def unreliable_release(env, cluster):
+    """Returns a binary, and the file whose existence keeps its servers from starting."""
+    flag = cluster.directory / "crash"
+    script = 'case "$*" in --version) echo "covey 9.9.9"; exit ;; *check-config*) ;; server*) [ -e %s ] && exit 1 ;; esac; exec %s "$@"'
+    return write_script(cluster.directory / "unreliable", script % (flag, env.covey)), flag
+
+
+@pytest.mark.parametrize("is_finalized", [False, True])
+def test_a_release_that_has_taken_the_cluster_down_is_replaced_as_the_status_advises(env, directory, is_finalized):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, old = cluster.operator, cluster.n1.release()
+    binary, flag = unreliable_release(env, cluster)
+    operator.covey("upgrade", "--binary", binary, "--canary", "0s", "--soak", "0s")
+    if is_finalized:
+        operator.covey("release", "finalize")
+    flag.touch()
+    for host in cluster.voters[is_finalized:]:
+        os.kill(host.server_pid(), signal.SIGKILL)
+
+    command = ["upgrade", "--binary", "FILE"] if is_finalized else ["release", "rollback"]
+    until(lambda: " ".join(command) in operator.covey("status", code=range(11, 15)), "the status does not suspect the release")
+    command = [env.covey if word == "FILE" else word for word in command]
+    assert "STOPS the quorum" in operator.covey(*command, code=3)
+    operator.covey(*command, "--yes")
+    assert {host.release() for host in cluster.voters} == {old}
+    until(lambda: operator.status()["votersHealthy"] == 3, "the members do not serve")
+    operator.expect_keys()
+
+
+def test_a_rollback_ends_an_outage_without_a_host_that_is_down(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, old = cluster.operator, cluster.n1.release()
+    binary, flag = unreliable_release(env, cluster)
+    operator.covey("upgrade", "--binary", binary, "--canary", "0s", "--soak", "0s")
+    flag.touch()
+    cluster.n1.kill()
+    os.kill(cluster.n2.server_pid(), signal.SIGKILL)
+    until(lambda: "release rollback" in operator.covey("status", code=range(11, 15)), "the status does not suspect the release")
+    operator.covey("release", "rollback", "--yes")
+    operator.ctl("put", "served", "again", host=cluster.n2)
+
+    cluster.n1.start()
+    until(lambda: "release rollback" in operator.covey("status", code=range(11, 15)), "the status does not name the remaining member")
+    operator.covey("release", "rollback", "--soak", "0s")
+    assert {host.release() for host in cluster.voters} == {old}
+
+
+def test_a_release_that_fails_its_canary_in_an_apply_reaches_no_new_member(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, old = cluster.operator, cluster.n1.release()
+    binary, flag = unreliable_release(env, cluster)
+    flag.touch()
+    operator.configure(server="{artifact: {file: %s, allowUnsigned: true}, version: 9.9.9}" % binary)
+    assert "The cluster stays on" in operator.covey("apply", "--soak", "0s", code=1)
+    assert "To install 9.9.9" in operator.covey("apply")
+    binary.unlink()
+    cluster.n3.kill()
+    operator.covey("member", "replace", "n3", "n4", "--yes")
+    assert cluster.n4.release() == old
 
 
 def test_joins_and_restores_obey_the_release_of_the_record(env, directory):

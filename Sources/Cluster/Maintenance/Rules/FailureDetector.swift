@@ -90,7 +90,7 @@ extension ClusterView {
         }
         if agent.isRenewalFailing, ledger?.member(named: host) == nil { return "it cannot obtain certificates" }
         if inventory.adoptedUnit(of: host) != nil { return "its adopted unit cannot be configured" }
-        if inventory.artifact.file != nil, record?.content.release(for: inventory) == nil, !hasCurrentRelease(host) {
+        if inventory.artifact.file != nil, record?.release == nil, !hasCurrentRelease(host) {
             return "only an operator can upload spec.server.artifact.file"
         }
         let held = agent.intermediates.filter(\.problem.isEmpty).map(\.name)

@@ -167,6 +167,13 @@ package final class ApplyProcedure: Procedure {
         {
             coordinator.console.show("Note: the members stay on \(release.directoryName). To undo an upgrade: \(Remedy.rollBack)\n")
         }
+        // Only a machine that has the file can compare it.
+        if let release = coordinator.reader.record?.content.release(for: coordinator.inventory),
+            let named = try? coordinator.artifact(of: coordinator.inventory, mayRun: false)?.manifest, named.sha256 != release.sha256
+        {
+            coordinator.console.show(
+                "Note: the members stay on \(release.directoryName). To install \(named.directoryName), run: \(Remedy.upgrade)\n")
+        }
         if let summary = deviations.summary(of: coordinator.inventory, file: coordinator.file) {
             coordinator.console.show("Note: \(summary).\n")
         }
@@ -263,7 +270,7 @@ package final class ApplyProcedure: Procedure {
         // A release that a host rejects must leave everything unchanged, so it is installed first.
         var phases = plan.rolling.isEmpty ? [] : [Phase.unlisted { try await ReleaseDistributor(operation).stage(plan.rolling) }]
         let isOperator = operation.environment.signatures.principal.isOperator
-        if isOperator, plan.kind == .change, plan.rolling.isEmpty { try await ReleaseDistributor(operation).recordIfUnknown() }
+        if isOperator, plan.kind == .change || !plan.rolling.isEmpty { try await ReleaseDistributor(operation).recordIfUnknown() }
         for (index, step) in plan.steps.enumerated() {
             phases += Self.phases(step, plan, operation, mayRollBack: plan.steps[..<index].allSatisfy(\.losses.isEmpty))
         }

@@ -348,9 +348,10 @@ package struct ChangePlanner {
         if let release = desired.release, !joining.isEmpty, !remaining.isEmpty, !plan.hasMixedServers,
             !remaining.contains(where: { runsRelease($0.name) })
         {
-            throw Refusal(
-                "ARTIFACT", "\(joining[0].name) would get \(release.name), which no other member runs",
-                "Revert spec.server, change the membership, and upgrade afterwards. To fetch the inventory that is in effect", .pull)
+            let what = "\(joining[0].name) would get \(release.name), which no other member runs"
+            let advice = "Revert spec.server, change the membership, and upgrade afterwards."
+            if view.record?.inventory.inventory.artifact == inventory.artifact { throw Refusal("ARTIFACT", what, advice) }
+            throw Refusal("ARTIFACT", what, advice + " To fetch the inventory that is in effect", .pull)
         }
         for host in joining {
             guard let unit = inventory.adoptedUnit(of: host.name) else { continue }

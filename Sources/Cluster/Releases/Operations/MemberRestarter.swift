@@ -19,6 +19,13 @@ package struct MemberRestarter: Sendable {
         case previous([String: String])
 
         fileprivate var isRollback: Bool { if case .previous = self { true } else { false } }
+
+        fileprivate var releases: [String: String]? {
+            switch self {
+            case .unchanged, .inventory: nil
+            case .staged(let installed, _), .previous(let installed): installed
+            }
+        }
     }
 
     /// What to restore if a member does badly with its new release.
@@ -50,6 +57,41 @@ package struct MemberRestarter: Sendable {
     /// Restarts the members in `names`. Each passes the checkpoint `restart HOST` when it is done.
     package func roll(_ names: Set<String>, into target: Target) async throws(OperationError) {
         let view = await operation.observe()
+        if let releases = target.releases, view.needsJointRestart, operation.record.allows(.outage) {
+            let rest = names.subtracting(try await revive(names, with: releases, view, isRollback: target.isRollback))
+            if rest.isEmpty { return }
+            return try await roll(rest, into: target, await operation.observe())
+        }
+        try await roll(names, into: target, view)
+    }
+
+    /// Restarts those that do not serve all at once, because none can until a quorum is back. Returns their names.
+    private func revive(_ names: Set<String>, with releases: [String: String], _ view: ClusterView, isRollback: Bool)
+        async throws(OperationError)
+        -> [String]
+    {
+        let unhealthy = view.unhealthyVoters
+        let down = unhealthy.filter(names.contains)
+        try await checkUpgradePath(down, releases, view)
+        if !isRollback { try await self.releases.forgetPrevious(beforeUpgradeTo: Set(releases.values)) }
+        try await operation.run([
+            Phase("restart \(down.joined(separator: ", "))", "together, because they were not serving") {
+                for name in down {
+                    try await operation.pass("activate \(name)")
+                    try await self.releases.activate(releases[name], on: name)
+                }
+                let before = await down.concurrentMap { await operation.unit(of: $0)?.mainProcess ?? 0 }
+                try await HostSteps(operation).control(down, [.restart])
+                for (name, process) in zip(down, before) { try await waitUntilRejoined(name, after: process) }
+                for name in unhealthy where !down.contains(name) && view.agents[name] != nil {
+                    try await HostSteps(operation).waitUntilHealthy(name)
+                }
+            }
+        ])
+        return down
+    }
+
+    private func roll(_ names: Set<String>, into target: Target, _ view: ClusterView) async throws(OperationError) {
         let order = try order(names, view)
         var (staged, canary): ([String: String]?, Duration?) = (nil, nil)
         switch target {
@@ -287,8 +329,18 @@ package struct MemberRestarter: Sendable {
             ? ", but refuses to start because its data differs from the other members'" : dataDiffers ? ". Its data still differs" : ""
         let advice = data.isEmpty ? "" : ". Rebuild it: \(Remedy.rebuild(host: name).command(file: operation.coordinator.file))"
         let state = isDown ? "was rolled back to its previous release" : "runs its previous release again"
-        let warning =
-            operation.inventory.artifact.file == nil ? "" : "\nRevert spec.server.artifact, or the next change installs that release again."
+        let warning = try await rejectArtifact()
         throw OperationError(text: "\(reason). \(name) \(state)\(data)\(rest)\(advice)\(warning)", cause: .rolledBack)
+    }
+
+    /// `covey apply` has put the inventory into effect by now, but joins and restores must not get its release. Returns the advice.
+    private func rejectArtifact() async throws(OperationError) -> String {
+        let (inventory, record) = (operation.inventory, operation.record)
+        guard inventory.artifact.file != nil else { return "" }
+        guard record.inventory.inventory.digest == inventory.digest, let release = record.release else {
+            return "\nRevert spec.server.artifact, or the next change installs that release again."
+        }
+        try await operation.commit { $0.setRelease(release, under: inventory, isRollback: true) }
+        return "\nThe cluster stays on \(release.directoryName), whatever spec.server.artifact is now. To try again: \(Remedy.upgrade)"
     }
 }

@@ -29,16 +29,22 @@ package struct UpgradeProcedure: Procedure {
         // Mixed versions are expected in a partly completed upgrade.
         let isBegun = isResuming || Set((view.ledger?.voters ?? []).compactMap { view.agents[$0.name]?.runningRelease }).count > 1
         let checks = SafetyCheck.change.filter { !isBegun || $0 != .version }
-        return Proposal(
-            impact: try await coordinator.checkRestart(
-                view, inventory: target.inventory, checks: checks, overrides: options.overrides, isResuming: isResuming), target: target)
+        // The checks would refuse the fix for a release that has taken the cluster down.
+        if view.isStoppedByCrashes || view.crashingVoters.count > 1 {
+            coordinator.agents.exclude(view.unreachable.keys)
+            return Proposal(impact: Impact(losses: [.outage], tolerance: 0), target: target)
+        }
+        var impact = try await coordinator.checkRestart(
+            view, inventory: target.inventory, checks: checks, overrides: options.overrides, isResuming: isResuming)
+        if view.needsJointRestart { impact.losses = [.outage] }
+        return Proposal(impact: impact, target: target)
     }
 
     package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
         if !operation.isResumed { try await ReleaseDistributor(operation).recordIfUnknown() }
         let releases = try await install(operation)
         let agents = await operation.observe(.hosts).agents
-        let behind = Set(operation.voters.filter { agents[$0]?.runningRelease != releases[$0] ?? "" })
+        let behind = Set(Self.hosts(operation).filter { agents[$0]?.runningRelease != releases[$0] ?? "" })
         let changed = operation.hosts(past: "activate").filter { !behind.contains($0) }
         let canary = Duration.seconds(options.canarySeconds)
         let (restarter, soak) = (MemberRestarter(operation), operation.environment.soak)
@@ -64,18 +70,23 @@ package struct UpgradeProcedure: Procedure {
         ]
     }
 
+    /// An outage is ended without the hosts that are down.
+    private static func hosts(_ operation: OpenOperation) -> [String] {
+        operation.voters.filter { !operation.agents.excluded.contains($0) }
+    }
+
     /// Returns the name of the release by host.
     private func install(_ operation: OpenOperation) async throws(OperationError) -> [String: String] {
-        let distributor = ReleaseDistributor(operation)
-        if let binary { return try await distributor.install(binary, on: operation.voters) }
+        let (distributor, hosts) = (ReleaseDistributor(operation), Self.hosts(operation))
+        if let binary { return try await distributor.install(binary, on: hosts) }
         guard let chosen = ArtifactManifest(options.release) else {
-            return try await distributor.install(try operation.coordinator.artifact(of: operation.inventory), on: operation.voters)
+            return try await distributor.install(try operation.coordinator.artifact(of: operation.inventory), on: hosts)
         }
-        guard try await distributor.copy(chosen, to: operation.voters) else {
+        guard try await distributor.copy(chosen, to: hosts) else {
             throw OperationError(
                 text: "no host has received \(chosen.directoryName), so the upgrade has to start again", cause: .stepFailed)
         }
-        return Dictionary(uniqueKeysWithValues: operation.voters.map { ($0, chosen.directoryName) })
+        return Dictionary(uniqueKeysWithValues: hosts.map { ($0, chosen.directoryName) })
     }
 
     package var completionOfAbort: Remedy { .rollBack }
@@ -97,8 +108,10 @@ package struct RollbackProcedure: Procedure {
             + Remedy.upgradeToBinary.description)
 
     package init(planningWith coordinator: Coordinator) async throws(OperationError) {
-        let view = await coordinator.reader.observe(.hosts)
+        let view = await coordinator.reader.observe(.health)
+        // An outage is ended without the hosts that are down.
         let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
+            .filter { view.agents[$0] != nil || !view.isStoppedByCrashes }
         if let target = view.rollbackTarget {
             coordinator.console.show("The cluster returns to \(target.directoryName).\n")
             options = OperationOptions(rollbacks: members.map { .init(host: $0, release: target.directoryName) }, release: target.bytes)
@@ -135,7 +148,8 @@ package struct RollbackProcedure: Procedure {
                 .show(.status))
             throw OperationError(refusal, file: coordinator.file)
         }
-        return Proposal(impact: Impact(losses: Impact.restarting(among: voters.count).losses, tolerance: 0))
+        let losses = view.needsJointRestart ? [.outage] : Impact.restarting(among: voters.count).losses
+        return Proposal(impact: Impact(losses: losses, tolerance: 0))
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {

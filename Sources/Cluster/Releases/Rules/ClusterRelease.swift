@@ -5,13 +5,13 @@ import Inventory
 
 extension ClusterRecord {
     /// The release that members get. Nil if that is up to the inventory or the hosts' packages, as it is when the inventory has been
-    /// changed to name another one.
+    /// changed to name another one. Self-healing never installs another one.
     package func release(for inventory: Inventory) -> ArtifactManifest? {
         #if PLANTED_DEFECTS
             if PlantedDefect.joinOnOwnPackage.isPlanted, openOperation?.kind == "apply" { return nil }
         #endif
         guard activeMembership != nil, inventory.installedBinary == nil, release?.engine == inventory.engine.name,
-            inventory.releaseSettings.isEmpty || inventory.releaseSettings == releaseSettings
+            inventory.releaseSettings.isEmpty || inventory.releaseSettings == releaseSettings || openOperation?.maintenance != nil
         else { return nil }
         return release
     }
@@ -47,6 +47,19 @@ extension ClusterView {
         let isUpgrading = ledger?.members.contains { !known.contains(agents[$0.name]?.activeRelease ?? "") } == true
         return isUpgrading ? record.release : record.previousRelease
     }
+
+    package var unhealthyVoters: [String] { (ledger?.voters ?? []).map(\.name).filter { members[$0]?.isHealthy != true } }
+
+    /// Whether another release cannot be rolled out one member at a time, as when the current one crashes on all of them.
+    package var needsJointRestart: Bool { unhealthyVoters.count > 1 }
+
+    /// Replicas meet the same defect of a release at the same time, whereas the faults of hosts are independent.
+    package var crashingVoters: [String] {
+        unhealthyVoters.filter { agents[$0]?.has(.restarts) == true && dataOwner(on: $0) == .currentMember }
+    }
+
+    /// Whether the cluster is down, and another release may bring it back.
+    package var isStoppedByCrashes: Bool { !crashingVoters.isEmpty && !members.values.contains(where: \.isHealthy) }
 
     package func hosts(with release: ArtifactManifest) -> [String] {
         agents.filter { $0.value.releases.contains { $0.sha256 == release.sha256 && $0.problem.isEmpty } }.keys.sorted()
