@@ -210,13 +210,15 @@ def test_damage_in_a_target_is_noticed(env, directory):
     cluster = BackedUpCluster(env, directory)
     operator = cluster.operator
 
-    # Whatever is written is truncated.
+    # A file is read back one interval after it was written, so it is truncated as soon as it appears.
     def truncate_and_check():
-        operator.ctl("put", "tick", "")
-        for file in set(cluster.change_files()) - intact:
+        earlier = set(cluster.change_files())
+        put = operator.start("ctl", "put", "tick", "")
+        until(lambda: set(cluster.change_files()) - earlier, "the change is not uploaded")
+        for file in set(cluster.change_files()) - earlier:
             os.truncate(file, 100)
+        put.wait(0)
         return "is damaged" in " ".join(operator.status()["reasons"])
-    intact = set(cluster.change_files())
     until(truncate_and_check, "the damage does not show in the status")
     cluster.back_up()
 
@@ -498,13 +500,15 @@ def back_up_until_pruned(cluster, files):
 @pytest.mark.qualify("backups")
 def test_a_target_that_cannot_be_pruned_does_not_stop_the_others(env, directory):
     cluster = BackedUpCluster(env, directory, voters=1)
-    cluster.n1.kill()
-    leftover = next(cluster.target.glob("main/*/full")) / "upload.part"
-    leftover.touch()
-    os.utime(leftover, (0, 0))
     copy = shutil.copytree(cluster.target, cluster.target.with_name("copy"))
     cluster.operator.edit("targets: {", "targets: {copy: %s, " % copy)
+    # This restarts the worker, which prunes only after a backup.
+    cluster.operator.covey("apply")
+    leftover = next(cluster.target.glob("main/*/full")) / "upload.part"
     protected = copy / leftover.parent.relative_to(cluster.target)
+    for path in (leftover, protected / leftover.name):
+        path.touch()
+        os.utime(path, (0, 0))
     protected.chmod(0o500)
     cleanup.defer(lambda: protected.chmod(0o700))
 
