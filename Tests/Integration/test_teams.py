@@ -1,23 +1,4 @@
-"""What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
-
-import copy
-import hashlib
-import json
-import os
-import pathlib
-import re
-import shutil
-import signal
-import socket
-
-import pytest
-
-from harness.addresses import free_ports
-from harness.agents import (
-    AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
-
-pytestmark = pytest.mark.qualify("teams")
-OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
+# Releases
 
 
 def import_kit(cluster, machine):
@@ -125,7 +106,7 @@ def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_li
     assert "Nothing to do" in bob.covey("apply")
 
 
-# Former operators
+# Releases
 
 
 @pytest.mark.parametrize("is_cluster_running", [True, False])
@@ -291,7 +272,7 @@ def test_a_record_outlives_the_certificate_of_its_signer(env, directory):
     cluster.operator.covey("op", "unpause")
 
 
-# Rehearsals
+# Releases
 
 
 class Rehearsal:
@@ -451,18 +432,44 @@ def test_an_original_that_returns_beside_its_successor_is_reported_and_keeps_its
     assert "another cluster" in successor.covey("backup", "unpin", "latest", *own_timelines["original"], code=1) and pin.exists()
 
 
-def test_a_clone_does_not_get_the_users_own_ca(env, directory):
-    ca = pathlib.Path(directory, "ca")
+def create_own_ca(ca):
+    """Returns the `spec.tls` that uses it."""
     openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "3000", "-subj", "/CN=corp",
             "-keyout", ca.with_suffix(".key"), "-out", ca.with_suffix(".crt"), "-addext", "keyUsage=keyCertSign,cRLSign")
-    rehearsal = Rehearsal(env, directory, voters=1, tls="{clientCA: {mode: files, certificate: %s.crt, key: {file: %s.key}}}" % (ca, ca))
+    return "{clientCA: {mode: files, certificate: %s.crt, key: {file: %s.key}}}" % (ca, ca)
+
+
+def test_a_kit_works_without_the_users_own_ca_and_says_what_is_missing(env, directory):
+    ca = pathlib.Path(directory, "ca")
+    cluster = backed_up(env, directory, voters=1, tls=create_own_ca(ca))
+    assert "your own CA. Store it too" in cluster.first_apply
+    for suffix in (".crt", ".key"):
+        ca.with_suffix(suffix).unlink()
+    laptop = Machine(env.covey, directory + "/laptop")
+    assert "If it is lost, put a new CA there" in import_kit(cluster, laptop)
+    laptop.wait_until_healthy(["n1"])
+
+    for host in cluster.hosts:
+        host.kill()
+        shutil.rmtree(host.root)
+    cluster.operator = laptop
+    assert "put a new CA there" in laptop.covey("restore", "-i", "key.txt", "--successor", "--yes", *cluster.remote_shell, code=(1, 3))
+    create_own_ca(ca)
+    cluster.enroll()
+    laptop.covey("restore", "-i", "key.txt", "--successor", "--yes")
+    laptop.expect_keys()
+
+
+def test_a_clone_does_not_get_the_users_own_ca(env, directory):
+    ca = pathlib.Path(directory, "ca")
+    rehearsal = Rehearsal(env, directory, voters=1, tls=create_own_ca(ca))
     rehearsal.restore()
     root = rehearsal.copy.n1.intermediate("client").issue(rehearsal.copy.directory / "root", "/CN=root")
     assert rehearsal.copy.n1.accepts("client", root) and not rehearsal.production.n1.accepts("client", root)
 
     bob = rehearsal.production.add_operator("bob", "--full")
     ca.with_suffix(".key").unlink()
-    assert "a grant does not include" in bob.covey("op", "pause", "--reason", "test")
+    assert "without the CA keys" in bob.covey("op", "pause", "--reason", "test")
 
     rehearsal.production.n1.kill()
     assert "these hosts run the clone" in rehearsal.machine.covey(*rehearsal.command, "--successor", "--yes", code=3)
@@ -983,7 +990,7 @@ def test_a_backup_location_has_one_writer(env, directory):
     assert len(list(pathlib.Path(directory).glob("late/main/*"))) == 1
 
 
-# Kits and rotations
+# Releases
 
 
 def rotate_all(operator, *options):
@@ -1068,7 +1075,7 @@ def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env,
     until(lambda: "; with the CA keys" in operator.covey("status"), "the backups lack the new CAs")
 
 
-# Operators
+# Releases
 
 
 def access(machine):
@@ -1241,7 +1248,7 @@ def test_the_api_servers_certificate_is_listed_at_once(env, directory):
     assert access(bob)["application", "kubeadm"]["state"] == "active"
 
 
-# Checkouts and pipelines
+# Releases
 
 
 def test_the_api_servers_certificate_comes_from_the_ca_that_a_colleague_has_made(env, directory):

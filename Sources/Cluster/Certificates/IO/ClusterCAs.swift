@@ -62,7 +62,9 @@ package struct ClusterCAs: Sendable {
         self.inventory = inventory
         self.now = now
         let files = directory.disk.pki
+        let missingOwnCA = ExternalCA.missingFile(of: inventory, on: directory.disk)
         if makesMissing {
+            if let missingOwnCA { throw missingOwnCA }
             try directory.create()
             try files.makeDirectories(directory.pki)
         }
@@ -73,6 +75,7 @@ package struct ClusterCAs: Sendable {
         var crossCertificates: [CAKind: [UInt8]] = [:]
         for kind in [CAKind.agent, .client, .peer] {
             let settings = CARole(rawValue: kind.rawValue)?.settings(inventory)
+            if settings?.files != nil, missingOwnCA != nil { continue }
             if let settings, let external = try ExternalCA(settings, now: now, files) {
                 (issuing[kind], current[kind], bundles[kind]) = (external.ca, external.ca.certificate, external.bundle)
                 continue
@@ -101,6 +104,8 @@ package struct ClusterCAs: Sendable {
         (self.agents, self.issuing, self.current) = (agents, issuing, current)
         (self.bundles, self.crossCertificates) = (bundles, crossCertificates)
         try renewOperatorCertificates()
+        // By now, this machine can at least reach the agents.
+        if let missingOwnCA { throw missingOwnCA }
     }
 
     private static func check(_ ca: Certificate, _ kind: CAKind, path: String, uid: String?, now: Int64) throws(PKIError) {

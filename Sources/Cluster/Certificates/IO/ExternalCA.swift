@@ -2,11 +2,28 @@
 
 import Crypto
 import Inventory
+import Linux
+import Rules
 
 package struct ExternalCA {
     package let ca: CertificateAuthority
     /// The CA's certificate and any that follow it in the file. All of them are trusted.
     package let bundle: [UInt8]
+
+    /// The paths of all such CAs' certificates and keys.
+    package static func paths(in inventory: Inventory) -> [String] {
+        CARole.allCases.compactMap { $0.settings(inventory).files }.flatMap { [$0.certificate, $0.key] }
+    }
+
+    /// Nil if this machine has all of those files.
+    package static func missingFile(of inventory: Inventory, on disk: any Disk) -> PKIError? {
+        paths(in: inventory).first { !disk.mayExist($0) }.map {
+            .library(
+                what: $0,
+                reason: "does not exist. It belongs to your own CA in spec.tls, which no grant, recovery kit or backup includes. Copy it "
+                    + "here. If it is lost, put a new CA there: docs/how-to/use-your-own-ca.md")
+        }
+    }
 
     /// Nil unless the settings name such files.
     package init?(_ settings: Inventory.CASettings, now: Int64, _ disk: PKIFileSystem) throws(PKIError) {

@@ -30,12 +30,10 @@ package struct CallerIdentity: Sendable {
     package static func ofOperator(_ directory: StateDirectory, _ inventory: Inventory) throws(PKIError) -> CallerIdentity {
         var caSet: ClusterCAs?
         let hasGrant = try PKIFileSystem.local.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
-        let ownCAFiles = CARole.allCases.compactMap { $0.settings(inventory).files }.flatMap { [$0.certificate, $0.key] }
-        if ClusterCAs.areOnThisMachine(directory), ClusterCAs.grantedName(directory) != nil,
-            let missing = ownCAFiles.first(where: { !directory.disk.mayExist($0) })
-        {
-            TerminalOutput.error("! a grant does not include \(missing). Until you copy it here, you work without the CA keys\n")
-            try OperatorCertificateGrant.check(directory, inventory)
+        if ClusterCAs.areOnThisMachine(directory), let missing = ExternalCA.missingFile(of: inventory, on: directory.disk) {
+            // This renews the certificate for the agents before it fails.
+            do throws(PKIError) { caSet = try ClusterCAs(directory, inventory) } catch { if "\(error)" != "\(missing)" { throw error } }
+            TerminalOutput.error("! \(missing)\n  Until then, you work without the CA keys.\n")
         } else if ClusterCAs.areOnThisMachine(directory) || !hasGrant {
             caSet = try ClusterCAs(directory, inventory)
         } else {

@@ -248,6 +248,9 @@ struct BackupDownloader {
         // Whoever can write a backup could otherwise become the operator of the new hosts.
         try archive.install(in: directory, of: command.inventory, onlyClientCA: !areCAsConfirmed)
         if areCAsConfirmed { return events.log("restored the CAs of \(command.inventory.name) from the backup to \(directory.pki)") }
+        guard try PKIFileSystem.local.exists(directory.pki + "/client-ca.key") else {
+            return events.log("the backup has no client CA, so clients keep their certificates only if spec.tls names the CA that they use")
+        }
         events.log("restored the client CA from the backup, so clients keep their certificates; the agent and peer CAs will be new")
     }
 

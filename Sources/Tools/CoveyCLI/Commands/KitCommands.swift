@@ -164,6 +164,8 @@ private struct KitImport {
         // An operator with a grant becomes a full operator. The record shows that only once it lists a new certificate.
         try PKIFileSystem.local.remove(ClusterCAs.operatorDirectory(directory) + "/agent.key")
         // Loading the CAs issues this machine's certificates, which read-only commands only renew.
+        // Without the user's own CA, the session that follows does that, and says what is missing.
+        guard ExternalCA.missingFile(of: document.inventory, on: directory.disk) == nil else { return }
         do { for event in try ClusterCAs(directory, document.inventory).events { TerminalOutput.error("\(event)\n") } } catch {
             throw OperationError(text: "cannot issue certificates for this machine: \(error)")
         }

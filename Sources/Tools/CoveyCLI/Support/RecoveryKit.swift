@@ -99,6 +99,9 @@ struct RecoveryKit {
             let content = encrypted(try files(of: command.directory) + [inventory], to: export.recipients)
             if exists { export.previousPath = try keepPreviousKit(usualStem(command)) }
             try PKIFileSystem.local.write(content, to: export.path, mode: 0o600)
+            if case let own = ExternalCA.paths(in: command.inventory), !own.isEmpty {
+                TerminalOutput.error("! Neither the kit nor a backup includes your own CA. Store it too: \(own.joined(separator: ", "))\n")
+            }
             return export
         } catch { throw OperationError(error) }
     }
