@@ -528,9 +528,12 @@ def test_a_restore_without_the_kit_does_not_return_to_a_distrusted_client_ca(env
 def test_a_restore_from_scratch_needs_the_key_of_the_latest_revocations(env, directory):
     rehearsal = Rehearsal(env, directory, voters=1)
     production = rehearsal.production
+    production.operator.covey("backup", "pin", "latest")
+    command = [*rehearsal.command, max(rehearsal.target.glob("main/*/full/*.json")).stem.lstrip("0"), "--successor"]
     production.operator.edit(AGE_RECIPIENT, OTHER_RECIPIENT)
     production.operator.covey("apply")
-    command = [*rehearsal.command, max(rehearsal.target.glob("main/*/full/*.json")).stem.lstrip("0"), "--successor"]
+    until(lambda: any(OTHER_RECIPIENT in path.read_text() for path in rehearsal.target.glob("main/*/full/*.json")),
+          "the new key gets no full backup")
     until(lambda: "Put both keys" in rehearsal.machine.covey(*command, code=3), "the record is read with the retired key")
 
 

@@ -393,6 +393,10 @@ package final class BackupRunner: Sendable {
             return true
         }
         if place.recorder.withLock({ $0?.progress.gap }) != nil { return true }
+        // The changes are encrypted to the new keys already, so no single key could restore them.
+        if let keys = place.chain.withLock({ $0?.base.recipients }), Set(keys) != Set(fullBackup.recipients.map(\.description)) {
+            return true
+        }
         if let current = access.withLock({ $0 }), let saved = place.chain.withLock({ $0?.base.facts }),
             current.revision > max(1, saved.authRevision) || current.revision == saved.authRevision && current.isEnabled && !saved.usesAuth
         {
