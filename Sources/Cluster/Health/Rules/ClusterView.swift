@@ -86,7 +86,9 @@ package struct ClusterView: Sendable {
         guard let address = agents[host.name]?.address, address != host.address else { return }
         throw Refusal(
             "HOSTS", "\(host.name) is enrolled at \(address), but the inventory has \(host.address)",
-            "If the host has moved, enroll it there. If this file is outdated, fetch the one in effect", .enroll(host: host.name), .pull)
+            "If this file should describe a COPY of the cluster, delete its metadata.uid and change its name.\n"
+                + "If the host has moved, enroll it there. If this file is outdated, fetch the one in effect", .enroll(host: host.name),
+            .pull)
     }
 
     /// Refuses other data directories for hosts that have been configured, because their agents would no longer find the data.
