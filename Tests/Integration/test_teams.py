@@ -139,6 +139,8 @@ def test_a_departure_names_the_enrolled_hosts_that_no_rotation_reaches(env, dire
     operator.covey("host", "enroll", "n5", *cluster.remote_shell)
     operator.file.write_text(main)
     assert "Reinstall or switch off n5." in operator.covey("operator", "revoke", "eve", "--yes", code=4)
+    keys = ca_keys(operator)
+    assert "revoked already" in operator.covey("operator", "revoke", "eve", "--yes", code=4) and ca_keys(operator) == keys
 
 
 def test_a_revocation_ends_the_connections_that_etcd_has(env, directory):

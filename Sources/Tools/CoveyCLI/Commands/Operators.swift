@@ -47,6 +47,14 @@ private struct Departure {
         let (owners, view) = (CertificateOwners(session: session), await session.reader.observe(.full))
         let unknown = "there is no operator called \(name): \(Remedy.show(.operators))"
         let theirs = try owners.certificates(of: OperatorCertificateGrant.owner(name), unknown: unknown, view)
+        let exposed = Set((view.record?.exposedCAs ?? []).filter { $0.holder == name }.map(\.role))
+        if exposed == [CAKind.client.rawValue], !command.flag("rotate-cas"), theirs.allSatisfy({ $0.revoked != 0 }) {
+            let finish = Remedy.rotateCA(role: CAKind.client.rawValue).command(file: file)
+            show(
+                ["\(name) is revoked already, but has the old client CA. Give the applications new certificates, then: \(finish)"],
+                hadCAs: true)
+            return CommandFailure.exitCode(.stopped)
+        }
         let hadCAs = command.flag("rotate-cas") || theirs.contains(where: \.isOfFullOperator)
         if hadCAs {
             guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
