@@ -155,6 +155,18 @@ def test_a_revocation_ends_the_connections_that_etcd_has(env, directory):
     assert "STILL HAS any connection" in operator.covey("operator", "revoke", "bob", code=1)
 
 
+def test_a_revocation_includes_the_certificates_from_clusters_that_share_the_client_ca(env, directory):
+    main = Deployment(env, directory, voters=1).bootstrap()
+    events = main.beside("events", 1, tls=main.share_client_ca()).bootstrap()
+    for cluster, output in ((main, "of-main"), (events, "of-events")):
+        cluster.operator.covey("certs", "issue", "shop", "--output-dir", output)
+    foreign = Credentials.at(main.operator.directory / "of-events/client")
+    assert main.n1.accepts("client", foreign)
+    main.operator.covey("certs", "revoke", "shop")
+    until(lambda: not main.n1.accepts("client", foreign), "the certificate from the other cluster is still accepted")
+    assert events.n1.accepts("client", foreign)
+
+
 def test_a_revocation_that_fails_leaves_nothing_pending(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     cluster.add_operator("bob", "--full")

@@ -33,6 +33,7 @@ private struct AccessList {
     private(set) var notes = [
         "Anyone who can decrypt a current recovery kit is the operator root.",
         "Certificates that were signed by hand with a CA's key are not listed. Only a rotation of that CA ends their access.",
+        "Nor are those of other clusters that share the client CA, which are valid here too.",
     ]
     private let record: ClusterRecord
     private let now: Int64

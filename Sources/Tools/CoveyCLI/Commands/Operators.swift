@@ -169,6 +169,11 @@ private struct Departure {
         } else if !hadCAs, inventory.clientCA.externalDirectory != nil {
             items.append("Revoke their client certificate at your own CA. Until the members know of that, it STILL REACHES the data.")
         }
+        if !inventory.clientCA.isNone {
+            items.append(
+                "If other clusters share the client CA, revoke \(name) in each, on a machine that manages them all. If they had its key, "
+                    + "or there is no such machine, rotate it in all of them.")
+        }
         items += [
             "Remove their SSH keys from the hosts, and their access to the inventory's repository and to the pipeline's secrets.",
             "Review etcd's users and roles, set new passwords, and rotate the secrets that the cluster stores.",
@@ -215,6 +220,7 @@ struct CertificateOwners {
         async throws(OperationError) -> Int32
     {
         let now = session.runtime.now
+        let theirs = theirs + (try session.command.directory.certificatesOfSiblings(of: theirs.first?.owner ?? ""))
         let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: mayInterrupt(theirs, view)) {
             $0.revoke(theirs, now: now)
             $0.exposedCAs = $0.exposedCAs.filter { !cas.contains($0) } + cas

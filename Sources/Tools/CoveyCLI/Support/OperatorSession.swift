@@ -14,7 +14,7 @@ struct OperatorSession: Sendable {
     /// For the members' metrics pages.
     let memberHTTP: MemberHTTPClient
     fileprivate let anonymousHTTP: MemberHTTPClient
-    private let command: ClusterCommand
+    let command: ClusterCommand
     private let interruption: InterruptHandler
 
     fileprivate init(
