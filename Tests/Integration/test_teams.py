@@ -1294,8 +1294,19 @@ def test_a_pulled_file_neither_makes_the_cluster_forget_nor_undoes_later_commits
     assert "OUTDATED" in on_call.covey("apply", "--yes", code=3)
 
     on_call.covey("inventory", "pull")
+    on_call.edit("quietTime: 2s", "quietTime: 3s")
+    assert "decides the roles of n2, n4" in on_call.covey("apply", "--dry-run")
+    on_call.edit("quietTime: 3s", "quietTime: 2s")
     commit(pipeline.file.read_text(), on_call.file.read_text())
     assert not cluster.n1.record().deviations.roles
+
+
+def test_an_unedited_file_keeps_the_stand_in_of_an_evicted_host(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator = cluster.operator
+    operator.covey("member", "replace", "n2", "n4", "--yes")
+    operator.covey("host", "evict", "n2", "--yes")
+    assert "Nothing to do" in operator.covey("apply")
 
 
 def test_an_old_checkout_is_refused_without_any_generation(env, directory):

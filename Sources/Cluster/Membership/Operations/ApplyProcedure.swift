@@ -93,6 +93,7 @@ package final class ApplyProcedure: Procedure {
             } else if !(options.adding + options.removing + options.rebuilding).isEmpty {
                 showPendingEdits(coordinator, view)
             }
+            if plan.kind != .nothing, !options.isReviewed { showForgottenRoles(coordinator, target, view) }
             if plan.kind == .nothing, coordinator.operationToContinue(view) == nil {
                 coordinator.console.show(plan, target.inventory)
                 coordinator.noteIfFileIsCurrent()
@@ -158,6 +159,16 @@ package final class ApplyProcedure: Procedure {
     private static func showPendingEdits(_ coordinator: Coordinator, _ view: ClusterView) {
         guard let edits = view.record?.content.changes(by: coordinator.inventory), !edits.isEmpty else { return }
         coordinator.console.show("This ALSO applies the edits in \(coordinator.file):\n" + edits.map { "  * \($0)\n" }.joined())
+    }
+
+    /// The file may be a pulled copy with an urgent edit, and the repository's would then take those roles back.
+    private static func showForgottenRoles(_ coordinator: Coordinator, _ target: InventoryDocument, _ view: ClusterView) {
+        guard let record = view.record?.content else { return }
+        let kept = AgentPB.InventoryDeviations(of: target.inventory, from: coordinator.source, isReviewed: false, after: record).roles
+        let visible = AgentPB.InventoryDeviations(of: record.inventory.inventory, from: coordinator.source.inventory).roles
+        guard case let names = record.deviations.roles.filter({ !(kept + visible).contains($0) }), !names.isEmpty else { return }
+        coordinator.console.show(
+            "Note: from now on, the file decides the roles of \(names.joined(separator: ", ")). Commit them wherever you keep it.\n")
     }
 
     private static func showWhatTheClusterRemembers(_ coordinator: Coordinator) {

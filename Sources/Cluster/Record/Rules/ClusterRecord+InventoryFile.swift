@@ -19,12 +19,13 @@ extension ClusterRecord {
         if deviations.engine {
             resolved = try resolved.withEngine(inventory.inventory.engine.name).withoutAdoptedUnits(on: deviations.droppedUnits)
         }
-        let voters = Set(file.inventory.voters.map(\.name))
-        // A file without a host that stands in for a voter wants that voter back. One that names enough other voters replaces it.
-        let hasOtherVoters =
-            voters.count >= inventory.inventory.voters.count && voters.intersection(deviations.roles).isSubset(of: standIns)
-        if listed.isSuperset(of: standIns), !hasOtherVoters {
-            resolved = try resolved.withVoters(voters.subtracting(deviations.roles).union(standIns))
+        let written = Set(file.inventory.voters.map(\.name))
+        let remembered = written.subtracting(deviations.roles).union(standIns)
+        func keepsCount(_ voters: Set<String>) -> Bool { voters.subtracting(deviations.evicted).count == inventory.inventory.voters.count }
+        // A file without a host that stands in for a voter wants that voter back. One that exchanges such a host for another would
+        // otherwise change the number of voters.
+        if listed.isSuperset(of: standIns), keepsCount(remembered) || !keepsCount(written) {
+            resolved = try resolved.withVoters(remembered)
         }
         for host in deviations.evicted where listed.contains(host) { resolved = try resolved.withoutHost(host) }
         return resolved
