@@ -1,4 +1,23 @@
-# Releases
+"""What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
+
+import copy
+import hashlib
+import json
+import os
+import pathlib
+import re
+import shutil
+import signal
+import socket
+
+import pytest
+
+from harness.addresses import free_ports
+from harness.agents import (
+    AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
+
+pytestmark = pytest.mark.qualify("teams")
+OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
 
 
 def import_kit(cluster, machine):
@@ -106,7 +125,7 @@ def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_li
     assert "Nothing to do" in bob.covey("apply")
 
 
-# Releases
+# Former operators
 
 
 @pytest.mark.parametrize("is_cluster_running", [True, False])
@@ -286,7 +305,7 @@ def test_a_record_outlives_the_certificate_of_its_signer(env, directory):
     cluster.operator.covey("op", "unpause")
 
 
-# Releases
+# Rehearsals
 
 
 class Rehearsal:
@@ -1007,7 +1026,7 @@ def test_a_backup_location_has_one_writer(env, directory):
     assert len(list(pathlib.Path(directory).glob("late/main/*"))) == 1
 
 
-# Releases
+# Kits and rotations
 
 
 def rotate_all(operator, *options):
@@ -1092,7 +1111,7 @@ def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env,
     until(lambda: "; with the CA keys" in operator.covey("status"), "the backups lack the new CAs")
 
 
-# Releases
+# Operators
 
 
 def access(machine):
@@ -1265,7 +1284,7 @@ def test_the_api_servers_certificate_is_listed_at_once(env, directory):
     assert access(bob)["application", "kubeadm"]["state"] == "active"
 
 
-# Releases
+# Checkouts and pipelines
 
 
 def test_the_api_servers_certificate_comes_from_the_ca_that_a_colleague_has_made(env, directory):
@@ -1436,6 +1455,22 @@ def test_a_release_that_has_taken_the_cluster_down_is_replaced_as_the_status_adv
     assert {host.release() for host in cluster.voters} == {old}
     until(lambda: operator.status()["votersHealthy"] == 3, "the members do not serve")
     operator.expect_keys()
+
+
+def test_a_fix_that_does_not_end_an_outage_keeps_the_rollback_target(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, old = cluster.operator, cluster.n1.release()
+    binary, flag = unreliable_release(env, cluster)
+    operator.covey("upgrade", "--binary", binary, "--canary", "0s", "--soak", "0s")
+    flag.touch()
+    for host in cluster.voters:
+        os.kill(host.server_pid(), signal.SIGKILL)
+    until(lambda: "release rollback" in operator.covey("status", code=range(11, 15)), "the status does not suspect the release")
+    binary.write_text(binary.read_text() + "\n")
+    operator.covey("upgrade", "--binary", binary, "--yes", code=4)
+    operator.covey("op", "abort", "--yes", code=1)
+    operator.covey("release", "rollback", "--yes")
+    assert {host.release() for host in cluster.voters} == {old}
 
 
 def test_a_rollback_ends_an_outage_without_a_host_that_is_down(env, directory):

@@ -86,7 +86,10 @@ extension ClusterReport {
         assessAgentLinks(view)
         for symptom in [CARole.client, .peer].flatMap({ PortMonitor.symptoms($0, rows, view) }) { add(symptom) }
         describeRepairs(view)
-        assessRelease(view)
+        if let symptom = view.suspectedRelease {
+            add(symptom)
+            if symptom.remedies == [.rollBack] { prioritize(symptom) }
+        }
         // A restore loses data, so it comes after everything that may bring a host back.
         if rows.filter(\.isVoter).allSatisfy(\.isUnknown) {
             advise(.quorumUnknown, "if all hosts are lost", [view.record?.openOperation?.repeatedRestore ?? .restore])
@@ -394,18 +397,6 @@ extension ClusterReport {
 
     private mutating func reportHungServer(on name: String, _ remedy: Remedy) {
         advise(.memberHung, on: name, "the server on \(name) runs, but does not respond; it hangs, or waits for its disk", [remedy])
-    }
-
-    private mutating func assessRelease(_ view: ClusterView) {
-        let crashing = view.crashingVoters
-        let hasMissedRollback = view.record?.release != nil && view.rollbackTarget == view.record?.release
-        guard view.record?.openOperation == nil, !crashing.isEmpty,
-            crashing.count > 1 || hasMissedRollback || view.isStoppedByCrashes && view.rollbackTarget != nil
-        else { return }
-        let remedy = view.rollbackTarget == nil ? Remedy.upgradeToBinary : .rollBack
-        let text = "if the release is the cause of the crashes on \(crashing.joined(separator: ", "))"
-        advise(on: crashing[0], text, [remedy])
-        if remedy == .rollBack, let symptom = symptoms.last { prioritize(symptom) }
     }
 
     /// An agent that this machine reaches may be unreachable for the others.

@@ -58,7 +58,7 @@ package struct MemberRestarter: Sendable {
     package func roll(_ names: Set<String>, into target: Target) async throws(OperationError) {
         let view = await operation.observe()
         if let releases = target.releases, view.needsJointRestart, operation.record.allows(.outage) {
-            let rest = names.subtracting(try await revive(names, with: releases, view, isRollback: target.isRollback))
+            let rest = names.subtracting(try await revive(names, with: releases, view))
             if rest.isEmpty { return }
             return try await roll(rest, into: target, await operation.observe())
         }
@@ -66,14 +66,14 @@ package struct MemberRestarter: Sendable {
     }
 
     /// Restarts those that do not serve all at once, because none can until a quorum is back. Returns their names.
-    private func revive(_ names: Set<String>, with releases: [String: String], _ view: ClusterView, isRollback: Bool)
+    /// The rollback target is kept, in case this does not help.
+    private func revive(_ names: Set<String>, with releases: [String: String], _ view: ClusterView)
         async throws(OperationError)
         -> [String]
     {
         let unhealthy = view.unhealthyVoters
         let down = unhealthy.filter(names.contains)
         try await checkUpgradePath(down, releases, view)
-        if !isRollback { try await self.releases.forgetPrevious(beforeUpgradeTo: Set(releases.values)) }
         try await operation.run([
             Phase("restart \(down.joined(separator: ", "))", "together, because they were not serving") {
                 for name in down {

@@ -1,5 +1,6 @@
 // Which release a cluster runs (ADR 50).
 
+import Advice
 import AgentProtocol
 import Inventory
 
@@ -60,6 +61,15 @@ extension ClusterView {
 
     /// Whether the cluster is down, and another release may bring it back.
     package var isStoppedByCrashes: Bool { !crashingVoters.isEmpty && !members.values.contains(where: \.isHealthy) }
+
+    var suspectedRelease: Symptom? {
+        let hasMissedRollback = record?.release != nil && rollbackTarget == record?.release
+        guard record?.openOperation == nil, let first = crashingVoters.first,
+            crashingVoters.count > 1 || hasMissedRollback || isStoppedByCrashes && rollbackTarget != nil
+        else { return nil }
+        let text = "if the release is the cause of the crashes on \(crashingVoters.joined(separator: ", "))"
+        return Symptom(.advice, on: first, .healthy, text, [rollbackTarget == nil ? .upgradeToBinary : .rollBack])
+    }
 
     package func hosts(with release: ArtifactManifest) -> [String] {
         agents.filter { $0.value.releases.contains { $0.sha256 == release.sha256 && $0.problem.isEmpty } }.keys.sorted()
