@@ -32,7 +32,7 @@ package struct CallerIdentity: Sendable {
         let hasGrant = try PKIFileSystem.local.exists(ClusterCAs.operatorDirectory(directory) + "/agent.crt")
         if ClusterCAs.areOnThisMachine(directory), let missing = ExternalCA.missingFile(of: inventory, on: directory.disk) {
             // This renews the certificate for the agents before it fails.
-            do throws(PKIError) { caSet = try ClusterCAs(directory, inventory) } catch { if "\(error)" != "\(missing)" { throw error } }
+            do throws(PKIError) { caSet = try ClusterCAs(directory, inventory) } catch { if error != missing { throw error } }
             TerminalOutput.error("! \(missing)\n  Until then, you work without the CA keys.\n")
         } else if ClusterCAs.areOnThisMachine(directory) || !hasGrant {
             caSet = try ClusterCAs(directory, inventory)
