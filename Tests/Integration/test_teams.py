@@ -1,23 +1,4 @@
-"""What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
-
-import copy
-import hashlib
-import json
-import os
-import pathlib
-import re
-import shutil
-import signal
-import socket
-
-import pytest
-
-from harness.addresses import free_ports
-from harness.agents import (
-    AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
-
-pytestmark = pytest.mark.qualify("teams")
-OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
+# Releases
 
 
 def import_kit(cluster, machine):
@@ -125,7 +106,7 @@ def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_li
     assert "Nothing to do" in bob.covey("apply")
 
 
-# Former operators
+# Releases
 
 
 @pytest.mark.parametrize("is_cluster_running", [True, False])
@@ -184,6 +165,11 @@ def test_a_revocation_includes_the_certificates_from_clusters_that_share_the_cli
     main.operator.covey("certs", "revoke", "shop")
     until(lambda: not main.n1.accepts("client", foreign), "the certificate from the other cluster is still accepted")
     assert events.n1.accepts("client", foreign)
+
+    alice = main.add_operator("alice").client_credentials()
+    assert events.n1.accepts("client", alice)
+    events.operator.covey("operator", "revoke", "alice")
+    until(lambda: not events.n1.accepts("client", alice), "an operator of only the other cluster is still accepted")
 
 
 def test_a_revocation_that_fails_leaves_nothing_pending(env, directory):
@@ -305,7 +291,7 @@ def test_a_record_outlives_the_certificate_of_its_signer(env, directory):
     cluster.operator.covey("op", "unpause")
 
 
-# Rehearsals
+# Releases
 
 
 class Rehearsal:
@@ -1026,7 +1012,7 @@ def test_a_backup_location_has_one_writer(env, directory):
     assert len(list(pathlib.Path(directory).glob("late/main/*"))) == 1
 
 
-# Kits and rotations
+# Releases
 
 
 def rotate_all(operator, *options):
@@ -1111,7 +1097,7 @@ def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env,
     until(lambda: "; with the CA keys" in operator.covey("status"), "the backups lack the new CAs")
 
 
-# Operators
+# Releases
 
 
 def access(machine):
@@ -1284,7 +1270,7 @@ def test_the_api_servers_certificate_is_listed_at_once(env, directory):
     assert access(bob)["application", "kubeadm"]["state"] == "active"
 
 
-# Checkouts and pipelines
+# Releases
 
 
 def test_the_api_servers_certificate_comes_from_the_ca_that_a_colleague_has_made(env, directory):

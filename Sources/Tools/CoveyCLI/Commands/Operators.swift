@@ -198,7 +198,9 @@ struct CertificateOwners {
 
     /// `unknown` is the error if there are none.
     func certificates(of owner: String, unknown: String, _ view: ClusterView) throws(OperationError) -> [AgentPB.IssuedCertificate] {
-        let theirs = try all(view.record).filter { $0.owner == owner }
+        var theirs = try all(view.record).filter { $0.owner == owner }
+        let serials = Set(theirs.map(\.serial))
+        theirs += try session.command.directory.certificatesOfSiblings(of: owner).filter { !serials.contains($0.serial) }
         guard theirs.isEmpty else { return theirs }
         try session.coordinator.checking { try view.checkRecordIsKnown() }
         throw OperationError(.usage, text: unknown)
@@ -220,7 +222,6 @@ struct CertificateOwners {
         async throws(OperationError) -> Int32
     {
         let now = session.runtime.now
-        let theirs = theirs + (try session.command.directory.certificatesOfSiblings(of: theirs.first?.owner ?? ""))
         let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: mayInterrupt(theirs, view)) {
             $0.revoke(theirs, now: now)
             $0.exposedCAs = $0.exposedCAs.filter { !cas.contains($0) } + cas
