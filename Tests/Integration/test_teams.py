@@ -1,4 +1,23 @@
-# Releases
+"""What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
+
+import copy
+import hashlib
+import json
+import os
+import pathlib
+import re
+import shutil
+import signal
+import socket
+
+import pytest
+
+from harness.addresses import free_ports
+from harness.agents import (
+    AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
+
+pytestmark = pytest.mark.qualify("teams")
+OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
 
 
 def import_kit(cluster, machine):
@@ -106,7 +125,7 @@ def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_li
     assert "Nothing to do" in bob.covey("apply")
 
 
-# Releases
+# Former operators
 
 
 @pytest.mark.parametrize("is_cluster_running", [True, False])
@@ -291,7 +310,7 @@ def test_a_record_outlives_the_certificate_of_its_signer(env, directory):
     cluster.operator.covey("op", "unpause")
 
 
-# Releases
+# Rehearsals
 
 
 class Rehearsal:
@@ -451,9 +470,9 @@ def test_an_original_that_returns_beside_its_successor_is_reported_and_keeps_its
     assert "another cluster" in successor.covey("backup", "unpin", "latest", *own_timelines["original"], code=1) and pin.exists()
 
 
-def create_own_ca(ca):
+def create_own_ca(ca, name="corp"):
     """Returns the `spec.tls` that uses it."""
-    openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "3000", "-subj", "/CN=corp",
+    openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "3000", "-subj", "/CN=" + name,
             "-keyout", ca.with_suffix(".key"), "-out", ca.with_suffix(".crt"), "-addext", "keyUsage=keyCertSign,cRLSign")
     return "{clientCA: {mode: files, certificate: %s.crt, key: {file: %s.key}}}" % (ca, ca)
 
@@ -477,6 +496,21 @@ def test_a_kit_works_without_the_users_own_ca_and_says_what_is_missing(env, dire
     cluster.enroll()
     laptop.covey("restore", "-i", "key.txt", "--successor", "--yes")
     laptop.expect_keys()
+
+
+def test_an_own_ca_whose_key_is_lost_is_replaced_as_advised(env, directory):
+    ca = pathlib.Path(directory, "ca")
+    cluster = Deployment(env, directory, tls=create_own_ca(ca)).bootstrap()
+    operator = cluster.operator
+    operator.covey("certs", "issue", "shop")
+    create_own_ca(ca, "successor")
+    assert "tls/client-ca.crt from a host" in operator.covey("certs", "renew", code=3)
+    with ca.with_suffix(".crt").open("a") as bundle:
+        bundle.write((cluster.n1.configuration / "tls/client-ca.crt").read_text())
+    operator.covey("certs", "renew")
+    assert cluster.n1.accepts("client", Credentials.at(operator.directory / "shop/client"))
+    operator.covey("member", "replace", "n2", "n4", "--yes")
+    operator.expect_keys()
 
 
 def test_a_clone_does_not_get_the_users_own_ca(env, directory):
@@ -1012,7 +1046,7 @@ def test_a_backup_location_has_one_writer(env, directory):
     assert len(list(pathlib.Path(directory).glob("late/main/*"))) == 1
 
 
-# Releases
+# Kits and rotations
 
 
 def rotate_all(operator, *options):
@@ -1097,7 +1131,7 @@ def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env,
     until(lambda: "; with the CA keys" in operator.covey("status"), "the backups lack the new CAs")
 
 
-# Releases
+# Operators
 
 
 def access(machine):
@@ -1270,7 +1304,7 @@ def test_the_api_servers_certificate_is_listed_at_once(env, directory):
     assert access(bob)["application", "kubeadm"]["state"] == "active"
 
 
-# Releases
+# Checkouts and pipelines
 
 
 def test_the_api_servers_certificate_comes_from_the_ca_that_a_colleague_has_made(env, directory):

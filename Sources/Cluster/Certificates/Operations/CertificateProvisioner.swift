@@ -217,24 +217,31 @@ package struct CertificateProvisioner: Sendable {
         try checkOwnClock(view, environment)
         // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.
         if view.ledger?.isClosed == true, view.record?.openOperation?.isRecovery == true { return issuer }
-        let members = (view.record?.activeMembership?.voters ?? []).compactMap { view.agents[$0.name] }
-        for role in CARole.issuedByCovey(inventory) {
-            guard let own = issuer.fingerprint(role) else { continue }
-            let bundles = members.map { role == .client ? $0.clientTrustDigests : $0.peerTrustDigests }.filter { !$0.isEmpty }
-            let trusting = bundles.count { $0.contains(own) }
-            guard trusting * 2 < bundles.count else { continue }
+        guard let role = untrustedCAs(of: issuer, inventory, view).first else { return issuer }
+        let what =
+            "CERT: the members of \(inventory.name) do not trust the \(role.rawValue) CA on this machine "
+            + "(sha256:\(issuer.fingerprint(role)?.prefix(16) ?? "")...). Use the machine that has the cluster's current CAs.\n"
+        if let path = role.settings(inventory).files?.certificate {
             throw OperationError(
                 .refused,
-                text:
-                    "CERT: the members of \(inventory.name) do not trust the \(role.rawValue) CA on this machine "
-                    + "(sha256:\(own.prefix(16))...): only \(trusting) of \(bundles.count) do. "
-                    + "Use the machine that has the cluster's current CAs.\n"
-                    + "If the hosts were rolled back, run \(Remedy.apply), and then: \(Remedy.rotateCA(role: role.rawValue))\n"
-                    + "If it is lost and no recovery kit has them, move the state directory aside and run: "
-                    + "\(Remedy.enroll(host: nil, .reclaiming))"
-            )
+                text: what + "If this CA is to replace that one, append /etc/covey/\(inventory.name)/tls/\(role.bundle) from a host to "
+                    + "\(path), and run: \(Remedy.renewCertificates(host: nil))")
         }
-        return issuer
+        throw OperationError(
+            .refused,
+            text: what + "If the hosts were rolled back, run \(Remedy.apply), and then: \(Remedy.rotateCA(role: role.rawValue))\n"
+                + "If it is lost and no recovery kit has them, move the state directory aside and run: "
+                + "\(Remedy.enroll(host: nil, .reclaiming))")
+    }
+
+    /// The roles whose CA on this machine most members do not trust.
+    static func untrustedCAs(of issuer: any CertificateIssuer, _ inventory: Inventory, _ view: ClusterView) -> [CARole] {
+        let members = (view.record?.activeMembership?.voters ?? []).compactMap { view.agents[$0.name] }
+        return CARole.issuedByCovey(inventory).filter { role in
+            guard let own = issuer.fingerprint(role) else { return false }
+            let bundles = members.map { role == .client ? $0.clientTrustDigests : $0.peerTrustDigests }.filter { !$0.isEmpty }
+            return bundles.count { $0.contains(own) } * 2 < bundles.count
+        }
     }
 
     /// Commits that this machine's new CA has taken over, before any host gets a certificate from it.

@@ -1,5 +1,6 @@
 // `covey certs renew` and `covey certs repair`: new keys and certificates, host by host and without a restart. It needs no Raft quorum.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Rules
@@ -13,12 +14,34 @@ package struct CertificateRenewal: Procedure {
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let inventory = view.record?.inventory.inventory ?? coordinator.inventory
-        try CertificateProvisioner.checkCanProvision(arguments, inventory, view, coordinator.environment)
+        if Self.newOwnCAs(inventory, view, coordinator.environment).isEmpty {
+            try CertificateProvisioner.checkCanProvision(arguments, inventory, view, coordinator.environment)
+        }
         return Proposal()
     }
 
-    package func phases(_ operation: OpenOperation) -> [Phase] {
+    /// The user's CAs that the members do not trust yet, and whose bundle has another one. If the old key is lost, the new CA has to come
+    /// first in the bundle from the start. A host refuses a bundle under which its own certificates would be invalid.
+    private static func newOwnCAs(_ inventory: Inventory, _ view: ClusterView, _ environment: Environment) -> [(CARole, [UInt8])] {
+        guard let issuer = environment.certificates else { return [] }
+        return CertificateProvisioner.untrustedCAs(of: issuer, inventory, view).map { ($0, issuer.bundle($0)) }.filter { role, bundle in
+            role.settings(inventory).files != nil && bundle.ranges(of: "BEGIN CERTIFICATE".utf8).count > 1
+        }
+    }
+
+    package func phases(_ operation: OpenOperation) async -> [Phase] {
         let provisioner = CertificateProvisioner(operation)
+        let trust = Self.newOwnCAs(operation.inventory, await operation.observe(.hosts), operation.environment).map { role, bundle in
+            Phase("trust", "every member trusts the new \(role.rawValue) CA") {
+                for host in operation.voters { try await provisioner.trust(bundle, for: CAKind(role), on: host) }
+            }
+        }
+        if !trust.isEmpty, operation.inventory.engine.binary != nil {
+            let next = "\(Remedy.restart(host: nil)), and then \(Remedy.renewCertificates(host: nil)) again"
+            return trust + [
+                .unlisted { operation.console.log("! NOTHING WAS RENEWED, because etcd reads CAs only at its start. Run \(next)") }
+            ]
+        }
         let renewals = arguments.map { host in
             Phase("renew \(host)", "the new certificates are in place") {
                 try await provisioner.provision([host], isForced: true)
@@ -26,6 +49,6 @@ package struct CertificateRenewal: Procedure {
                 try await provisioner.verifyServedCertificates(host)
             }
         }
-        return renewals + [.unlisted { try await provisioner.updateIntermediatesOfSpares() }]
+        return trust + renewals + [.unlisted { try await provisioner.updateIntermediatesOfSpares() }]
     }
 }
