@@ -481,6 +481,8 @@ def test_a_kit_works_without_the_users_own_ca_and_says_what_is_missing(env, dire
     ca = pathlib.Path(directory, "ca")
     cluster = backed_up(env, directory, voters=1, tls=create_own_ca(ca))
     assert "your own CA. Store it too" in cluster.first_apply
+    cluster.operator.covey("certs", "rotate-ca", "agent", "--yes")
+    until(lambda: is_published(cluster, cluster.target), "the record is not in the target")
     for suffix in (".crt", ".key"):
         ca.with_suffix(suffix).unlink()
     laptop = Machine(env.covey, directory + "/laptop")

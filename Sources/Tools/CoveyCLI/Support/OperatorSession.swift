@@ -100,7 +100,7 @@ struct OperatorSession: Sendable {
 
     /// After a rotation of the agent CA, the agents let this machine in only once it has the new CA, which they therefore give to anybody.
     func withRotatedCAs() async throws(OperationError) -> OperatorSession {
-        guard identity.caSet != nil else { return self }
+        guard ClusterCAs.areOnThisMachine(command.directory) else { return self }
         let port = inventory.instance.metricsPort
         let responses = await agents.hosts.compactMap(agents.address).concurrentMap {
             await anonymousHTTP.send($0, port, SharedCAs.httpPath, isTLS: false)
