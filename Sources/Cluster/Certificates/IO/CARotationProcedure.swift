@@ -447,7 +447,7 @@ private struct CARotationSteps: Sendable {
 
     private func showUnlistedHosts() {
         guard case let names = operation.record.unlistedHosts, !names.isEmpty else { return }
-        let advice = rotation.shutsOutKeyHolders ? "Whoever has its key is root there, so reinstall them" : "Enroll them again"
+        let advice = rotation.shutsOutKeyHolders ? "Anyone with its key is root there, so reinstall them" : "Enroll them again"
         operation.console.log(
             "! these machines are not in the inventory, and keep the old CA: \(names.joined(separator: ", ")). \(advice) before any use")
     }

@@ -117,7 +117,8 @@ extension AgentPB.InventoryDeviations {
     package init(of target: Inventory, from file: InventoryDocument, isReviewed: Bool, after record: ClusterRecord?) {
         self.init(of: target, from: file.inventory)
         guard let record, !isReviewed, Set(record.issued.compactMap(\.operatorName)).count > 1 else { return }
-        let (current, old) = (record.inventory.inventory, record.deviations)
+        let current = record.inventory.inventory
+        let old = record.deviations
         // A file that cannot be resolved is refused before it is applied.
         guard (try? record.resolving(file))?.inventory.digest == current.digest else { return }
         let visible = Self(of: current, from: file.inventory)

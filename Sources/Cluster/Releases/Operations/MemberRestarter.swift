@@ -335,7 +335,8 @@ package struct MemberRestarter: Sendable {
 
     /// `covey apply` has put the inventory into effect by now, but joins and restores must not get its release. Returns the advice.
     private func rejectArtifact() async throws(OperationError) -> String {
-        let (inventory, record) = (operation.inventory, operation.record)
+        let inventory = operation.inventory
+        let record = operation.record
         guard inventory.artifact.file != nil else { return "" }
         guard record.inventory.inventory.digest == inventory.digest, let release = record.release else {
             return "\nRevert spec.server.artifact, or the next change installs that release again."

@@ -77,7 +77,8 @@ package struct UpgradeProcedure: Procedure {
 
     /// Returns the name of the release by host.
     private func install(_ operation: OpenOperation) async throws(OperationError) -> [String: String] {
-        let (distributor, hosts) = (ReleaseDistributor(operation), Self.hosts(operation))
+        let distributor = ReleaseDistributor(operation)
+        let hosts = Self.hosts(operation)
         if let binary { return try await distributor.install(binary, on: hosts) }
         guard let chosen = ArtifactManifest(options.release) else {
             return try await distributor.install(try operation.coordinator.artifact(of: operation.inventory), on: hosts)

@@ -47,7 +47,8 @@ extension StateDirectory {
             return try FileSystem.exists(path) ? Set(Certificate.load(path).map(\.fingerprint)) : []
         }
         do {
-            let (base, own) = (FileSystem.parent(of: root), try clientCAs(self))
+            let base = FileSystem.parent(of: root)
+            let own = try clientCAs(self)
             return try FileSystem.names(in: base).flatMap { name -> [AgentPB.IssuedCertificate] in
                 guard "\(base)/\(name)" != root, try FileSystem.isDirectory("\(base)/\(name)") else { return [] }
                 let sibling = try StateDirectory(base, cluster: name, uid: nil)
