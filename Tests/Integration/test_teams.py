@@ -1457,12 +1457,17 @@ def unreliable_release(env, cluster):
     return write_script(cluster.directory / "unreliable", script % (flag, env.covey)), flag
 
 
+def upgrade_to_unreliable_release(env, cluster):
+    binary, flag = unreliable_release(env, cluster)
+    cluster.operator.covey("upgrade", "--binary", binary, "--canary", "0s", "--soak", "0s")
+    return binary, flag
+
+
 @pytest.mark.parametrize("is_finalized", [False, True])
 def test_a_release_that_has_taken_the_cluster_down_is_replaced_as_the_status_advises(env, directory, is_finalized):
     cluster = Deployment(env, directory).bootstrap()
     operator, old = cluster.operator, cluster.n1.release()
-    binary, flag = unreliable_release(env, cluster)
-    operator.covey("upgrade", "--binary", binary, "--canary", "0s", "--soak", "0s")
+    binary, flag = upgrade_to_unreliable_release(env, cluster)
     if is_finalized:
         operator.covey("release", "finalize")
     flag.touch()
@@ -1482,8 +1487,7 @@ def test_a_release_that_has_taken_the_cluster_down_is_replaced_as_the_status_adv
 def test_a_fix_that_does_not_end_an_outage_keeps_the_rollback_target(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, old = cluster.operator, cluster.n1.release()
-    binary, flag = unreliable_release(env, cluster)
-    operator.covey("upgrade", "--binary", binary, "--canary", "0s", "--soak", "0s")
+    binary, flag = upgrade_to_unreliable_release(env, cluster)
     flag.touch()
     for host in cluster.voters:
         os.kill(host.server_pid(), signal.SIGKILL)
@@ -1498,8 +1502,7 @@ def test_a_fix_that_does_not_end_an_outage_keeps_the_rollback_target(env, direct
 def test_a_rollback_ends_an_outage_without_a_host_that_is_down(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator, old = cluster.operator, cluster.n1.release()
-    binary, flag = unreliable_release(env, cluster)
-    operator.covey("upgrade", "--binary", binary, "--canary", "0s", "--soak", "0s")
+    binary, flag = upgrade_to_unreliable_release(env, cluster)
     flag.touch()
     cluster.n1.kill()
     os.kill(cluster.n2.server_pid(), signal.SIGKILL)
