@@ -1,23 +1,4 @@
-"""What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
-
-import copy
-import hashlib
-import json
-import os
-import pathlib
-import re
-import shutil
-import signal
-import socket
-
-import pytest
-
-from harness.addresses import free_ports
-from harness.agents import (
-    AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
-
-pytestmark = pytest.mark.qualify("teams")
-OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
+# Releases
 
 
 def import_kit(cluster, machine):
@@ -111,6 +92,40 @@ def test_any_operator_revokes_the_agent_of_a_spare_that_was_reinstalled(env, dir
     until(lambda: not cluster.n1.accepts("agent", old), "the discarded machine is still accepted")
 
 
+def reinstall(cluster, host):
+    """Returns a certificate for root that the host's former disk has issued."""
+    root = host.intermediate("client").issue(cluster.directory / (host.name + "-root"), "/CN=root")
+    host.kill()
+    shutil.rmtree(host.root)
+    return root
+
+
+def test_a_cluster_that_is_created_again_does_not_trust_its_former_machines(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    cluster.operator.covey("certs", "distribute-cas")
+    control = cluster.n4.intermediate("client").issue(cluster.directory / "control", "/CN=root")
+    cluster.operator.covey("decommission", "--yes")
+    former = [reinstall(cluster, host) for host in (cluster.n1, cluster.n2)]
+    cluster.operator.covey("host", "enroll", "n1", "n2", *cluster.remote_shell)
+    for host in (cluster.n1, cluster.n2):
+        host.start()
+    cluster.operator.covey("apply", "--yes", "--soak", "0s")
+    assert [cluster.n1.accepts("client", root) for root in former + [control]] == [False, False, True]
+
+
+def test_a_voter_that_is_reinstalled_around_its_data_loses_its_former_certificates(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    host = cluster.n2
+    former = host.intermediate("client").issue(cluster.directory / "root", "/CN=root")
+    host.kill()
+    shutil.rmtree(host.root / "etc/covey")
+    cluster.operator.covey("host", "enroll", "n2", *cluster.remote_shell)
+    host.start()
+    cluster.operator.covey("apply", "--yes", "--soak", "0s")
+    cluster.operator.wait_until_healthy()
+    until(lambda: not any(voter.accepts("client", former) for voter in cluster.voters), "the former disk is still accepted")
+
+
 def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_listed(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     bob = cluster.add_operator("bob")
@@ -125,7 +140,7 @@ def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_li
     assert "Nothing to do" in bob.covey("apply")
 
 
-# Former operators
+# Releases
 
 
 @pytest.mark.parametrize("is_cluster_running", [True, False])
@@ -310,7 +325,7 @@ def test_a_record_outlives_the_certificate_of_its_signer(env, directory):
     cluster.operator.covey("op", "unpause")
 
 
-# Rehearsals
+# Releases
 
 
 class Rehearsal:
@@ -1048,7 +1063,7 @@ def test_a_backup_location_has_one_writer(env, directory):
     assert len(list(pathlib.Path(directory).glob("late/main/*"))) == 1
 
 
-# Kits and rotations
+# Releases
 
 
 def rotate_all(operator, *options):
@@ -1133,7 +1148,7 @@ def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env,
     until(lambda: "; with the CA keys" in operator.covey("status"), "the backups lack the new CAs")
 
 
-# Operators
+# Releases
 
 
 def access(machine):
@@ -1306,7 +1321,7 @@ def test_the_api_servers_certificate_is_listed_at_once(env, directory):
     assert access(bob)["application", "kubeadm"]["state"] == "active"
 
 
-# Checkouts and pipelines
+# Releases
 
 
 def test_the_api_servers_certificate_comes_from_the_ca_that_a_colleague_has_made(env, directory):

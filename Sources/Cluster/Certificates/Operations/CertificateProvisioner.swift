@@ -95,6 +95,7 @@ package struct CertificateProvisioner: Sendable {
         let missing = Self.missingIntermediates(hosts, inventory, view, operation.record, operation.environment)
         guard let first = missing.first else { return [] }
         let issuer = try Self.issuer(for: first.host, inventory, view, operation.environment)
+        try await revokeCertificatesOfFormerMachines(hosts, view)
         let requests = try await missing.concurrently { host, role in
             try await operation.step(
                 "ca-key", on: host, RPC.Agent.generateCAKey, returning: AgentPB.SigningRequestFile.self, changesHost: false
@@ -114,6 +115,25 @@ package struct CertificateProvisioner: Sendable {
             }
         }
         return Set(missing.map(\.host))
+    }
+
+    /// A host that has none of the certificates that were issued to it has been reinstalled or exchanged, and its former disk has them.
+    /// This must precede the issuing of new ones, after which nothing distinguishes the two machines.
+    func revokeCertificatesOfFormerMachines(_ hosts: [String], _ view: ClusterView) async throws(OperationError) {
+        guard let issuer = operation.environment.certificates else { return }
+        let empty = inventory.hosts.filter { host in
+            guard hosts.contains(host.name), let agent = view.agents[host.name] else { return false }
+            return agent.unit?.active != "active" && (agent.intermediates + agent.certificates).allSatisfy(\.serial.isEmpty)
+        }
+        let revoked = Set(operation.record.revoked.map(\.serial))
+        let former = (operation.record.issued + (try issuer.issued())).filter {
+            $0.isOfMember && !revoked.contains($0.serial) && empty.contains(where: $0.wasIssued)
+        }
+        guard !former.isEmpty else { return }
+        try await operation.commit { [now = operation.runtime.now] in $0.revoke(former, now: now) }
+        for host in Set(former.map(\.owner)).sorted() {
+            operation.console.log(host, "it no longer has its earlier certificates, so they were revoked")
+        }
     }
 
     /// Gives the spares their intermediate CAs, if agents or operators without the CA keys may have to put members on them.
@@ -143,7 +163,9 @@ package struct CertificateProvisioner: Sendable {
 
     /// For CAs that allow no intermediates: the hosts generate the keys, and this machine issues the certificates.
     private func issueLeaves(_ hosts: [String]) async throws(OperationError) {
-        let issuer = try Self.issuer(for: hosts.joined(separator: ", "), inventory, await operation.observe(.hosts), operation.environment)
+        let view = await operation.observe(.hosts)
+        let issuer = try Self.issuer(for: hosts.joined(separator: ", "), inventory, view, operation.environment)
+        try await revokeCertificatesOfFormerMachines(hosts, view)
         let kinds = CARole.inUse(inventory).flatMap { $0 == .client ? ["server", "client"] : ["peer"] }
         let bundles = CARole.issuedByCovey(inventory).map { AgentPB.CertificateFile(name: "\($0.rawValue)-ca", pem: issuer.bundle($0)) }
         for host in hosts {

@@ -37,7 +37,12 @@ struct Bootstrap: Sendable {
                     record.setRelease(nil, under: inventory, isRollback: false)
                 }
             },
-            Phase("certificates", certificates) { try await CertificateProvisioner(operation).provision(names) },
+            Phase("certificates", certificates) {
+                let provisioner = CertificateProvisioner(operation)
+                let spares = inventory.hosts.filter { $0.role == .spare }.map(\.name)
+                if !spares.isEmpty { try await provisioner.revokeCertificatesOfFormerMachines(spares, await operation.observe(.hosts)) }
+                try await provisioner.provision(names)
+            },
             Phase("configuration", "a new cluster of \(names.joined(separator: ", "))") {
                 try await ReleaseDistributor(operation).stageAndActivate(names)
                 try await hosts.render(names)
