@@ -30,7 +30,9 @@ enum Fixture {
 
     /// Four hosts, of which the others are spares. `spec` is one more line of the specification.
     static func document(_ voters: [Int] = [1, 2, 3], generation: Int = 1, spec: String = "") throws -> InventoryDocument {
-        let hosts = (1...4).map { "    kv\($0): {address: 10.0.0.\($0), role: \(voters.contains($0) ? "voter" : "spare")}\n" }
+        let hosts = (1...max(4, voters.max() ?? 0)).map {
+            "    kv\($0): {address: 10.0.0.\($0), role: \(voters.contains($0) ? "voter" : "spare")}\n"
+        }
         let policy = voters.count % 2 == 0 ? "  policy: {evenVoters: true}\n" : ""
         let text = "metadata: {name: main, generation: \(generation)}\nspec:\n  \(spec)\n\(policy)  hosts:\n" + hosts.joined()
         return try InventoryDocument(parsing: text)

@@ -29,6 +29,7 @@ struct InventoryFileTests {
         #expect(try voters(file([1, 2])) == ["kv1", "kv4"])
         #expect(try voters(file().withoutHost("kv4")) == ["kv1", "kv2", "kv3"])
         #expect(try voters(file([2, 3, 4])) == ["kv2", "kv3", "kv4"])
+        #expect(try voters(file([1, 2, 3, 4, 5])) == ["kv1", "kv2", "kv3", "kv4", "kv5"])
     }
 
     @Test(arguments: [

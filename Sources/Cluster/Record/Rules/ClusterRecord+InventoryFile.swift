@@ -21,10 +21,13 @@ extension ClusterRecord {
         }
         let written = Set(file.inventory.voters.map(\.name))
         let remembered = written.subtracting(deviations.roles).union(standIns)
-        func keepsCount(_ voters: Set<String>) -> Bool { voters.subtracting(deviations.evicted).count == inventory.inventory.voters.count }
+        func count(_ voters: Set<String>) -> Int { voters.subtracting(deviations.evicted).count }
+        func keepsCount(_ voters: Set<String>) -> Bool { count(voters) == inventory.inventory.voters.count }
+        // A file that grows the cluster may count on both a replaced host and its stand-in.
+        let wantsBoth = written.isSuperset(of: standIns) && count(remembered).isMultiple(of: 2) && !count(written).isMultiple(of: 2)
         // A file without a host that stands in for a voter wants that voter back. One that exchanges such a host for another would
         // otherwise change the number of voters.
-        if listed.isSuperset(of: standIns), keepsCount(remembered) || !keepsCount(written) {
+        if listed.isSuperset(of: standIns), keepsCount(remembered) || !keepsCount(written) && !wantsBoth {
             resolved = try resolved.withVoters(remembered)
         }
         for host in deviations.evicted where listed.contains(host) { resolved = try resolved.withoutHost(host) }
