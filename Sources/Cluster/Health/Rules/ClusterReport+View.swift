@@ -178,7 +178,7 @@ extension ClusterReport {
         if !record.pauseReason.isEmpty { notes.append("operations are paused: \(record.pauseReason)") }
         if !record.hasRecoveryKit, record.activeMembership != nil {
             notes.append(
-                "no recovery kit has been stored, so the CA keys exist on one machine only: \(Remedy.exportRecoveryKit.command(file: file))"
+                "no recovery kit has been stored for the current CAs and backup keys: \(Remedy.exportRecoveryKit.command(file: file))"
             )
         }
         let healthy = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }

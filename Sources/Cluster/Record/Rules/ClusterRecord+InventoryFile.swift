@@ -79,7 +79,10 @@ extension ClusterRecord {
                 appliedFiles = appliedFiles.suffix(Self.appliedFilesMax - 1) + [fingerprint]
             }
             deviations = source.deviations ?? .init()
-            addKeysWithCAs(caRecipients(of: inventory.inventory).filter { !caRecipients(of: target.inventory).contains($0) }, ofKit: false)
+            let retired = caRecipients(of: inventory.inventory).filter { !caRecipients(of: target.inventory).contains($0) }
+            addKeysWithCAs(retired, ofKit: false)
+            // The stored kit may need one of them.
+            if !retired.isEmpty { hasRecoveryKit = false }
         }
         if target.inventory.generation != inventory.inventory.generation { isGenerationAutomatic = false }
         inventory = target
