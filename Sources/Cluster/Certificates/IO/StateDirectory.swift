@@ -72,6 +72,13 @@ package struct StateDirectory: Sendable {
         if !disk.mayExist(ignored) { bestEffort { try disk.write(Array("*\n".utf8), to: ignored, mode: 0o644) } }
     }
 
+    /// Creates a directory for an application's key. It is usually in the inventory's checkout, so a new one is ignored by git.
+    package static func createForKeys(_ path: String) throws(PKIError) {
+        guard try !PKIFileSystem.local.exists(path) else { return }
+        try PKIFileSystem.local.makeDirectories(path)
+        try PKIFileSystem.local.write(Array("*\n".utf8), to: path + "/.gitignore", mode: 0o644)
+    }
+
     package var record: String { root + "/record" }
     package var lock: String { root + "/lock" }
     package var pki: String { root + "/pki" }

@@ -76,7 +76,7 @@ extension ClusterCommand {
         try caSet.issuedIndex.add([entry], now: caSet.now)
         let credentials = TLSCredentials(trustedCA: output + "/ca.crt", certificate: output + "/client.crt", key: output + "/client.key")
         let environment = ClientEnvironment(inventory, credentials, try memberHosts())
-        try FileSystem.makeDirectories(output)
+        try StateDirectory.createForKeys(output)
         try FileSystem.write(caSet.bundle(.client), to: credentials.trustedCA, mode: 0o644)
         try FileSystem.write(leaf.pem + caSet.crossCertificate(.client), to: credentials.certificate, mode: 0o644)
         try FileSystem.write(key.pem, to: credentials.key, mode: 0o600)

@@ -53,7 +53,7 @@ extension Subcommand {
         do throws(PKIError) {
             let key = try PrivateKey.generate()
             let (trusted, leaf) = try issueFromClusterCA(inventory, directory, key, overrides)
-            try PKIFileSystem.local.makeDirectories(output)
+            try StateDirectory.createForKeys(output)
             try PKIFileSystem.local.write(trusted, to: output + "/ca.crt", mode: 0o644)
             try PKIFileSystem.local.write(key.pem, to: output + "/apiserver-etcd-client.key", mode: 0o600)
             try PKIFileSystem.local.write(leaf.pem, to: output + "/apiserver-etcd-client.crt", mode: 0o644)
