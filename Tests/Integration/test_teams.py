@@ -1,4 +1,23 @@
-# Releases
+"""What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
+
+import copy
+import hashlib
+import json
+import os
+import pathlib
+import re
+import shutil
+import signal
+import socket
+
+import pytest
+
+from harness.addresses import free_ports
+from harness.agents import (
+    AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
+
+pytestmark = pytest.mark.qualify("teams")
+OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
 
 
 def import_kit(cluster, machine):
@@ -140,7 +159,7 @@ def test_an_agent_whose_enrollment_could_not_be_recorded_is_reported_and_then_li
     assert "Nothing to do" in bob.covey("apply")
 
 
-# Releases
+# Former operators
 
 
 @pytest.mark.parametrize("is_cluster_running", [True, False])
@@ -204,6 +223,26 @@ def test_a_revocation_includes_the_certificates_from_clusters_that_share_the_cli
     assert events.n1.accepts("client", alice)
     events.operator.covey("operator", "revoke", "alice")
     until(lambda: not events.n1.accepts("client", alice), "an operator of only the other cluster is still accepted")
+
+
+def test_a_revocation_includes_what_a_colleague_has_issued_in_a_cluster_that_shares_the_client_ca(env, directory):
+    main = Deployment(env, directory, voters=1).bootstrap()
+    events = main.beside("events", 1, tls=main.share_client_ca()).bootstrap()
+    colleague = Machine(env.covey, main.directory / "colleague", "events.yaml")
+    shutil.copy(events.operator.file, colleague.file)
+    shutil.copytree(main.operator.state, colleague.state)
+    main.operator.covey("certs", "issue", "shop")
+    assert (main.operator.directory / "shop/.gitignore").read_text() == "*\n"
+    colleague.covey("certs", "issue", "shop")
+    foreign = Credentials.at(colleague.directory / "shop/client")
+
+    events.n1.kill()
+    assert "may be MISSED" in main.operator.covey("certs", "revoke", "shop", code=1)
+    until(lambda: not main.n1.accepts("client", Credentials.at(main.operator.directory / "shop/client")), "nothing was revoked")
+    assert main.n1.accepts("client", foreign)
+    events.n1.start()
+    main.operator.covey("certs", "revoke", "shop")
+    until(lambda: not main.n1.accepts("client", foreign), "the colleague's certificate is still accepted")
 
 
 def test_a_revocation_that_fails_leaves_nothing_pending(env, directory):
@@ -325,7 +364,7 @@ def test_a_record_outlives_the_certificate_of_its_signer(env, directory):
     cluster.operator.covey("op", "unpause")
 
 
-# Releases
+# Rehearsals
 
 
 class Rehearsal:
@@ -1063,7 +1102,7 @@ def test_a_backup_location_has_one_writer(env, directory):
     assert len(list(pathlib.Path(directory).glob("late/main/*"))) == 1
 
 
-# Releases
+# Kits and rotations
 
 
 def rotate_all(operator, *options):
@@ -1148,7 +1187,7 @@ def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env,
     until(lambda: "; with the CA keys" in operator.covey("status"), "the backups lack the new CAs")
 
 
-# Releases
+# Operators
 
 
 def access(machine):
@@ -1321,7 +1360,7 @@ def test_the_api_servers_certificate_is_listed_at_once(env, directory):
     assert access(bob)["application", "kubeadm"]["state"] == "active"
 
 
-# Releases
+# Checkouts and pipelines
 
 
 def test_the_api_servers_certificate_comes_from_the_ca_that_a_colleague_has_made(env, directory):

@@ -35,7 +35,8 @@ extension Subcommand {
             options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
         let name = try command.applicationName()
-        let (owners, view) = (CertificateOwners(session: session), await session.reader.observe(.full))
+        let owners = try await CertificateOwners(session)
+        let view = await session.reader.observe(.full)
         let theirs = try owners.certificates(
             of: CertificateOwners.applicationPrefix + name, unknown: "no certificate was issued to \(name)", view)
         return try await owners.revoke(theirs, of: name, commandName: command.name, view)

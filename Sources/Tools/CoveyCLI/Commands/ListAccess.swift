@@ -16,7 +16,7 @@ extension Subcommand {
         let view = await session.reader.observe(.hosts)
         if view.agents.isEmpty { session.console.log("! no agent is reachable, so this list may be incomplete or out of date") }
         let record = view.record?.content ?? ClusterRecord(uid: session.agents.uid, inventory: session.coordinator.document)
-        let list = AccessList(record, try CertificateOwners(session: session).all(view.record), now: session.runtime.now)
+        let list = AccessList(record, try CertificateOwners.all(view.record, session), now: session.runtime.now)
         if command.values.asJSON {
             TerminalOutput.json(["access": list.table.json, "notes": .array(list.notes.map { .string($0) })])
         } else {

@@ -18,7 +18,7 @@ extension Subcommand {
             "revoke", "NAME", "end an operator's access, and list what else they could hold",
             description: """
                 For a full operator, this also rotates the agent and peer CAs, and begins to rotate the client CA.
-                Exit codes: 0 done, 1 a host has not learned of it yet or etcd could not be restarted,
+                Exit codes: 0 done, 1 a host or a cluster with the same client CA was not reached, or etcd could not be restarted,
                 4 a CA that they have is still trusted.
                 """,
             options: CommonOptions.standard + [
@@ -44,7 +44,8 @@ private struct Departure {
     private var inventory: Inventory { session.reader.record?.inventory.inventory ?? session.inventory }
 
     func run() async throws(OperationError) -> Int32 {
-        let (owners, view) = (CertificateOwners(session: session), await session.reader.observe(.full))
+        let owners = try await CertificateOwners(session)
+        let view = await session.reader.observe(.full)
         let unknown = "there is no operator called \(name): \(Remedy.show(.operators))"
         let theirs = try owners.certificates(of: OperatorCertificateGrant.owner(name), unknown: unknown, view)
         let exposed = Set((view.record?.exposedCAs ?? []).filter { $0.holder == name }.map(\.role))
@@ -187,10 +188,17 @@ private struct Departure {
 struct CertificateOwners {
     static let applicationPrefix = "client "
 
-    let session: OperatorSession
+    private let session: OperatorSession
+    private let shared: SharedClientCA
+
+    init(_ session: OperatorSession) async throws(OperationError) {
+        self.session = session
+        shared = try await SharedClientCA(session)
+        for gap in shared.gaps { session.console.log("! \(gap)") }
+    }
 
     /// The certificates that the cluster record or this machine knows of.
-    func all(_ record: VerifiedRecord?) throws(OperationError) -> [AgentPB.IssuedCertificate] {
+    static func all(_ record: VerifiedRecord?, _ session: OperatorSession) throws(OperationError) -> [AgentPB.IssuedCertificate] {
         let recorded = (record?.issued ?? []) + (record?.revoked ?? [])
         let serials = Set(recorded.map(\.serial))
         return recorded + (try session.coordinator.environment.certificates?.issued() ?? []).filter { !serials.contains($0.serial) }
@@ -198,9 +206,9 @@ struct CertificateOwners {
 
     /// `unknown` is the error if there are none.
     func certificates(of owner: String, unknown: String, _ view: ClusterView) throws(OperationError) -> [AgentPB.IssuedCertificate] {
-        var theirs = try all(view.record).filter { $0.owner == owner }
+        var theirs = try Self.all(view.record, session).filter { $0.owner == owner }
         let serials = Set(theirs.map(\.serial))
-        theirs += try session.command.directory.certificatesOfSiblings(of: owner).filter { !serials.contains($0.serial) }
+        theirs += shared.certificates.filter { $0.owner == owner && !serials.contains($0.serial) }
         guard theirs.isEmpty else { return theirs }
         try session.coordinator.checking { try view.checkRecordIsKnown() }
         throw OperationError(.usage, text: unknown)
@@ -241,8 +249,9 @@ struct CertificateOwners {
         // The rotation of a member CA restarts them anyway.
         let isRestartDue = cas.contains { $0.role == CAKind.peer.rawValue }
         if !isRestartDue, theirs.contains(where: { $0.ca == CAKind.client.rawValue }), await !closeConnections(of: name, after) { return 1 }
-        if missing.isEmpty { session.console.log("revoked \(name) on all hosts") }
-        return missing.isEmpty ? 0 : 1
+        let isComplete = missing.isEmpty && shared.gaps.isEmpty
+        session.console.log(isComplete ? "revoked \(name) on all hosts" : "revoked \(name), except as reported above")
+        return isComplete ? 0 : 1
     }
 
     /// etcd checks for revocation only in a handshake. Returns false if its members could not be restarted.

@@ -116,6 +116,13 @@ struct OperatorSession: Sendable {
         return try reloaded()
     }
 
+    /// Observes the hosts of another cluster that this machine manages.
+    func observe(_ other: StateDirectory, _ known: VerifiedRecord) async throws(OperationError) -> ClusterView {
+        let file = InventoryFile(path: other.record, document: known.inventory)
+        let environment = try Environment.ofOperator(file, other, interruption: interruption, confirmation: .prompt).environment
+        return try await Coordinator(file.document, uid: known.uid, environment).reader.observe(.hosts)
+    }
+
     /// A session with the inventory file, the CAs and the operator's certificates as they are now.
     func reloaded() throws(OperationError) -> OperatorSession {
         try OperatorSession(try command.reloaded(), interruption, anonymousHTTP: anonymousHTTP) { _ in memberHTTP }

@@ -40,26 +40,6 @@ extension StateDirectory {
                 + "does not list. The file may be a copy that has kept the UID.\nSee: \(Remedy.show(.status).command(file: file.path))")
     }
 
-    /// The owner's client certificates from this machine's other clusters that share a client CA with this one, which accepts them too.
-    func certificatesOfSiblings(of owner: String) throws(OperationError) -> [AgentPB.IssuedCertificate] {
-        func clientCAs(_ directory: StateDirectory) throws -> Set<[UInt8]> {
-            let path = directory.client + "/ca.crt"
-            return try FileSystem.exists(path) ? Set(Certificate.load(path).map(\.fingerprint)) : []
-        }
-        do {
-            let base = FileSystem.parent(of: root)
-            let own = try clientCAs(self)
-            return try FileSystem.names(in: base).flatMap { name -> [AgentPB.IssuedCertificate] in
-                guard "\(base)/\(name)" != root, try FileSystem.isDirectory("\(base)/\(name)") else { return [] }
-                let sibling = try StateDirectory(base, cluster: name, uid: nil)
-                guard try !clientCAs(sibling).isDisjoint(with: own) else { return [] }
-                let record = try sibling.knownRecord()
-                let all = try IssuedCertificateIndex(sibling.pki + "/issued").all(now: 0) + (record?.issued ?? []) + (record?.revoked ?? [])
-                return all.filter { $0.owner == owner && $0.ca == CAKind.client.rawValue }
-            }
-        } catch { throw OperationError(error) }
-    }
-
     /// Nil unless a rotation for a compromise has left this machine with incomplete CAs, which it must not pass on.
     func exclusionNotice() throws(OperationError) -> String? {
         guard ClusterCAs.areOnThisMachine(self), let record = try knownRecord() else { return nil }
