@@ -697,7 +697,7 @@ def test_an_eviction_outlasts_the_loss_of_all_hosts(env, directory, kit):
     owner, laptop = cluster.operator, Machine(env.covey, cluster.directory / "laptop", "cluster.yaml")
     owner.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "old")
     evicted, cluster.operator = cluster.backup_host(), cluster.add_operator("alice")
-    cluster.operator.covey("host", "evict", evicted.name, "--yes")
+    assert "DISTRUSTS any backups" in cluster.operator.covey("host", "evict", evicted.name, "--yes")
     evicted.kill()
     cluster.back_up()
     owner.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "new")

@@ -50,6 +50,7 @@ package struct HostEviction: EmergencyProcedure {
             impact.losses += restarts.losses.filter { !impact.losses.contains($0) }
             impact.tolerance = impact.tolerance ?? restarts.tolerance
         }
+        if current.backup != nil, !record.evicted.contains(name) { impact.losses.append(.backups(signedBy: name)) }
         let target = try coordinator.checking {
             guard current.hosts.contains(where: { $0.name == name }) else { return record.inventory }
             return try record.inventory.withoutHost(name)

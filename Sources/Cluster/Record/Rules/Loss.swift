@@ -30,6 +30,8 @@ package enum Loss: Sendable, Hashable {
     case presentData
     /// Somebody who had the CA keys has left.
     case allCAs
+    /// An evicted host's signatures no longer count.
+    case backups(signedBy: String)
     /// Grants and revocations that a rollback has undone are repeated.
     case access(of: String)
     /// The inventory file resembles an earlier one. A revert cannot be distinguished from an old branch in the same checkout.
@@ -50,6 +52,7 @@ package enum Loss: Sendable, Hashable {
         case .succession: "succession"
         case .presentData: "present data"
         case .allCAs: "all CAs"
+        case .backups(let host): "backups of \(host)"
         case .access(let summary): "repeat \(summary)"
         case .recentChanges: "undo"
         case .leaveEtcd34: "leave 3.4"
@@ -77,6 +80,7 @@ package enum Loss: Sendable, Hashable {
         case .allCAs:
             "ROTATES all CAs: other operators and existing kits lose access, applications will need new certificates, "
                 + "and existing backups can be restored only with --accept-unsigned"
+        case .backups(let host): "DISTRUSTS any backups that \(host) has signed, even pinned ones: restoring them needs --accept-unsigned"
         case .access(let summary): "REPEATS what a rollback has undone: \(summary)"
         case .recentChanges: "UNDOES changes that were applied recently. If the file is outdated, update your checkout instead"
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
