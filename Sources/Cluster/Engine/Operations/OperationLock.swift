@@ -115,7 +115,9 @@ actor OperationLock {
                 known.contains($0) && (isComplete || latest.agents[$0]?.record?.payload.isEmpty == false)
             }
         } catch {
-            throw isContended ? OperationError(.locked, text: error.text) : error
+            guard isContended else { throw error }
+            let refusals = reasons.sorted { $0.key < $1.key }.map { "\n  \($0.key): \($0.value)" }.joined()
+            throw OperationError(.locked, text: "another operation has taken the lock; run the command again when it has ended:\(refusals)")
         }
         do throws(OperationError) { try await commit(record, after: request.startsEra ? nil : head?.content) } catch {
             // A higher ballot can still win between the promises and the first record.
