@@ -140,6 +140,7 @@ def test_a_voter_that_is_reinstalled_around_its_data_loses_its_former_certificat
     shutil.rmtree(host.root / "etc/covey")
     cluster.operator.covey("host", "enroll", "n2", *cluster.remote_shell)
     host.start()
+    until(lambda: "restarted" in cluster.operator.covey("status", code=(0, 11, 12, 13, 14)), "the server does not fail without its files")
     cluster.operator.covey("apply", "--yes", "--soak", "0s")
     cluster.operator.wait_until_healthy()
     until(lambda: not any(voter.accepts("client", former) for voter in cluster.voters), "the former disk is still accepted")
@@ -348,8 +349,11 @@ def test_one_host_with_a_former_operators_key_decides_nothing(env, directory, fo
     revoked = {certificate.serial for certificate in cluster.n1.record().revoked}
     assert not cluster.n1.agent_accepts(cluster.n3.credentials("agent"), "Accept", forged)
 
-    assert not (pipeline.state / "main/record").exists()
-    assert ("record.invalid", "n3") in {(finding["code"], finding["host"]) for finding in pipeline.status()["findings"]}
+    def is_reported(machine):
+        return ("record.invalid", "n3") in {(finding["code"], finding["host"]) for finding in machine.status()["findings"]}
+
+    until(lambda: is_reported(cluster.operator), "the forged record is not reported")
+    assert not (pipeline.state / "main/record").exists() and is_reported(pipeline)
     until(lambda: pipeline.status()["votersHealthy"] == 3, "the members do not serve")
     pipeline.covey("host", "evict", "n3", "--yes")
     for host in (cluster.n1, cluster.n2, cluster.n4):

@@ -488,8 +488,11 @@ package struct ChangePlanner {
         }
         let isHealthy = view.members[name]?.isHealthy == true
         let findings = agent.problems.filter { HealthProblem(rawValue: $0.name)?.blocksNothingToDo(isHealthy: isHealthy) == true }
-        if !findings.isEmpty { return .init(host: name, what: findings.map(\.evidence).joined(separator: "; ")) }
-        return isHealthy ? nil : .init(host: name, what: "member is not serving", mayBeStarting: true)
+        guard !findings.isEmpty || !isHealthy else { return nil }
+        // A server that has been crashing shows only at its next start whether the cause was repaired.
+        return .init(
+            host: name, what: findings.isEmpty ? "member is not serving" : findings.map(\.evidence).joined(separator: "; "),
+            mayBeStarting: findings.allSatisfy { $0.name == HealthProblem.restarts.rawValue })
     }
 }
 
