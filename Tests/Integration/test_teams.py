@@ -573,6 +573,34 @@ def test_an_own_ca_whose_key_is_lost_is_replaced_as_advised(env, directory):
     operator.expect_keys()
 
 
+@pytest.mark.parametrize("has_quorum", [True, False])
+def test_dead_voters_are_replaced_as_advised_while_a_lost_own_ca_is_being_replaced(env, directory, has_quorum):
+    ca = pathlib.Path(directory, "ca")
+    cluster = Deployment(env, directory, tls=create_own_ca(ca)).bootstrap()
+    operator, bundle = cluster.operator, ca.with_suffix(".crt")
+    create_own_ca(ca, "successor")
+    bundle.write_text(bundle.read_text() + (cluster.n1.configuration / "tls/client-ca.crt").read_text())
+    cluster.n2.kill()
+    if has_quorum:
+        repair, advice = ["member", "replace", "n2", "n4", "--yes"], "covey certs renew n1"
+    else:
+        cluster.n3.kill()
+        operator.covey("recover", "plan")
+        recover = ["recover", "apply", "recovery-main.json", "--yes"]
+        assert "Move %s aside" % bundle in operator.covey(*recover, code=3)
+        aside = bundle.rename(ca.with_suffix(".aside"))
+        operator.covey(*recover)
+        aside.rename(bundle)
+        cluster.n3.start()
+        operator.covey("member", "remove", "n2", "n3", "--yes")
+        repair, advice = ["member", "add", "n3", "n4", "--yes"], "covey certs renew"
+    assert "and run: " + advice in operator.covey(*repair, code=3)
+    operator.covey(*advice.split()[1:])
+    operator.covey(*repair)
+    operator.wait_until_healthy(["n1", "n3", "n4"])
+    operator.expect_keys()
+
+
 def test_a_clone_does_not_get_the_users_own_ca(env, directory):
     ca = pathlib.Path(directory, "ca")
     rehearsal = Rehearsal(env, directory, voters=1, tls=create_own_ca(ca))

@@ -244,10 +244,15 @@ package struct CertificateProvisioner: Sendable {
             "CERT: the members of \(inventory.name) do not trust the \(role.rawValue) CA on this machine "
             + "(sha256:\(issuer.fingerprint(role)?.prefix(16) ?? "")...). Use the machine that has the cluster's current CAs.\n"
         if let path = role.settings(inventory).files?.certificate {
-            throw OperationError(
-                .refused,
-                text: what + "If this CA is to replace that one, append /etc/covey/\(inventory.name)/tls/\(role.bundle) from a host to "
-                    + "\(path), and run: \(Remedy.renewCertificates(host: nil))")
+            let voters = view.record?.activeMembership?.voters.map(\.name) ?? []
+            let reachable = voters.filter { view.agents[$0] != nil }
+            let renew = Remedy.renewCertificates(host: reachable == voters ? nil : reachable.first)
+            let advice =
+                voters.isMajority(reachable.contains)
+                ? "append /etc/covey/\(inventory.name)/tls/\(role.bundle) from a host to \(path), and run: \(renew)"
+                : "the cluster must first be recovered with the certificates that its hosts have. Move \(path) aside, repeat this "
+                    + "command, and then put the file back."
+            throw OperationError(.refused, text: what + "If this CA is to replace that one, " + advice)
         }
         throw OperationError(
             .refused,

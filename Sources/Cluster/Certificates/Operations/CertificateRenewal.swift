@@ -31,9 +31,15 @@ package struct CertificateRenewal: Procedure {
 
     package func phases(_ operation: OpenOperation) async -> [Phase] {
         let provisioner = CertificateProvisioner(operation)
-        let trust = Self.newOwnCAs(operation.inventory, await operation.observe(.hosts), operation.environment).map { role, bundle in
-            Phase("trust", "every member trusts the new \(role.rawValue) CA") {
-                for host in operation.voters { try await provisioner.trust(bundle, for: CAKind(role), on: host) }
+        let view = await operation.observe(.hosts)
+        // A dead member cannot be replaced until the others trust the new CA.
+        let reachable = operation.voters.filter { view.agents[$0] != nil }
+        let trust = Self.newOwnCAs(operation.inventory, view, operation.environment).map { role, bundle in
+            Phase("trust", "the new \(role.rawValue) CA is trusted on \(reachable.joined(separator: ", "))") {
+                for host in reachable { try await provisioner.trust(bundle, for: CAKind(role), on: host) }
+                for host in operation.voters where !reachable.contains(host) {
+                    operation.console.log(host, "! unreachable. If it returns, run: \(Remedy.renewCertificates(host: host))")
+                }
             }
         }
         if !trust.isEmpty, operation.inventory.engine.binary != nil {

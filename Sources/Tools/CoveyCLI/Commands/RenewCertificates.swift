@@ -49,7 +49,8 @@ extension OperatorSession {
 
     fileprivate func renewCertificates(of names: [String], _ view: ClusterView, outcome: String) async throws(OperationError) {
         if let name = names.first(where: { view.agents[$0] == nil }) {
-            throw OperationError(.refused, text: "the agent on \(name) is unreachable; nothing was \(outcome)")
+            throw OperationError(
+                .refused, text: "the agent on \(name) is unreachable; nothing was \(outcome). Start it, or name the other hosts")
         }
         try await coordinator.run(CertificateRenewal(names), view: view)
     }
