@@ -250,12 +250,14 @@ extension ClusterReport {
                         [.enroll(host: name)])
                 }
                 // A replacement needs a quorum.
-                let remedies = [start] + (votersHealthy < quorum ? [] : replacement)
+                var remedies = [start] + (votersHealthy < quorum ? [] : replacement)
                 var text = "\(name) may be down, or cut off from this machine"
                 if health?.isUnknown != false, let peer = view.hosts(connectedTo: member.memberID).first {
                     text =
                         "\(name) does not respond to this machine, but \(peer) is still connected to its member. "
                         + "Check the firewalls and the MTU, and whether its agent runs"
+                    // A working member need not be replaced because its agent does not start.
+                    remedies.insert(.enroll(host: name), at: 1)
                 }
                 advise(.hostUnreachable, on: name, text, remedies)
                 continue
