@@ -32,6 +32,17 @@ struct InventoryFileTests {
         #expect(try voters(file([1, 2, 3, 4, 5])) == ["kv1", "kv2", "kv3", "kv4", "kv5"])
     }
 
+    @Test func `deleting one of two stand-ins keeps the other`() throws {
+        let all = try file([1, 2, 3, 6]).withVoters(["kv1", "kv2", "kv3"])
+        var twice = try record(afterApplying: [all.withVoters(["kv1", "kv4", "kv5"])])
+        twice.deviations = .init(of: twice.inventory.inventory, from: all.inventory)
+        func voters(_ file: InventoryDocument) throws -> [String] { try twice.resolving(file).inventory.voters.map(\.name) }
+        let tidied = try all.withoutHost("kv2").withoutHost("kv3").withoutHost("kv4")
+        #expect(try voters(tidied) == ["kv1", "kv5"])
+        #expect(try voters(tidied.withVoters(["kv1", "kv6"])) == ["kv1", "kv5", "kv6"])
+        #expect(try voters(all.withoutHost("kv3").withoutHost("kv4")) == ["kv1", "kv2", "kv5"])
+    }
+
     @Test(arguments: [
         ("", true), ("quota: 1GiB", true), ("quota: 2GiB", true), ("quota: 1GiB, maxFsyncP99: 1s", true), ("maxFsyncP99: 1s", true),
         ("quota: 9GiB", false), ("quota: 10GiB", false), ("quota: 9GiB, maxFsyncP99: 1s", false),

@@ -14,22 +14,11 @@ extension ClusterRecord {
             if PlantedDefect.fileUndoesReplacement.isPlanted { return file }
         #endif
         let listed = Set(file.inventory.hosts.map(\.name))
-        let standIns = inventory.inventory.voters.map(\.name).filter(deviations.roles.contains)
         var resolved = try file.withoutAdoptedUnits(on: deviations.droppedUnits)
         if deviations.engine {
             resolved = try resolved.withEngine(inventory.inventory.engine.name).withoutAdoptedUnits(on: deviations.droppedUnits)
         }
-        let written = Set(file.inventory.voters.map(\.name))
-        let remembered = written.subtracting(deviations.roles).union(standIns)
-        func count(_ voters: Set<String>) -> Int { voters.subtracting(deviations.evicted).count }
-        func keepsCount(_ voters: Set<String>) -> Bool { count(voters) == inventory.inventory.voters.count }
-        // A file that grows the cluster may count on both a replaced host and its stand-in.
-        let wantsBoth = written.isSuperset(of: standIns) && count(remembered).isMultiple(of: 2) && !count(written).isMultiple(of: 2)
-        // A file without a host that stands in for a voter wants that voter back. One that exchanges such a host for another would
-        // otherwise change the number of voters.
-        if listed.isSuperset(of: standIns), keepsCount(remembered) || !keepsCount(written) && !wantsBoth {
-            resolved = try resolved.withVoters(remembered)
-        }
+        resolved = try resolved.withVoters(deviations.voters(of: file.inventory, current: inventory.inventory.voters.map(\.name)))
         for host in deviations.evicted where listed.contains(host) { resolved = try resolved.withoutHost(host) }
         return resolved
     }
@@ -132,6 +121,22 @@ extension AgentPB.InventoryDeviations {
         droppedUnits = Set(old.droppedUnits).subtracting(visible.droppedUnits).union(droppedUnits).sorted()
         evicted = Set(old.evicted).union(evicted).sorted()
         engine = engine || old.engine && !visible.engine
+    }
+
+    /// The voters that the file stands for, given those that are in effect.
+    fileprivate func voters(of file: Inventory, current: [String]) -> Set<String> {
+        func count(_ voters: Set<String>) -> Int { voters.subtracting(evicted).count }
+        let written = Set(file.voters.map(\.name))
+        let allStandIns = Set(current).intersection(roles)
+        let standIns = allStandIns.intersection(file.hosts.map(\.name))
+        var remembered = written.subtracting(roles).union(standIns)
+        // A file that deletes a stand-in, and names no successor, wants a replaced voter back.
+        let vacancies = min(allStandIns.count - standIns.count, max(0, current.count - count(remembered)))
+        remembered.formUnion(written.subtracting(remembered).subtracting(evicted).sorted().prefix(vacancies))
+        if count(remembered) == current.count { return remembered }
+        // The file may exchange a stand-in for another host, or grow the cluster onto both a replaced voter and its stand-in.
+        let wantsBoth = written.isSuperset(of: standIns) && count(remembered).isMultiple(of: 2) && !count(written).isMultiple(of: 2)
+        return count(written) == current.count || wantsBoth ? written : remembered
     }
 
     /// Nil if there are none.
