@@ -1632,6 +1632,10 @@ def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
         host.binary = newer
         host.start()
     operator.wait_until_healthy()
+    for host in cluster.hosts:
+        (host.root / "usr/lib/covey/bin").mkdir(parents=True)
+        (host.root / "usr/lib/covey/bin/etcd").touch()
+    assert "the release that was rolled back" in operator.covey("upgrade", "--yes", code=3)
     operator.configure(policy="{quietTime: 1s, autoReplace: on, replaceAfter: 10s}")
     operator.covey("apply")
     cluster.n1.kill()

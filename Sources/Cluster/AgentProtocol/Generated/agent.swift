@@ -280,6 +280,7 @@ package enum AgentPB {
         package var exposedCas: [AgentPB.ExposedCA] = []
         package var keysWithCas: [AgentPB.KeyWithCAs] = []
         package var agents: [AgentPB.ListedAgent] = []
+        package var rejectedRelease: String = ""
 
         package init() {}
         package init(
@@ -291,7 +292,7 @@ package enum AgentPB {
             joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = [], deviations: AgentPB.InventoryDeviations? = nil,
             appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
             releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = [],
-            keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = []
+            keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = [], rejectedRelease: String = ""
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -325,6 +326,7 @@ package enum AgentPB {
             self.exposedCas = exposedCas
             self.keysWithCas = keysWithCas
             self.agents = agents
+            self.rejectedRelease = rejectedRelease
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -362,12 +364,14 @@ package enum AgentPB {
                 case 30: try reader.read(&exposedCas)
                 case 31: try reader.read(&keysWithCas)
                 case 32: try reader.read(&agents)
+                case 33: try reader.read(&rejectedRelease)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(33, rejectedRelease)
             writer.field(32, agents)
             writer.field(31, keysWithCas)
             writer.field(30, exposedCas)
@@ -437,6 +441,7 @@ package enum AgentPB {
                 FieldDescriptor(30, "exposed_cas", .message({ AgentPB.ExposedCA.descriptor }), .repeated),
                 FieldDescriptor(31, "keys_with_cas", .message({ AgentPB.KeyWithCAs.descriptor }), .repeated),
                 FieldDescriptor(32, "agents", .message({ AgentPB.ListedAgent.descriptor }), .repeated),
+                FieldDescriptor(33, "rejected_release", .string),
             ])
     }
 

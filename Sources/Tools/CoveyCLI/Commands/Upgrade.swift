@@ -122,6 +122,14 @@ extension OperatorSession {
         // Configuration management may have installed a new binary on all hosts.
         let areHostsAhead = own == current && hosts.allSatisfy { $0.supervisor == "systemd" && !known.contains($0.binaryDigest) }
         guard hosts.allSatisfy(\.isUnpackaged), !areHostsAhead else {
+            if let rejected = view.record?.rejectedRelease, !rejected.isEmpty, rejected != own.sha256,
+                hosts.contains(where: { $0.binaryDigest == rejected })
+            {
+                throw OperationError(
+                    .refused,
+                    text: "the hosts' package is the release that was rolled back (sha256 \(rejected.prefix(12))). Install a corrected "
+                        + "package on each host. To try that release again, name its binary: \(Remedy.upgradeToBinary)")
+            }
             if hosts.contains(where: { $0.binaryDigest != own.sha256 }) {
                 console.log(
                     "! using the hosts' packages, which differ from this binary (\(own.directoryName)). To get it, install its package")
