@@ -1,5 +1,6 @@
 """What teams do over the years, with real agents: kits, departures, discarded hosts, rehearsals, pipelines and upgrades (ADR 50)."""
 
+import base64
 import copy
 import hashlib
 import json
@@ -9,6 +10,7 @@ import re
 import shutil
 import signal
 import socket
+import subprocess
 
 import pytest
 
@@ -912,6 +914,62 @@ def backed_up(env, directory, **settings):
     cluster.target = target
     cluster.bootstrap().operator.covey("backup", "now")
     return cluster
+
+
+def publish_record(cluster, agent, record):
+    """Replaces the record in the backup target, as the host with this identity can."""
+    key = cluster.directory / "signer.key"
+    openssl("ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", key)
+    public = openssl("pkey", "-in", key, "-pubout")
+
+    def signature(signer, text):
+        signed = subprocess.run(["openssl", "dgst", "-sha256", "-sign", signer], input=text.encode(), capture_output=True, check=True)
+        return base64.b64encode(signed.stdout).decode()
+
+    def compact(document):
+        return json.dumps(document, separators=(",", ":"))
+
+    [path] = cluster.target.glob("main/*/record.json")
+    content = record.SerializeToString()
+    # A zstd frame with one uncompressed block.
+    frame = b"\x28\xb5\x2f\xfd\xa0" + len(content).to_bytes(4, "little") + (len(content) << 3 | 1).to_bytes(3, "little") + content
+    document = dict(
+        name=str(path.relative_to(cluster.target)), sha256=hashlib.sha256(content).hexdigest(), isEncrypted=False,
+        content=base64.b64encode(frame).decode(),
+        signer=dict(certificate=agent.certificate.read_text(), key=public, endorsement=signature(agent.key, "covey backup key\0" + public)))
+    path.write_text(compact({**document, "signature": signature(key, "covey backup\0" + compact(document))}) + "\n")
+
+
+@pytest.mark.parametrize("former_key", [expired_key, revoked_key])
+def test_a_restore_ignores_a_record_that_a_host_has_forged_in_the_target(env, directory, former_key):
+    cluster = backed_up(env, directory, voters=1)
+    operator, key = cluster.operator, former_key(cluster)
+    operator.covey("certs", "issue", "shop")
+    until(lambda: is_published(cluster, cluster.target), "the record is not in the target")
+    record = cluster.n1.record()
+    record.ballot.epoch += 5
+    del record.revoked[:]
+    record.revoked.extend(certificate for certificate in record.issued if certificate.owner == "client shop")
+    publish_record(cluster, cluster.n4.credentials("agent"), key.sign(record))
+    (operator.directory / "key.txt").touch(0o600)
+    (operator.directory / "key.txt").write_text(AGE_IDENTITY)
+    assert "may have forged it" in operator.covey("restore", "-i", "key.txt", "--yes")
+    assert cluster.n1.accepts("client", Credentials.at(operator.directory / "shop/client"))
+
+
+def test_a_machine_that_has_missed_an_eviction_learns_of_it_before_it_reads_backups(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, signer = cluster.operator, cluster.n1
+    colleagues = [cluster.add_operator(name) for name in ("bob", "carol")]
+    operator.covey("member", "replace", "n1", "n2", "--yes")
+    operator.covey("host", "evict", "n1", "--yes")
+    signer.kill()
+    for machine, command in zip(colleagues, (["backup", "ls"], ["restore", "-i", "key.txt", "--dry-run"])):
+        (machine.directory / "key.txt").touch(0o600)
+        (machine.directory / "key.txt").write_text(AGE_IDENTITY)
+        assert "are not authenticated" in machine.covey(*command, code=(0, 1))
+        stored = message("SignedRecord").FromString((machine.state / "main/record").read_bytes())
+        assert message("Record").FromString(stored.payload).evicted == ["n1"]
 
 
 def test_a_cluster_that_is_reverted_to_a_snapshot_does_not_continue_its_backups(env, directory):

@@ -175,6 +175,16 @@ extension RecordVerifier {
         return record.content
     }
 
+    /// Whether a record from a backup target may have been made with a former operator's key. An expired one counts only if
+    /// `isKnownCurrent`: most voters' hosts have just confirmed the known record. Otherwise the target may have the only copy.
+    package func mayBeOfFormerOperator(published record: VerifiedRecord, isKnownCurrent: Bool) -> Bool {
+        guard record.operatorsDecision.payload != known?.operatorsDecision.payload else { return false }
+        guard let signature = record.operatorsDecision.signature,
+            let signer = signer(signature, ClusterRecord.message(record.operatorsDecision.payload))
+        else { return true }
+        return isKnownCurrent && signer.hasExpired
+    }
+
     /// Whether the ballot's signer is no longer trusted, according to this machine's clock or to `record`.
     func isOfFormerOperator(_ signed: AgentPB.SignedBallot, _ record: VerifiedRecord?) -> Bool {
         guard let ballot = signed.ballot, let signature = signed.signature,

@@ -70,7 +70,9 @@ extension Subcommand {
                 // A location needs no inventory. With one, its cluster's backups are selected and verified.
                 let isOptional = BackupSource.explicitTarget(typed.values) != nil && !typed.values.isSet("file")
                 let isAbsent = try isOptional && (FileSystem.statusIfExists(path)?.size ?? 0) == 0
-                return try act(typed, try BackupSource(typed.values, isAbsent ? nil : try InventoryFile.read(path)))
+                let file = isAbsent ? nil : try InventoryFile.read(path)
+                if let file { _ = try StateDirectory(typed.values.text("state-dir"), of: file.inventory).askHosts(file) }
+                return try act(typed, try BackupSource(typed.values, file))
             } catch {
                 TerminalOutput.problem("\(error)", of: typed.name)
                 return 1

@@ -61,6 +61,8 @@ struct BackupDownloader {
     private var areCAsConfirmed = false
     /// The newest record in the targets. It is verified if this machine had an identity before the restore.
     private var record: ClusterRecord?
+    /// Nil if this machine has no identity for the hosts.
+    private var view: ClusterView?
     private var directory: StateDirectory { command.directory }
 
     init(_ command: ClusterCommand) {
@@ -79,6 +81,7 @@ struct BackupDownloader {
 
     /// `isForAll`: the whole cluster will be rebuilt from the backup, possibly on new hosts.
     mutating func run(isForAll: Bool, evicted: [String] = []) throws -> FetchedBackup {
+        if view == nil { view = directory.askHosts(command.file, excluding: command.values.list("exclude")) }
         let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude") + evicted)
         let catalog = try source.catalog()
         // For a restore, "latest" includes all changes after the last full backup.
@@ -90,7 +93,7 @@ struct BackupDownloader {
         // A machine that has seen a record is checked against that of the hosts.
         let isFromScratch = try isForAll && (command.flag("successor") || directory.knownRecord() == nil)
         if record == nil, !isVerified || first.chain.base.uid == command.inventory.uid {
-            let finder = try StoredRecordFinder(command, try source.identities(), verifying: isVerified)
+            let finder = try StoredRecordFinder(command, try source.identities(), verifying: isVerified, view: view)
             record = try finder.newest(in: catalog, startingAt: first, needsKey: isFromScratch && !command.flag("accept-unverified"))
             // A host of whose eviction this machine did not know may have signed the backup.
             if isVerified, let evicted = record?.evicted, try !Set(evicted).isSubset(of: directory.evictedHosts()) {

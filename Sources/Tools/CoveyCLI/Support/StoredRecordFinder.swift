@@ -16,9 +16,12 @@ struct StoredRecordFinder {
     private let identities: [AgeIdentity]
     /// Nil if this machine gets its CAs from the same backup, so that they cannot vouch for it.
     private var signatures: CertificateSignatures?
+    /// What the hosts have reported to this command.
+    private let view: ClusterView?
 
-    init(_ command: ClusterCommand, _ identities: [AgeIdentity], verifying: Bool) throws {
+    init(_ command: ClusterCommand, _ identities: [AgeIdentity], verifying: Bool, view: ClusterView?) throws {
         self.command = command
+        self.view = view
         self.identities = identities
         guard verifying else { return }
         ClusterCAs.renewOperator(command.directory, command.inventory)
@@ -34,7 +37,7 @@ struct StoredRecordFinder {
         var all: [ClusterRecord] = []
         func consider(_ name: String, _ read: () throws -> [UInt8]?) {
             do {
-                guard let bytes = try read(), case let record = try verify(bytes, after: newest) else { return }
+                guard let bytes = try read(), let record = try verify(bytes, after: newest) else { return }
                 all.append(record.content)
                 if newest.map({ record.content.order(relativeTo: $0.content) != .older }) ?? true { newest = record }
             } catch {
@@ -75,7 +78,7 @@ struct StoredRecordFinder {
             do {
                 let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"))
                 let catalog = try source.catalog()
-                let finder = try StoredRecordFinder(command, try source.identities(), verifying: true)
+                let finder = try StoredRecordFinder(command, try source.identities(), verifying: true, view: view)
                 return try finder.newest(in: catalog, startingAt: catalog.candidates(.newest, in: timeline)[0], needsKey: true)
             } catch {
                 ProgressLog(command.inventory).log("! the cluster record in the backup targets cannot be read: \(error)")
@@ -88,9 +91,16 @@ struct StoredRecordFinder {
         try source.archive.operatorFiles(of: backup, with: identities).first { $0.name == OperatorBundleFile.record }?.bytes
     }
 
-    private func verify(_ bytes: [UInt8], after known: VerifiedRecord?) throws -> VerifiedRecord {
+    /// Nil for an outdated record of a former operator, whose decisions the hosts' record includes.
+    private func verify(_ bytes: [UInt8], after earlier: VerifiedRecord?) throws -> VerifiedRecord? {
         let signed = try AgentPB.SignedRecord(decoding: bytes)
         guard let signatures else { return try VerifiedRecord(stored: signed) }
-        return try RecordVerifier(uid: try command.uid, scheme: signatures, known: known).verify(signed)
+        let record = try RecordVerifier(uid: try command.uid, scheme: signatures, known: earlier).verify(signed)
+        guard let view, let known = view.record else { return record }
+        let isCurrent = known.acceptors.isMajority { view.records[$0] != nil }
+        let verifier = RecordVerifier(uid: known.uid, scheme: signatures, known: known)
+        guard verifier.mayBeOfFormerOperator(published: record, isKnownCurrent: isCurrent) else { return record }
+        if record.content.order(relativeTo: known.content) == .older { return nil }
+        throw OperationError(text: "it is signed with a revoked or expired key, and the hosts do not have it. A host may have forged it")
     }
 }
