@@ -1706,3 +1706,20 @@ def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
     operator.covey("restart", "--soak", "0s")
     assert {host.release() for host in cluster.hosts} == {old}
     assert "nothing to roll back" in operator.covey("release", "rollback", code=3)
+
+
+def test_members_on_etcd_34_survive_a_canary_on_35(env, directory):
+    env.require("etcd34")
+    env.require("etcd35")
+    cluster = Deployment(env, directory)
+    operator = cluster.operator
+
+    def choose(kind):
+        operator.configure(server="{engine: etcd, artifact: {file: %s, allowUnsigned: true}}" % env.commands[kind][0])
+
+    choose("etcd34")
+    cluster.bootstrap()
+    choose("etcd35")
+    operator.covey("upgrade", "--canary", "15s", "--soak", "0s")
+    assert not any("panic: not implemented" in (host.state / "server.log").read_text(errors="replace") for host in cluster.voters)
+    operator.expect_keys()

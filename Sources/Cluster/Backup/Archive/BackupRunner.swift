@@ -409,8 +409,8 @@ package final class BackupRunner: Sendable {
     private func pollAccessControl() async {
         access.withLock { $0 = nil }
         if targets.contains(where: { $0.recorder.withLock { $0?.progress.streamsAccessControl } == true }) { return }
-        // etcd 3.4 lacks this call. Other failures are retried.
-        guard let response = try? await client.auth.status(AuthStatusRequest()) else { return }
+        // A failure is retried.
+        guard poller.current.hasAuthStatus, let response = try? await client.auth.status(AuthStatusRequest()) else { return }
         access.withLock { $0 = AccessControl(isEnabled: response.enabled, revision: Int64(clamping: response.authRevision)) }
     }
 

@@ -136,7 +136,9 @@ package final class MemberClient: Sendable {
         if let line = lines("covey_auth_enabled ").first {
             report.isAuthenticationEnabled = line.hasSuffix(" 1")
         } else if !isLearner {
-            report.isAuthenticationEnabled = await isAuthenticationEnabled(until: deadline)
+            let versions = lines("etcd_cluster_version{").filter { $0.hasSuffix(" 1") }
+            let hasAuthStatus = !versions.isEmpty && !versions.contains { $0.contains("\"3.4") || $0.contains("\"3.0") }
+            report.isAuthenticationEnabled = await isAuthenticationEnabled(hasAuthStatus: hasAuthStatus, until: deadline)
         }
         let members = await list?.members ?? []
         report.members = members.map {
@@ -151,13 +153,14 @@ package final class MemberClient: Sendable {
         }
     }
 
-    /// True only if the member says so.
-    private func isAuthenticationEnabled(until deadline: ContinuousClock.Instant) async -> Bool {
-        do throws(Failure) {
-            let response: AuthStatusResponse = try await channel.call(RPC.Auth.authStatus, AuthStatusRequest(), until: deadline)
-            return response.enabled
-        } catch {
-            guard case .status(let status) = error, status.code == .unimplemented else { return false }
+    /// True only if the member says so. `hasAuthStatus` must hold for the whole cluster, because etcd 3.5 puts that call into the Raft
+    /// log, and members that still run 3.4 crash on it.
+    private func isAuthenticationEnabled(hasAuthStatus: Bool, until deadline: ContinuousClock.Instant) async -> Bool {
+        if hasAuthStatus {
+            do throws(Failure) {
+                let response: AuthStatusResponse = try await channel.call(RPC.Auth.authStatus, AuthStatusRequest(), until: deadline)
+                return response.enabled
+            } catch { return false }
         }
         // etcd 3.4 has no AuthStatus, but checks a login only if authentication is on.
         do throws(Failure) {
