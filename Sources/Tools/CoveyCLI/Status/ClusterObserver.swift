@@ -244,3 +244,19 @@ struct LastKnownStatus {
         }
     }
 }
+
+extension StateDirectory {
+    /// Updates this machine's record before a backup is read, because a target can hide an eviction or a revocation, and the hosts
+    /// cannot. Nil if this machine has no identity for them.
+    func askHosts(_ file: InventoryFile, excluding excluded: [String] = []) -> ClusterView? {
+        do throws(OperationError) {
+            guard file.inventory.uid != nil, let reader = try ClusterObserver(file, self).reader() else { return nil }
+            reader.agents.exclude(excluded + (try evictedHosts()))
+            return blockOn { await reader.observe(.hosts, policy: .probe) }
+        } catch {
+            // Backups must stay readable with an expired grant.
+            TerminalOutput.error("! the hosts cannot be asked for recent evictions and revocations: \(error.text)\n")
+            return nil
+        }
+    }
+}

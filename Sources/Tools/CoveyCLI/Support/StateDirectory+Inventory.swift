@@ -40,20 +40,6 @@ extension StateDirectory {
                 + "does not list. The file may be a copy that has kept the UID.\nSee: \(Remedy.show(.status).command(file: file.path))")
     }
 
-    /// Updates this machine's record before a backup is read, because a target can hide an eviction or a revocation, and the hosts
-    /// cannot. Nil if this machine has no identity for them.
-    func askHosts(_ file: InventoryFile, excluding excluded: [String] = []) -> ClusterView? {
-        do throws(OperationError) {
-            guard file.inventory.uid != nil, let reader = try ClusterObserver(file, self).reader() else { return nil }
-            reader.agents.exclude(excluded + (try evictedHosts()))
-            return blockOn { await reader.observe(.hosts, policy: .probe) }
-        } catch {
-            // Backups must stay readable with an expired grant.
-            TerminalOutput.error("! the hosts cannot be asked for recent evictions and revocations: \(error.text)\n")
-            return nil
-        }
-    }
-
     /// Nil unless a rotation for a compromise has left this machine with incomplete CAs, which it must not pass on.
     func exclusionNotice() throws(OperationError) -> String? {
         guard ClusterCAs.areOnThisMachine(self), let record = try knownRecord() else { return nil }
