@@ -48,6 +48,7 @@ struct EngineTests {
             ("3.6.14", "3.5.26", "3.5.0", nil, nil), ("", "3.5.26", "3.5.0", nil, nil),
             ("", "3.7.1", "3.5.0", "does not report its version", nil), ("3.5.26", "", "3.5.0", "would run is unknown", nil),
             ("3.6.14", "3.5.26", "", "do not report the cluster's version", nil),
+            ("3.4.23", "3.5.26", "3.4.0", nil, "NO rollback"), ("3.5.26", "3.4.23", "3.5.0", "downgrade to 3.4 is not possible", nil),
         ] as [(String, String, String, String?, String?)])
     func `an etcd upgrade needs the previous minor version at a recent enough patch`(
         _ now: String, _ next: String, _ cluster: String, _ obstacle: String?, _ note: String?

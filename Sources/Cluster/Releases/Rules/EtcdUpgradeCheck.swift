@@ -13,6 +13,8 @@ package struct EtcdUpgradeCheck: Sendable, Equatable {
 
     /// By minor version of 3.x: the first patch release from which an upgrade to the next minor version is safe.
     private static let patches = [5: 26, 6: 11]
+    /// The oldest minor version of 3.x that etcd can lower a cluster to.
+    private static let oldestDowngrade = 5
     /// The etcd versions that Covey can manage.
     private static let releases = ClusterVersion(3, 4)...ClusterVersion(3, 7)
     package static let known = "etcd \(releases.lowerBound.short) to \(releases.upperBound.short)"
@@ -54,9 +56,12 @@ package struct EtcdUpgradeCheck: Sendable, Equatable {
                     return
                 }
                 guard level.release > next.release else { continue }
-                obstacle =
-                    "the cluster version is \(level.short), which is too new for etcd \(text) on \(host).\nDowngrade the cluster "
-                    + "first, one minor version at a time: \(Remedy.client(.enableDowngrade(version: "\(level.major).\(level.minor - 1)")))"
+                let advice =
+                    next.minor < Self.oldestDowngrade
+                    ? "A downgrade to \(next.short) is not possible: stay on a release of 3.\(Self.oldestDowngrade) or later."
+                    : "Downgrade the cluster first, one minor version at a time: "
+                        + Remedy.client(.enableDowngrade(version: "\(level.major).\(level.minor - 1)")).description
+                obstacle = "the cluster version is \(level.short), which is too new for etcd \(text) on \(host).\n\(advice)"
                 return
             }
             if next.minor - now.minor > 1 {
@@ -71,9 +76,10 @@ package struct EtcdUpgradeCheck: Sendable, Equatable {
                     + "\(Remedy.migrate(engine: "covey")), then --to etcd with \(next.short) installed."
                 return
             }
-            note =
-                "once the last member runs \(next.short) the cluster version is \(next.short), and a rollback requires: "
-                + Remedy.client(.enableDowngrade(version: now.short)).description
+            let rollback =
+                now.minor < Self.oldestDowngrade
+                ? "NO rollback is possible" : "a rollback requires: \(Remedy.client(.enableDowngrade(version: now.short)))"
+            note = "once the last member runs \(next.short) the cluster version is \(next.short), and \(rollback)"
         }
     }
 }
