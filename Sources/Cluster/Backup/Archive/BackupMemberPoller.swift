@@ -16,8 +16,11 @@ final class BackupMemberPoller: Sendable {
         var voters: [String] = []
         /// Members report another cluster ID: the cluster was restored or recreated.
         var isReplaced = false
-        /// Every voter has reported a version that can apply AuthStatus, which etcd 3.5 puts into the Raft log. etcd 3.4 crashes on it.
-        var hasAuthStatus = false
+        /// The version that each voter has last reported, by its ID; empty if it has never responded.
+        var versions: [UInt64: String] = [:]
+
+        /// Every voter can apply AuthStatus, which etcd 3.5 puts into the Raft log. etcd 3.4 crashes on it.
+        var hasAuthStatus: Bool { !versions.isEmpty && !versions.values.contains { $0.isEmpty || $0.hasPrefix("3.4.") } }
     }
 
     private let client: Client
@@ -41,7 +44,6 @@ final class BackupMemberPoller: Sendable {
         // If no member responds, the earlier state is kept.
         guard let members = try? await client.members(timeout: .seconds(5)) else { return }
         var (found, seen) = ([BackupHostElection.Member](), State())
-        seen.hasAuthStatus = true
         for member in members where !member.isLearner {
             guard let endpoint = member.clientURLs.first else { continue }
             // A member that does not respond counts as down.
@@ -50,7 +52,7 @@ final class BackupMemberPoller: Sendable {
             found.append(
                 BackupHostElection.Member(
                     name: member.name, isLeader: status?.leader == member.id, isUp: status.map { $0.leader != 0 } ?? false))
-            if status?.version.hasPrefix("3.4.") != false { seen.hasAuthStatus = false }
+            seen.versions[member.id] = status?.version ?? current.versions[member.id] ?? ""
             if let header = status?.header {
                 seen.isReplaced = seen.isReplaced || header.clusterId != timeline.id
                 clock.record(header.revision)
