@@ -416,7 +416,9 @@ private struct CARotationSteps: Sendable {
             if let usage {
                 clients += usage.clientsDependingOn(previous, of: member, quiet: rotation.quietPeriod, waived: rotation.waived)
             } else if !rotation.waived.contains(member) {
-                clients.append(CARotation.Client(name: "(\(member) does not report its clients)", address: member, age: 0))
+                clients.append(
+                    CARotation.Client(
+                        name: "(\(member) does not report its clients: --waive \(member) skips them)", address: member, age: 0))
             }
         }
         var seen: Set<String> = []
