@@ -1284,6 +1284,17 @@ def access(machine):
     return {(entry["kind"], entry["name"]): entry for entry in json.loads(machine.covey("operator", "ls", "-o", "json").stdout)["access"]}
 
 
+def test_a_colleagues_first_command_does_not_miss_a_host_that_was_deleted(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, bob = cluster.operator, cluster.add_operator("bob")
+    bob.wait_until_healthy(["n1"])
+    cluster.n4.kill()
+    operator.file.write_text(re.sub(r" +n4:.*\n", "", operator.file.read_text()))
+    operator.covey("apply", "--yes")
+    shutil.copy(operator.file, bob.file)
+    assert "n4" not in bob.covey("status")
+
+
 def test_the_operator_on_call_can_run_the_replacement_that_status_advises(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     bob = cluster.add_operator("bob")

@@ -28,6 +28,7 @@ package final class AgentPool: Sendable {
 
     package func address(of host: String) -> String? { state.withLock { $0.addresses[host] } }
     func setAddress(_ address: String, of host: String) { state.withLock { $0.addresses[host] = address } }
+    func forget(_ host: String) { state.withLock { $0.addresses[host] = nil } }
 
     /// These hosts are not contacted again, because they are not trusted or only cost timeouts.
     package func exclude(_ hosts: some Sequence<String>) { state.withLock { $0.excluded.formUnion(hosts) } }

@@ -70,6 +70,19 @@ package final class ClusterReader: Sendable {
         }
     }
 
+    /// The stored record may have led to hosts that a colleague has deleted since.
+    private func forgetDepartedHosts(in view: inout ClusterView) {
+        guard let stored, let record, record.origin == stored.origin else { return }
+        let listed = (record.hosts + agents.inventoryHosts).map(\.name)
+        for host in stored.hosts.map(\.name) where !listed.contains(host) {
+            agents.forget(host)
+            view.agents[host] = nil
+            view.unreachable[host] = nil
+            view.records[host] = nil
+            view.invalidRecords[host] = nil
+        }
+    }
+
     /// `inventory` is the one to compare the hosts' files with. The hosts in `recent` may respond with what they have just observed.
     package func observe(
         _ detail: Detail = .health, against inventory: InventoryDocument? = nil, policy: CallPolicy = .patientProbe,
@@ -106,8 +119,10 @@ package final class ClusterReader: Sendable {
                 environment.console.log("! the hosts have an earlier cluster record than this machine has seen, so theirs is used")
                 newest.withLock { $0 = nil }
             }
-            view.selectRecord(verifier, known: record)
+            let earlier = record
+            view.selectRecord(verifier, known: earlier)
             if let record = view.record { remember(record) }
+            if earlier == stored { forgetDepartedHosts(in: &view) }
             pending = followRecord(skipping: tried)
         }
         view.record = view.record ?? record
