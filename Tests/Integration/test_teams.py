@@ -1704,7 +1704,7 @@ def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
     for host in cluster.hosts:
         (host.root / "usr/lib/covey/bin").mkdir(parents=True)
         (host.root / "usr/lib/covey/bin/etcd").touch()
-    assert "the release that was rolled back" in operator.covey("upgrade", "--yes", code=3)
+    assert "a release that was rolled back" in operator.covey("upgrade", "--yes", code=3)
     operator.configure(policy="{quietTime: 1s, autoReplace: on, replaceAfter: 10s}")
     operator.covey("apply")
     cluster.n1.kill()
@@ -1717,6 +1717,33 @@ def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
     operator.covey("restart", "--soak", "0s")
     assert {host.release() for host in cluster.hosts} == {old}
     assert "nothing to roll back" in operator.covey("release", "rollback", code=3)
+
+
+@pytest.mark.parametrize("way_back", ["abort", "binary"])
+def test_a_plain_upgrade_does_not_return_to_a_package_that_was_given_up(env, directory, way_back):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, old = cluster.operator, cluster.n1.release()
+    newer = pathlib.Path(shutil.copy(env.covey, cluster.directory / "newer"))
+    with newer.open("ab") as file:
+        file.write(b"\n")
+    for host in cluster.hosts:
+        (host.root / "usr/lib/covey/bin").mkdir(parents=True)
+        (host.root / "usr/lib/covey/bin/etcd").touch()
+        host.binary = newer
+        host.start()
+    operator.wait_until_healthy()
+    if way_back == "abort":
+        upgrade = operator.start("upgrade", "--canary", "10m")
+        upgrade.wait_for("observing it as a canary")
+        upgrade.send(signal.SIGINT)
+        upgrade.wait(4)
+        operator.covey("op", "abort", "--yes")
+    else:
+        operator.covey("upgrade", "--canary", "0s", "--soak", "0s")
+        operator.covey("release", "finalize")
+        operator.covey("upgrade", "--binary", env.covey, "--canary", "0s", "--soak", "0s")
+    assert "a release that was rolled back or replaced" in operator.covey("upgrade", "--yes", code=3)
+    assert {host.release() for host in cluster.voters} == {old}
 
 
 def test_members_on_etcd_34_survive_a_canary_on_35(env, directory):

@@ -280,7 +280,7 @@ package enum AgentPB {
         package var exposedCas: [AgentPB.ExposedCA] = []
         package var keysWithCas: [AgentPB.KeyWithCAs] = []
         package var agents: [AgentPB.ListedAgent] = []
-        package var rejectedRelease: String = ""
+        package var triedReleases: [String] = []
 
         package init() {}
         package init(
@@ -292,7 +292,7 @@ package enum AgentPB {
             joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = [], deviations: AgentPB.InventoryDeviations? = nil,
             appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
             releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = [],
-            keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = [], rejectedRelease: String = ""
+            keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = [], triedReleases: [String] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -326,7 +326,7 @@ package enum AgentPB {
             self.exposedCas = exposedCas
             self.keysWithCas = keysWithCas
             self.agents = agents
-            self.rejectedRelease = rejectedRelease
+            self.triedReleases = triedReleases
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -364,14 +364,14 @@ package enum AgentPB {
                 case 30: try reader.read(&exposedCas)
                 case 31: try reader.read(&keysWithCas)
                 case 32: try reader.read(&agents)
-                case 33: try reader.read(&rejectedRelease)
+                case 33: try reader.read(&triedReleases)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(33, rejectedRelease)
+            writer.field(33, triedReleases)
             writer.field(32, agents)
             writer.field(31, keysWithCas)
             writer.field(30, exposedCas)
@@ -441,7 +441,7 @@ package enum AgentPB {
                 FieldDescriptor(30, "exposed_cas", .message({ AgentPB.ExposedCA.descriptor }), .repeated),
                 FieldDescriptor(31, "keys_with_cas", .message({ AgentPB.KeyWithCAs.descriptor }), .repeated),
                 FieldDescriptor(32, "agents", .message({ AgentPB.ListedAgent.descriptor }), .repeated),
-                FieldDescriptor(33, "rejected_release", .string),
+                FieldDescriptor(33, "tried_releases", .string, .repeated),
             ])
     }
 

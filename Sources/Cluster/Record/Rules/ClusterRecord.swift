@@ -27,8 +27,8 @@ package struct ClusterRecord: Sendable, Equatable {
     /// What members run, and what a rollback returns to. They are nil until an operator's operation has seen the members run one.
     package var release: ArtifactManifest?
     package var previousRelease: ArtifactManifest?
-    /// The SHA-256 of the release that the last rollback has left. Packages stay installed, so it may still be on the hosts.
-    package var rejectedRelease = ""
+    /// The names of the last releases that members have been given. The hosts may still have the package of one that was given up.
+    package var triedReleases: [String] = []
     /// What the inventory said about the release when it was recorded.
     package var releaseSettings = ""
     /// The current timeline and its members; nil before the bootstrap and after decommissioning.
@@ -301,7 +301,7 @@ package struct ClusterRecord: Sendable, Equatable {
             deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
             previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs,
             exposedRecipients: exposedRecipients, exposedCas: exposedCAs, keysWithCas: keysWithCAs, agents: agents.entries,
-            rejectedRelease: rejectedRelease
+            triedReleases: triedReleases
         ).encoded()
     }
 
@@ -319,7 +319,7 @@ package struct ClusterRecord: Sendable, Equatable {
             appliedFiles = wire.appliedFiles
             release = ArtifactManifest(wire.release)
             previousRelease = ArtifactManifest(wire.previousRelease)
-            rejectedRelease = wire.rejectedRelease
+            triedReleases = wire.triedReleases
             releaseSettings = wire.releaseSettings
             sharedCAs = wire.sharedCas
             exposedRecipients = wire.exposedRecipients

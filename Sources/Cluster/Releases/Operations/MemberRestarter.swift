@@ -101,7 +101,7 @@ package struct MemberRestarter: Sendable {
         case .previous(let installed): staged = installed
         }
         if let staged { try await checkUpgradePath(order, staged, view) }
-        if let staged, !target.isRollback { try await releases.forgetPrevious(beforeUpgradeTo: Set(staged.values)) }
+        if let staged, !target.isRollback { try await releases.recordAttempt(toRun: Set(staged.values)) }
         var phases: [Phase] = []
         for name in order {
             let (release, activates) = (staged?[name], staged != nil)

@@ -83,12 +83,17 @@ package struct ReleaseDistributor: Sendable {
         try await operation.commit { $0.setRelease(release, under: inventory, isRollback: isRollback) }
     }
 
+    private static let triedReleasesMax = 32
+
     /// A rollback undoes the last upgrade, so after one that has failed it must not undo the one before.
-    func forgetPrevious(beforeUpgradeTo names: Set<String>) async throws(OperationError) {
-        guard operation.record.previousRelease != nil, names.contains(where: { $0 != operation.record.release?.directoryName }) else {
-            return
+    func recordAttempt(toRun names: Set<String>) async throws(OperationError) {
+        guard let current = operation.record.release?.directoryName, names.contains(where: { $0 != current }) else { return }
+        let untried = names.union([current]).subtracting(operation.record.triedReleases).sorted()
+        guard operation.record.previousRelease != nil || !untried.isEmpty else { return }
+        try await operation.commit {
+            $0.previousRelease = nil
+            $0.triedReleases = ($0.triedReleases + untried).suffix(Self.triedReleasesMax)
         }
-        try await operation.commit { $0.previousRelease = nil }
     }
 
     /// For a cluster that an earlier release or the agents have created.

@@ -22,8 +22,6 @@ extension ClusterRecord {
     /// No rollback returns to a release that was rolled back, or to another engine.
     package mutating func setRelease(_ new: ArtifactManifest?, under inventory: Inventory, isRollback: Bool) {
         if new != release { previousRelease = isRollback || new?.engine != release?.engine ? nil : release }
-        if isRollback, let release, new != release { rejectedRelease = release.sha256 }
-        if new?.sha256 == rejectedRelease { rejectedRelease = "" }
         release = new
         releaseSettings = new == nil ? "" : inventory.releaseSettings
     }

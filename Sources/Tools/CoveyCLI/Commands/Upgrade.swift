@@ -122,13 +122,13 @@ extension OperatorSession {
         // Configuration management may have installed a new binary on all hosts.
         let areHostsAhead = own == current && hosts.allSatisfy { $0.supervisor == "systemd" && !known.contains($0.binaryDigest) }
         guard hosts.allSatisfy(\.isUnpackaged), !areHostsAhead else {
-            if let rejected = view.record?.rejectedRelease, !rejected.isEmpty, rejected != own.sha256,
-                hosts.contains(where: { $0.binaryDigest == rejected })
-            {
+            let inUse = view.agents.values.map(\.activeRelease) + [own.directoryName, current?.directoryName ?? ""]
+            let givenUp = view.record?.openOperation == nil ? view.record?.triedReleases.filter { !inUse.contains($0) } ?? [] : []
+            if let name = givenUp.first(where: { name in hosts.contains { name.hasSuffix("-" + $0.binaryDigest.prefix(12)) } }) {
                 throw OperationError(
                     .refused,
-                    text: "the hosts' package is the release that was rolled back (sha256 \(rejected.prefix(12))). Install a corrected "
-                        + "package on each host. To try that release again, name its binary: \(Remedy.upgradeToBinary)")
+                    text: "the hosts' package is \(name), a release that was rolled back or replaced. Install a newer package on each "
+                        + "host. To return to that release, name its binary: \(Remedy.upgradeToBinary)")
             }
             if hosts.contains(where: { $0.binaryDigest != own.sha256 }) {
                 console.log(
