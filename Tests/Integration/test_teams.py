@@ -916,8 +916,8 @@ def backed_up(env, directory, **settings):
     return cluster
 
 
-def publish_record(cluster, agent, record):
-    """Replaces the record in the backup target, as the host with this identity can."""
+def write_signed(cluster, agent, path, document):
+    """Writes a file of the backup target, as the host with this identity can."""
     key = cluster.directory / "signer.key"
     openssl("ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", key)
     public = openssl("pkey", "-in", key, "-pubout")
@@ -929,15 +929,74 @@ def publish_record(cluster, agent, record):
     def compact(document):
         return json.dumps(document, separators=(",", ":"))
 
+    document = {name: value for name, value in document.items() if name not in ("signer", "signature")}
+    endorsement = signature(agent.key, "covey backup key\0" + public)
+    document["signer"] = dict(certificate=agent.certificate.read_text(), key=public, endorsement=endorsement)
+    path.write_text(compact({**document, "signature": signature(key, "covey backup\0" + compact(document))}) + "\n")
+
+
+def publish_record(cluster, agent, record):
     [path] = cluster.target.glob("main/*/record.json")
     content = record.SerializeToString()
     # A zstd frame with one uncompressed block.
     frame = b"\x28\xb5\x2f\xfd\xa0" + len(content).to_bytes(4, "little") + (len(content) << 3 | 1).to_bytes(3, "little") + content
     document = dict(
         name=str(path.relative_to(cluster.target)), sha256=hashlib.sha256(content).hexdigest(), isEncrypted=False,
-        content=base64.b64encode(frame).decode(),
-        signer=dict(certificate=agent.certificate.read_text(), key=public, endorsement=signature(agent.key, "covey backup key\0" + public)))
-    path.write_text(compact({**document, "signature": signature(key, "covey backup\0" + compact(document))}) + "\n")
+        content=base64.b64encode(frame).decode())
+    write_signed(cluster, agent, path, document)
+
+
+def test_only_agents_that_were_listed_can_sign_a_backup(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, laptop = cluster.operator, Machine(env.covey, directory + "/laptop")
+    import_kit(cluster, laptop)
+    restore = ["restore", "-i", laptop.directory / "key.txt", "--dry-run"]
+    listed = cluster.n4.credentials("agent")
+    unlisted = Credentials.at(shutil.copytree(listed.certificate.parent, cluster.directory / "copy") / "agent")
+    unlisted.reissue(Credentials.at(operator.state / "main/pki/agent-ca"))
+    until(lambda: is_published(cluster, cluster.target), "the record is not in the target")
+
+    def sign_backups(agent):
+        for path in cluster.target.rglob("*Z.json"):
+            write_signed(cluster, agent, path, json.loads(path.read_text()))
+
+    sign_backups(listed)
+    assert "not authenticated" not in operator.covey(*restore)
+    sign_backups(unlisted)
+    assert "has never listed" in operator.covey(*restore, code=(1, 3))
+    assert "has never listed" in operator.covey("backup", "ls", code=(0, 1))
+    for host in cluster.hosts:
+        host.kill()
+    assert "has never listed" in laptop.covey(*restore, "--successor", code=(1, 3))
+
+
+def test_the_key_on_a_discarded_disk_is_listed_for_as_long_as_it_can_sign_backups(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator = cluster.operator
+    assert not any(kind == "former agent key" for kind, _ in access(operator))
+    cluster.n4.kill()
+    shutil.rmtree(cluster.n4.root)
+    operator.covey("host", "enroll", "n4", *cluster.remote_shell)
+    cluster.n4.start()
+    operator.covey("apply")
+    advice = re.search(r"covey certs rotate-ca .*", access(operator)["former agent key", "n4"]["access"])[0]
+    operator.follow(advice)
+    operator.covey("apply")
+    assert not any(kind == "former agent key" for kind, _ in access(operator))
+
+
+def test_a_restore_from_scratch_says_that_nobody_confirms_a_record_with_an_expired_signature(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    key, laptop = expired_key(cluster), Machine(env.covey, directory + "/laptop")
+    import_kit(cluster, laptop)
+    restore = ["restore", "-i", "key.txt", "--successor", "--dry-run"]
+    record = cluster.n1.record()
+    for host in cluster.hosts:
+        host.kill()
+    assert "could have forged it" not in laptop.covey(*restore, code=range(5))
+    record.ballot.epoch += 5
+    publish_record(cluster, cluster.n4.credentials("agent"), key.sign(record))
+    assert "could have forged it" in laptop.covey(*restore, code=range(5))
 
 
 @pytest.mark.parametrize("former_key", [expired_key, revoked_key])
@@ -967,9 +1026,7 @@ def test_a_machine_that_has_missed_an_eviction_learns_of_it_before_it_reads_back
     for machine, command in zip(colleagues, (["backup", "ls"], ["restore", "-i", "key.txt", "--dry-run"])):
         (machine.directory / "key.txt").touch(0o600)
         (machine.directory / "key.txt").write_text(AGE_IDENTITY)
-        assert "are not authenticated" in machine.covey(*command, code=(0, 1))
-        stored = message("SignedRecord").FromString((machine.state / "main/record").read_bytes())
-        assert message("Record").FromString(stored.payload).evicted == ["n1"]
+        assert "signed by n1, which is evicted" in machine.covey(*command, code=(0, 1))
 
 
 def test_a_cluster_that_is_reverted_to_a_snapshot_does_not_continue_its_backups(env, directory):

@@ -87,6 +87,12 @@ struct SimulatedBackupWorker {
         _ = try BackupPruner.prune(archive, listing.withoutRivals(of: timeline), uid: host.uid, retention, now: time)
     }
 
+    /// What a command would restore that has the cluster's newest record.
+    func restoredBackup(knowing record: ClusterRecord) throws -> BackupName? {
+        let trust = BackupTrust(cas: archive.trust.cas, listedAgents: AgentAllowlist.backupSigners(in: [record]))
+        return try BackupArchive(archive.target, trust).listing(of: World.name, uid: host.uid).bases(of: timeline).last?.name
+    }
+
     /// What a plain restore of this cluster would choose; nil if it is refused.
     func restoredTimeline() throws -> BackupTimeline? {
         let catalog = BackupCatalog()

@@ -92,6 +92,20 @@ struct Leftovers {
             return world.violation("enrolling a copy has shut out an agent of the original")
         }
         try await impersonateVoters(with: copy.hosts)
+        try forgeBackup(on: copy.hosts[0])
+    }
+
+    /// The machine adds a backup to the original's own timeline.
+    private func forgeBackup(on machine: SimulatedHost) throws {
+        guard let record = voters[0].record?.content else { return }
+        let location = BackupLocation()
+        let original = try SimulatedBackupWorker(on: voters[0], timeline: 1, location)
+        let genuine = BackupTimestamp(seconds: World.epoch)
+        try original.backUp(at: genuine)
+        try SimulatedBackupWorker(on: machine, timeline: 1, location).backUp(at: BackupTimestamp(seconds: genuine.seconds + 60))
+        if try original.restoredBackup(knowing: record)?.taken != genuine {
+            world.violation("a restore does not choose the last backup that a listed host has signed")
+        }
     }
 
     /// The machines call an agent, and sign a record that the voters' hosts could have signed.

@@ -3014,11 +3014,12 @@ package enum AgentPB {
         package var revoked: Int64 = 0
         package var hasCaKeys: Bool = false
         package var address: String = ""
+        package var isOfCompromisedCa: Bool = false
 
         package init() {}
         package init(
             ca: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0, hasCaKeys: Bool = false,
-            address: String = ""
+            address: String = "", isOfCompromisedCa: Bool = false
         ) {
             self.ca = ca
             self.serial = serial
@@ -3027,6 +3028,7 @@ package enum AgentPB {
             self.revoked = revoked
             self.hasCaKeys = hasCaKeys
             self.address = address
+            self.isOfCompromisedCa = isOfCompromisedCa
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -3039,12 +3041,14 @@ package enum AgentPB {
                 case 5: try reader.read(&revoked)
                 case 6: try reader.read(&hasCaKeys)
                 case 7: try reader.read(&address)
+                case 8: try reader.read(&isOfCompromisedCa)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(8, isOfCompromisedCa)
             writer.field(7, address)
             writer.field(6, hasCaKeys)
             writer.field(5, revoked)
@@ -3064,6 +3068,7 @@ package enum AgentPB {
                 FieldDescriptor(5, "revoked", .int64),
                 FieldDescriptor(6, "has_ca_keys", .bool),
                 FieldDescriptor(7, "address", .string),
+                FieldDescriptor(8, "is_of_compromised_ca", .bool),
             ])
     }
 

@@ -8,6 +8,7 @@ import Host
 import IO
 import Linux
 import Operations
+import Primitives
 import Rules
 
 struct BackupWorkerSupervisor {
@@ -42,7 +43,9 @@ struct BackupWorkerSupervisor {
             try BackupCredentials(try machine.disk.read(paths.backupSigner, bytesMax: 1 << 20), source: paths.backupSigner)
         }
         let isOwned = try machine.serverOwner.map { try machine.disk.statusIfExists(paths.backupSigner)?.user == $0.user } ?? true
-        guard !isOwned || stored?.isCurrent(agent: agent, trust: trust) != true else { return }
+        // A restore would reject what an unlisted certificate signs, so the earlier one stays in use until the new one is listed.
+        let isListed = AgentAllowlist.backupSigners(in: [record])?.contains(Hexadecimal.encode(agent.serial)) != false
+        guard !isOwned || stored.map({ isListed && !$0.isCurrent(agent: agent, trust: trust) }) != false else { return }
         let credentials = try BackupCredentials(agent: agent, agentKey: try machine.pki.key(paths.key), trust: trust)
         let new = paths.backupSigner + ".new"
         try machine.disk.write(Array(credentials.json.text().utf8), to: new, mode: 0o600)

@@ -66,12 +66,15 @@ package struct BackupCredentials: Sendable {
 package final class BackupTrust: Sendable {
     package let cas: [Certificate]
     package let distrustedHosts: [String]
+    /// The serial numbers of the agent certificates that the cluster has listed; nil admits any certificate of the CAs.
+    package let listedAgents: Set<String>?
     /// Signatures are not checked at all.
     package let acceptsUnsigned: Bool
     /// Verifying a certificate is slow, and thousands of segments have the same signer.
     private let signers = Mutex<[String: PrivateKey]>([:])
 
-    package init(cas: [Certificate], distrustedHosts: [String] = [], acceptsUnsigned: Bool = false) {
+    package init(cas: [Certificate], distrustedHosts: [String] = [], listedAgents: Set<String>? = nil, acceptsUnsigned: Bool = false) {
+        self.listedAgents = listedAgents
         (self.cas, self.distrustedHosts, self.acceptsUnsigned) = (cas, distrustedHosts, acceptsUnsigned)
     }
 
@@ -92,7 +95,8 @@ package final class BackupTrust: Sendable {
     /// False for a document that has any other fault.
     func isSignedByDistrustedHost(_ document: JSONValue) -> Bool {
         func isAccepted(by trust: BackupTrust) -> Bool { (try? trust.check(document)) != nil }
-        return !distrustedHosts.isEmpty && !isAccepted(by: self) && isAccepted(by: BackupTrust(cas: cas))
+        guard !distrustedHosts.isEmpty || listedAgents != nil else { return false }
+        return !isAccepted(by: self) && isAccepted(by: BackupTrust(cas: cas))
     }
 
     private func key(of signer: JSONValue) throws(Rejection) -> PrivateKey {
@@ -110,6 +114,9 @@ package final class BackupTrust: Sendable {
         else { throw Rejection(reason: "its signer is not a host of an agent CA that this machine knows") }
         if let host = distrustedHosts.first(where: { agent.commonName == "agent:" + $0 }) {
             throw Rejection(reason: "it was signed by \(host), which is evicted or excluded")
+        }
+        guard listedAgents?.contains(Hexadecimal.encode(agent.serial)) != false else {
+            throw Rejection(reason: "it was signed by a machine that the cluster has never listed (\(agent.commonName))")
         }
         signers.withLock { $0[id] = key }
         return key

@@ -7,7 +7,7 @@ package struct BackupListing: Sendable {
     package struct Rejected: Sendable {
         package var manifest: BackupManifest
         package var reason: String
-        /// The signature is intact, and belongs to a host that is evicted or excluded.
+        /// The signature is intact, and belongs to a host that is evicted, excluded or unlisted.
         package var isFromDistrustedHost: Bool
 
         package init(_ manifest: BackupManifest, reason: String, isFromDistrustedHost: Bool = false) {

@@ -256,7 +256,9 @@ private struct CARotationSteps: Sendable {
             switch step {
             case .make: try await createCA(&store)
             case .trust(let names, let caSet): try await trust(store.bundle(of: caSet), on: names)
-            case .activate: try await activate(&store)
+            case .activate:
+                if role == .agent, rotation.isCompromised { try await operation.commit { AgentAllowlist.markAsCompromised(in: &$0) } }
+                try await activate(&store)
             case .reissue(let names): try await reissue(names)
             case .wait(let clients): return show(clients, needing: store.names.previous ?? "")
             case .retire:

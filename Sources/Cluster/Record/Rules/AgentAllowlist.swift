@@ -47,6 +47,31 @@ package struct AgentAllowlist: Sendable, Equatable {
         if entries.isEmpty { entries = issued.filter { $0.isOfAgent && hosts.contains($0.owner) }.map { .init($0) } }
     }
 
+    /// The serial numbers whose signatures on backups count; nil if no record has a list. An agent's earlier certificates are among
+    /// them, because its backups outlast them.
+    package static func backupSigners(in records: [ClusterRecord]) -> Set<String>? {
+        guard records.contains(where: { !$0.agents.entries.isEmpty }) else { return nil }
+        return Set(records.flatMap { $0.agents.entries.map(\.serial) + ($0.issued + $0.revoked).filter(\.isOfAgent).map(\.serial) })
+    }
+
+    /// The certificates that can do nothing but sign backups. Those of a host that has left are listed with that host.
+    package static func formerCertificates(in record: ClusterRecord) -> [AgentPB.IssuedCertificate] {
+        let unlisted = record.unlistedHosts
+        return (record.issued + record.revoked).filter {
+            $0.isOfAgent && !$0.isOfCompromisedCa && !record.agents.admits($0.owner, serial: $0.serial)
+                && !record.evicted.contains($0.owner) && !unlisted.contains($0.owner)
+        }
+    }
+
+    /// For the moment before a rotation for a compromise activates its CA.
+    package static func markAsCompromised(in record: inout ClusterRecord) {
+        for list in [\ClusterRecord.issued, \.revoked] {
+            for index in record[keyPath: list].indices where record[keyPath: list][index].isOfAgent {
+                record[keyPath: list][index].isOfCompromisedCa = true
+            }
+        }
+    }
+
     private static func mayList(_ agent: AgentPB.ListedAgent, _ record: ClusterRecord) -> Bool {
         agent.serial.utf8.count <= 64 && Hexadecimal.decode(agent.serial)?.isEmpty == false && !record.evicted.contains(agent.host)
             && !record.revoked.contains { $0.serial == agent.serial }

@@ -185,6 +185,14 @@ extension RecordVerifier {
         return isKnownCurrent && signer.hasExpired
     }
 
+    /// The operator behind a decision that is not the known one, if that operator's certificate has expired.
+    package func expiredSigner(of record: VerifiedRecord) -> Principal? {
+        guard case let (payload, signature?) = record.operatorsDecision, payload != known?.operatorsDecision.payload,
+            let signer = scheme.signer(of: signature, over: ClusterRecord.message(payload)), signer.hasExpired
+        else { return nil }
+        return signer.principal
+    }
+
     /// Whether the ballot's signer is no longer trusted, according to this machine's clock or to `record`.
     func isOfFormerOperator(_ signed: AgentPB.SignedBallot, _ record: VerifiedRecord?) -> Bool {
         guard let ballot = signed.ballot, let signature = signed.signature,

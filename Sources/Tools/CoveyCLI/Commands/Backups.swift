@@ -71,8 +71,9 @@ extension Subcommand {
                 let isOptional = BackupSource.explicitTarget(typed.values) != nil && !typed.values.isSet("file")
                 let isAbsent = try isOptional && (FileSystem.statusIfExists(path)?.size ?? 0) == 0
                 let file = isAbsent ? nil : try InventoryFile.read(path)
-                if let file { _ = try StateDirectory(typed.values.text("state-dir"), of: file.inventory).askHosts(file) }
-                return try act(typed, try BackupSource(typed.values, file))
+                let view = try file.flatMap { try StateDirectory(typed.values.text("state-dir"), of: $0.inventory).askHosts($0) }
+                let current = StoredRecordFinder.current(view)
+                return try act(typed, try BackupSource(typed.values, file, excluded: view?.record?.evicted ?? [], current: current))
             } catch {
                 TerminalOutput.problem("\(error)", of: typed.name)
                 return 1

@@ -80,9 +80,17 @@ struct BackupDownloader {
     }
 
     /// `isForAll`: the whole cluster will be rebuilt from the backup, possibly on new hosts.
-    mutating func run(isForAll: Bool, evicted: [String] = []) throws -> FetchedBackup {
-        if view == nil { view = directory.askHosts(command.file, excluding: command.values.list("exclude")) }
-        let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude") + evicted)
+    mutating func run(isForAll: Bool) throws -> FetchedBackup {
+        view = directory.askHosts(command.file, excluding: command.values.list("exclude"))
+        return try run(isForAll: isForAll, knowing: nil)
+    }
+
+    /// `stored` has the verified records from the targets; nil until they have been read.
+    private mutating func run(isForAll: Bool, knowing stored: [ClusterRecord]?) throws -> FetchedBackup {
+        let evicted = (view?.record?.evicted ?? []) + (record?.evicted ?? [])
+        let source = try BackupSource(
+            command.values, command.file, excluded: command.values.list("exclude") + evicted,
+            current: stored.map { StoredRecordFinder.current(view, $0) } ?? [])
         let catalog = try source.catalog()
         // For a restore, "latest" includes all changes after the last full backup.
         let named = command.words.first { $0 != "latest" }
@@ -92,13 +100,14 @@ struct BackupDownloader {
         let isVerified = hasOperatorIdentity
         // A machine that has seen a record is checked against that of the hosts.
         let isFromScratch = try isForAll && (command.flag("successor") || directory.knownRecord() == nil)
-        if record == nil, !isVerified || first.chain.base.uid == command.inventory.uid {
+        if stored == nil {
             let finder = try StoredRecordFinder(command, try source.identities(), verifying: isVerified, view: view)
-            record = try finder.newest(in: catalog, startingAt: first, needsKey: isFromScratch && !command.flag("accept-unverified"))
-            // A host of whose eviction this machine did not know may have signed the backup.
-            if isVerified, let evicted = record?.evicted, try !Set(evicted).isSubset(of: directory.evictedHosts()) {
-                return try run(isForAll: isForAll, evicted: evicted)
-            }
+            let needsKey = isFromScratch && !command.flag("accept-unverified")
+            let isOwn = !isVerified || first.chain.base.uid == command.inventory.uid
+            let found = try isOwn ? finder.newest(in: catalog, startingAt: first, needsKey: needsKey) : nil
+            record = found?.newest
+            // Only the record shows whether the backup's signer is listed, or evicted.
+            if isVerified { return try run(isForAll: isForAll, knowing: found?.all ?? []) }
         }
         let isSameCluster = try checkOrigin(files, of: first, in: source, isForAll: isForAll)
         if isFromScratch, isSameCluster, isVerified, let record {

@@ -47,6 +47,7 @@ private struct AccessList {
             add("application", String(owner.dropFirst(CertificateOwners.applicationPrefix.count)), theirs, "data")
         }
         for (name, theirs) in owners where theirs[0].belongsToHost { addHost(name, theirs) }
+        addFormerAgents()
         addBackupKeys()
         addNotes()
     }
@@ -73,6 +74,13 @@ private struct AccessList {
         }
         let advice = hasDataAccess ? "to end that" : "unless it is about to be added, end that"
         add("former host", name, theirs, "\(hasDataAccess ? "data, and " : "")signing backups; \(advice): \(Remedy.evict(host: name))")
+    }
+
+    private mutating func addFormerAgents() {
+        let remedy = Remedy.rotateCA(role: CAKind.agent.rawValue, isCompromised: true)
+        for host in Set(AgentAllowlist.formerCertificates(in: record).map(\.owner)).sorted() {
+            add("former agent key", host, state: "active", until: nil, "signing backups; if an old disk is in other hands: \(remedy)")
+        }
     }
 
     private mutating func addBackupKeys() {

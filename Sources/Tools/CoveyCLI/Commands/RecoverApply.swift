@@ -41,7 +41,7 @@ extension Subcommand {
             + UnreachableHostsNotice.confirmationText(view)
         guard let backup = plan.backup else {
             var recovery = try await planner.recovery(plan, view)
-            recovery.storedRecord = await StoredRecordFinder.record(missedBy: view, command)
+            recovery.storedRecord = await StoredRecordFinder.record(missedBy: view, command)?.newest
             session.console.show(notice)
             try await session.coordinator.run(recovery, view: view)
             return 0
@@ -49,7 +49,10 @@ extension Subcommand {
         try await planner.checkIsCurrent(plan, view)
         let file = try command.directory.unnamedFile()
         defer { withExtendedLifetime(file) {} }
-        try await backup.fetch(command.values, command.file, to: file, excluding: session.agents.excluded.sorted())
+        let stored = await StoredRecordFinder.record(missedBy: view, command)
+        try await backup.fetch(
+            command.values, command.file, to: file, excluding: session.agents.excluded.sorted() + (stored?.newest.evicted ?? []),
+            current: StoredRecordFinder.current(view, stored?.all ?? []))
         let snapshot = try SnapshotFileInfo(file.path)
         let bump = try RecoveryPlanner.bump(restored: snapshot.revision, seen: await planner.lastRevision(view) ?? 0, view)
 
@@ -58,7 +61,7 @@ extension Subcommand {
         spec.backup = .init(sha256: snapshot.sha256, bytes: snapshot.bytes, fetchArguments: arguments)
         spec.parent = backup.timeline.rawValue
         spec.branchRevision = backup.revision
-        let recovery = DisasterRecovery(spec, fetchedTo: file.path, storedRecord: await StoredRecordFinder.record(missedBy: view, command))
+        let recovery = DisasterRecovery(spec, fetchedTo: file.path, storedRecord: stored?.newest)
         session.console.show(notice)
         try await session.coordinator.run(recovery, view: view)
         return 0
@@ -66,12 +69,14 @@ extension Subcommand {
 }
 
 extension RecoveryPlan.Backup {
-    fileprivate func fetch(_ values: OptionValues, _ file: InventoryFile, to output: RestoreOutput, excluding hosts: [String])
+    fileprivate func fetch(
+        _ values: OptionValues, _ file: InventoryFile, to output: RestoreOutput, excluding hosts: [String], current: [ClusterRecord]
+    )
         async throws(OperationError)
     {
         let result = await runBlocking {
             Result {
-                let source = try BackupSource(values, file, excluded: hosts)
+                let source = try BackupSource(values, file, excluded: hosts, current: current)
                 let (catalog, timeline) = (try source.catalog(), BackupTimeline(cluster: file.inventory.name, id: self.timeline.rawValue))
                 var candidates = try catalog.candidates(.revision(revision), in: timeline)
                 for number in candidates.indices { candidates[number].chain.requiredIndex = index }

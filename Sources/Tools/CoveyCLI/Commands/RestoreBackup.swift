@@ -216,7 +216,7 @@ private struct RestoreBackupCommand {
 
     /// This machine may have finished a rotation that the record has not seen.
     private func storedRecord(_ view: ClusterView) async throws(OperationError) -> ClusterRecord? {
-        guard let fetched else { return await StoredRecordFinder.record(missedBy: view, command) }
+        guard let fetched else { return await StoredRecordFinder.record(missedBy: view, command)?.newest }
         guard var record = fetched.record else { return nil }
         for role in CAKind.allCases where session.identity.caSet != nil && record.exposedCAs.contains(where: { $0.role == role.rawValue }) {
             let trusted = try CARotationProcedure.store(role, in: command.directory).all.map { Hexadecimal.encode($0.fingerprint) }

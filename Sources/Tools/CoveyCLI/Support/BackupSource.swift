@@ -54,7 +54,8 @@ struct BackupSource: Sendable {
     }
 
     /// `file` may be nil when a location is given on the command line. `excluded` hosts are neither contacted nor believed.
-    init(_ values: OptionValues, _ file: InventoryFile?, excluded: [String] = []) throws {
+    /// `current` has records of the file's cluster of which one is its newest, or none if that is unknown.
+    init(_ values: OptionValues, _ file: InventoryFile?, excluded: [String] = [], current: [ClusterRecord] = []) throws {
         func given(_ name: String) -> String? { values.option(name) != nil && !values.text(name).isEmpty ? values.text(name) : nil }
         self.values = values
         inventoryName = file?.inventory.name
@@ -63,10 +64,12 @@ struct BackupSource: Sendable {
         uid = given("from-cluster") ?? (cluster == file?.inventory.name ? file?.inventory.uid : nil)
         let acceptsUnsigned = values.option("accept-unsigned") != nil && values.bool("accept-unsigned")
         var (cas, distrusted, agents) = ([Certificate](), excluded, AgentPool?.none)
+        var listed: Set<String>?
         if let file, let uid, let directory = try Self.stateDirectory(of: uid, file, in: values.text("state-dir")) {
             let (own, onHost) = (CallerIdentity.toAgents(directory), FileSystem.parent(of: file.path) + "/" + BackupCredentials.fileName)
             let record = try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord()
             distrusted += try directory.evictedHosts()
+            if current.first?.uid == uid { listed = AgentAllowlist.backupSigners(in: current + [record?.content].compactMap(\.self)) }
             currentTimeline = record?.activeMembership.map { BackupTimeline(cluster: $0.cluster, id: $0.timeline.clusterId) }
             if ClusterCAs.areOnThisMachine(directory) {
                 caDirectory = directory
@@ -83,7 +86,7 @@ struct BackupSource: Sendable {
             }
             agents?.exclude(distrusted)
         }
-        trust = BackupTrust(cas: cas, distrustedHosts: distrusted, acceptsUnsigned: acceptsUnsigned)
+        trust = BackupTrust(cas: cas, distrustedHosts: distrusted, listedAgents: listed, acceptsUnsigned: acceptsUnsigned)
         if let typed = Self.explicitTarget(values) {
             (targets, self.agents) = ([typed], nil)
             return
@@ -97,6 +100,13 @@ struct BackupSource: Sendable {
         let names = known.map(\.name).joined(separator: ", ")
         throw UsageError(
             description: "\(wanted) is neither a target in the inventory (\(names)) nor a valid location: \(TargetSettings.allowed)")
+    }
+
+    /// A restore lists the targets again once it has read the record from them.
+    private static let warnings = Mutex<Set<String>>([])
+
+    private static func warn(_ text: String) {
+        if warnings.withLock({ $0.insert(text).inserted }) { TerminalOutput.error("! \(text)\n") }
     }
 
     /// Nil for another cluster than the file's that this machine does not know.
@@ -125,13 +135,13 @@ struct BackupSource: Sendable {
         case .installed: TerminalOutput.error("Installed the rotated CAs from \(target.title).\n")
         case .unreadable where !encrypted.isEmpty:
             mayLackNewerCAs.set()
-            TerminalOutput.error(
-                "! \(target.title) has CAs that this machine cannot decrypt. If another machine has rotated them after a compromise, all "
-                    + "later data seems missing here: use a newer recovery kit\n")
+            Self.warn(
+                "\(target.title) has CAs that this machine cannot decrypt. If another machine has rotated them after a compromise, all "
+                    + "later data seems missing here: use a newer recovery kit")
         case .unreadable, .notNewer: break
         }
         return BackupTrust(
-            cas: try trust.cas + Self.agentCAs(in: caDirectory), distrustedHosts: trust.distrustedHosts,
+            cas: try trust.cas + Self.agentCAs(in: caDirectory), distrustedHosts: trust.distrustedHosts, listedAgents: trust.listedAgents,
             acceptsUnsigned: trust.acceptsUnsigned)
     }
 
@@ -159,10 +169,10 @@ struct BackupSource: Sendable {
         }
         for source in catalog.sources {
             for reason in Set(source.listing.rejected.map(\.reason)).sorted() {
-                TerminalOutput.error("! \(source.name): some backups are not authenticated, and are ignored: \(reason)\n")
+                Self.warn("\(source.name): some backups are not authenticated, and are ignored: \(reason)")
             }
         }
-        if trust.acceptsUnsigned { TerminalOutput.error("! signatures are not checked, so the target could have forged these backups\n") }
+        if trust.acceptsUnsigned { Self.warn("signatures are not checked, so the target could have forged these backups") }
         return catalog
     }
 
@@ -195,15 +205,15 @@ struct BackupSource: Sendable {
                 description: "the target has only backups of another cluster with this name. To use them, add: --from-cluster \(other)")
         }
         for failure in catalog.failures where !catalog.history.entries.isEmpty {
-            TerminalOutput.error("! may have newer data: \(failure)\n")
+            Self.warn("may have newer data: \(failure)")
         }
-        for source in catalog.sources { for problem in source.listing.damage { TerminalOutput.error("! \(source.name): \(problem)\n") } }
-        if let problem = missingTimeline(catalog) { TerminalOutput.error("! \(problem)\n") }
+        for source in catalog.sources { for problem in source.listing.damage { Self.warn("\(source.name): \(problem)") } }
+        if let problem = missingTimeline(catalog) { Self.warn("\(problem)") }
         let (timeline, point) = (try timeline(catalog), try restorePoint())
         if let word, point != nil { throw UsageError(description: "--at and --revision select the backup automatically; omit \(word)") }
         let wanted = try point ?? (word == nil ? usually : nil) ?? .backup(try catalog.find(word ?? "latest", in: timeline))
         let found = try catalog.candidates(wanted, in: timeline, acceptsUnverified: values.bool("accept-unverified"))
-        if case .suspect(let why) = found[0].chain.base.state { TerminalOutput.error("! this backup is suspect: \(why)\n") }
+        if case .suspect(let why) = found[0].chain.base.state { Self.warn("this backup is suspect: \(why)") }
         return found
     }
 

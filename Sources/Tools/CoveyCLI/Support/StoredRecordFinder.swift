@@ -1,5 +1,6 @@
 // Finds the newest cluster record in the backup targets, so that restoring earlier data gives nobody their access back (ADR 50).
 
+import Advice
 import AgentProtocol
 import Backup
 import BackupModel
@@ -12,6 +13,12 @@ import Protobuf
 import Rules
 
 struct StoredRecordFinder {
+    struct Result {
+        var newest: ClusterRecord
+        /// Every valid record that was read; none if a newer one may be encrypted to another key.
+        var all: [ClusterRecord]
+    }
+
     private let command: ClusterCommand
     private let identities: [AgeIdentity]
     /// Nil if this machine gets its CAs from the same backup, so that they cannot vouch for it.
@@ -31,7 +38,7 @@ struct StoredRecordFinder {
 
     /// Looks at the backup that is restored, and at the last timeline that continues it. With `needsKey`, a record that is encrypted
     /// to another key is an error.
-    func newest(in catalog: BackupCatalog, startingAt used: BackupCatalog.Candidate, needsKey: Bool) throws -> ClusterRecord? {
+    func newest(in catalog: BackupCatalog, startingAt used: BackupCatalog.Candidate, needsKey: Bool) throws -> Result? {
         var lacksKey = false
         var newest: VerifiedRecord?
         var all: [ClusterRecord] = []
@@ -58,10 +65,12 @@ struct StoredRecordFinder {
             consider(source.name) { try PublishedRecord.read(of: timeline, in: source.archive, with: identities) }
         }
         guard lacksKey, needsKey else {
-            guard var record = newest?.content else { return nil }
+            guard let newest else { return nil }
+            warnIfUnconfirmed(newest)
+            var record = newest.content
             // After a rollback of all hosts, the newest record can lack revocations.
             UndoneAccessChanges(in: record, accordingTo: all).apply(to: &record, now: ClusterCAs.wallSeconds)
-            return record
+            return Result(newest: record, all: lacksKey ? [] : all)
         }
         throw OperationError(
             .refused,
@@ -70,7 +79,7 @@ struct StoredRecordFinder {
     }
 
     /// For a recovery whose data does not come with a record. Its plan says so if this finds nothing.
-    static func record(missedBy view: ClusterView, _ command: ClusterCommand) async -> ClusterRecord? {
+    static func record(missedBy view: ClusterView, _ command: ClusterCommand) async -> Result? {
         guard view.mayLackRecords, let backup = command.inventory.backup, backup.recipients.isEmpty || command.values.isSet("identity")
         else { return nil }
         let timeline = view.ledger.map { BackupTimeline(cluster: $0.cluster, id: $0.timeline.clusterId) }
@@ -85,6 +94,24 @@ struct StoredRecordFinder {
                 return nil
             }
         }
+    }
+
+    /// The records of the hosts and from the targets, if the newest one is among them. Otherwise nothing is known about who is listed.
+    static func current(_ view: ClusterView?, _ stored: [ClusterRecord] = []) -> [ClusterRecord] {
+        guard !stored.isEmpty || view?.mayLackRecords == false else { return [] }
+        return stored + [view?.record?.content].compactMap(\.self)
+    }
+
+    /// Without the hosts, nothing shows whether a record was signed before its signer's certificate expired.
+    private func warnIfUnconfirmed(_ record: VerifiedRecord) {
+        guard let signatures,
+            let signer = RecordVerifier(uid: record.uid, scheme: signatures, known: view?.record).expiredSigner(of: record),
+            view?.record.map({ record.content.order(relativeTo: $0.content) != .older }) ?? true
+        else { return }
+        ProgressLog(command.inventory).log(
+            "! the cluster record in the targets was signed by \(signer), whose certificate has expired since, and no host confirms it. "
+                + "That is normal after a long time without changes, but a compromised host with that key could have forged it. "
+                + "Compare any inventory from it with your own, and afterwards check: \(Remedy.show(.operators))")
     }
 
     private func record(in backup: BackupManifest, _ source: BackupCatalog.Source) throws -> [UInt8]? {
