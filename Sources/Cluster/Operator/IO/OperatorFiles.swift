@@ -12,8 +12,13 @@ import Rules
 package struct OperatorFiles: LocalFiles {
     package let inventoryPath: String
     private let directory: StateDirectory
+    private let storesRecords: Bool
 
-    package init(inventoryPath: String, directory: StateDirectory) { (self.inventoryPath, self.directory) = (inventoryPath, directory) }
+    package init(inventoryPath: String, directory: StateDirectory, storesRecords: Bool = true) {
+        self.inventoryPath = inventoryPath
+        self.directory = directory
+        self.storesRecords = storesRecords
+    }
 
     package func replaceInventory(_ old: InventoryDocument, with new: InventoryDocument) throws(OperationError) {
         do {
@@ -44,6 +49,7 @@ package struct OperatorFiles: LocalFiles {
     package func knownRecord() throws(OperationError) -> VerifiedRecord? { try directory.knownRecord() }
 
     package func remember(_ record: VerifiedRecord) throws(OperationError) {
+        guard storesRecords else { return }
         // Another command may have stored a newer record meanwhile.
         if let known = try knownRecord(), known == record || record.content.order(relativeTo: known.content) == .older { return }
         do {

@@ -92,7 +92,7 @@ struct ClusterObserver: Sendable {
     }
 
     /// Nil unless this is an operator's machine. Reading needs no CA keys.
-    func reader() throws(OperationError) -> ClusterReader? {
+    func reader(storesRecords: Bool = true) throws(OperationError) -> ClusterReader? {
         guard case .operator = vantagePoint else { return nil }
         let (uid, own) = (try directory.uid(of: file), CallerIdentity.toAgents(directory))
         try renewOperator()
@@ -100,7 +100,8 @@ struct ClusterObserver: Sendable {
             let environment = Environment(
                 transport: GRPCAgentTransport(own), runtime: SystemRuntime(InterruptHandler()),
                 console: TerminalConsole(inventory, hooks: nil, confirmation: .refuse), signatures: try CertificateSignatures(own),
-                files: OperatorFiles(inventoryPath: file.path, directory: directory), certificates: nil, owner: "")
+                files: OperatorFiles(inventoryPath: file.path, directory: directory, storesRecords: storesRecords), certificates: nil,
+                owner: "")
             return try ClusterReader(AgentPool(uid: uid, inventory, environment.transport), environment)
         } catch { throw OperationError(error) }
     }
@@ -246,11 +247,15 @@ struct LastKnownStatus {
 }
 
 extension StateDirectory {
-    /// Updates this machine's record before a backup is read, because a target can hide an eviction or a revocation, and the hosts
-    /// cannot. Nil if this machine has no identity for them.
+    /// Fetches the record before a backup is read, because a target can hide an eviction or a revocation, and the hosts cannot.
+    /// Nil if this machine has no identity for them.
     func askHosts(_ file: InventoryFile, excluding excluded: [String] = []) -> ClusterView? {
         do throws(OperationError) {
-            guard file.inventory.uid != nil, let reader = try ClusterObserver(file, self).reader() else { return nil }
+            // A stored record would lead the later commands of a rehearsal to the original's hosts.
+            let hasRecord = try knownRecord() != nil
+            guard file.inventory.uid != nil, let reader = try ClusterObserver(file, self).reader(storesRecords: hasRecord) else {
+                return nil
+            }
             reader.agents.exclude(excluded + (try evictedHosts()))
             return blockOn { await reader.observe(.hosts, policy: .probe) }
         } catch {
