@@ -618,6 +618,13 @@ def test_a_clone_does_not_get_the_users_own_ca(env, directory):
     assert "these hosts run the clone" in rehearsal.machine.covey(*rehearsal.command, "--successor", "--yes", code=3)
 
 
+def test_a_clone_does_not_get_an_external_issuer(env, directory):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    rehearsal.machine.configure(tls="{clientCA: {mode: external, directory: /etc/pki/kv}, peerCA: {mode: external, directory: /etc/pki/kv}}")
+    rehearsal.restore()
+    assert "external" not in (rehearsal.machine.directory / "new-clone.yaml").read_text()
+
+
 def test_an_outdated_kit_enrolls_no_host(env, directory):
     rehearsal = Rehearsal(env, directory, voters=1)
     production = rehearsal.production

@@ -131,9 +131,6 @@ struct RestoreIdentity {
     var cloneNotice: String {
         "The cluster does not run on the hosts in \(command.file.path). It stays as it is, and so do its backups.\n"
             + Impact(losses: [.newIdentity]).text
-            + CARole.inUse(command.inventory).filter { !CARole.issuedByCovey(command.inventory).contains($0) }.map {
-                "  ! KEEPS the issuer in spec.tls.\($0.rawValue)CA: the clone's hosts get full access to every cluster that trusts it\n"
-            }.joined()
     }
 
     /// Returns the command for the clone. The given file stays unchanged, so that the restore can be repeated.
@@ -145,7 +142,9 @@ struct RestoreIdentity {
         let existing = try FileSystem.exists(clonePath) ? InventoryFile.read(clonePath).document : nil
         var document = try command.source.withUID(existing?.inventory.uid ?? ClusterCommand.newUID())
         // Its hosts could otherwise issue themselves certificates that the original accepts.
-        let ownCAs = CARole.allCases.filter { $0.settings(command.inventory).files != nil }.map(\.rawValue)
+        let ownCAs = CARole.allCases.filter {
+            $0.settings(command.inventory).files != nil || $0.settings(command.inventory).externalDirectory != nil
+        }.map(\.rawValue)
         document = try document.withoutCAs(ownCAs)
         for role in ownCAs { console.log("the clone gets a generated CA instead of the one in spec.tls.\(role)CA") }
         let taken = (targets + formerInventories.flatMap { $0.backup?.targets ?? [] }).map(\.location)
