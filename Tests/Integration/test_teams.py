@@ -987,6 +987,7 @@ def test_the_key_on_a_discarded_disk_is_listed_for_as_long_as_it_can_sign_backup
     cluster.n4.start()
     operator.covey("apply")
     advice = re.search(r"covey certs rotate-ca .*", access(operator)["former agent key", "n4"]["access"])[0]
+    assert "even pinned ones" in operator.covey(*advice.split()[1:], code=3)
     operator.follow(advice)
     operator.covey("apply")
     assert not any(kind == "former agent key" for kind, _ in access(operator))

@@ -31,6 +31,8 @@ package struct CARotationProcedure: Procedure {
     package var followsEviction = false
     fileprivate var shutsOutKeyHolders: Bool { isCompromised && !followsEviction }
     package var overrides = SafetyCheckOverrides()
+    /// What the caller has not yet had confirmed.
+    package var losses: [Loss] = []
 
     /// Continues the rotation that is under way, or begins one. After a theft it does both, because every existing key is suspect.
     package init(_ role: CAKind, in directory: StateDirectory, quietPeriod: Int64, waived: Set<String>, isCompromised: Bool)
@@ -126,6 +128,7 @@ package struct CARotationProcedure: Procedure {
         if !isCompromised, role == .client, coordinator.environment.certificates?.lostCAs.contains(.client) == true {
             impact.losses.append(.replaceCA(.client))
         }
+        impact.losses += losses
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised || view.record?.exposedCAs.contains { $0.role == role.rawValue } == true
         if shutsOutKeyHolders, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }

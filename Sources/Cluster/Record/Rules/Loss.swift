@@ -30,6 +30,10 @@ package enum Loss: Sendable, Hashable {
     case presentData
     /// Somebody who had the CA keys has left.
     case allCAs
+    /// The agent CA is dropped without a cross certificate.
+    case agentCA
+    /// The client CA is dropped without waiting for its clients.
+    case clientCA
     /// An evicted host's signatures no longer count.
     case backups(signedBy: String)
     /// Grants and revocations that a rollback has undone are repeated.
@@ -52,6 +56,8 @@ package enum Loss: Sendable, Hashable {
         case .succession: "succession"
         case .presentData: "present data"
         case .allCAs: "all CAs"
+        case .agentCA: "agent CA"
+        case .clientCA: "client CA"
         case .backups(let host): "backups of \(host)"
         case .access(let summary): "repeat \(summary)"
         case .recentChanges: "undo"
@@ -80,6 +86,10 @@ package enum Loss: Sendable, Hashable {
         case .allCAs:
             "ROTATES all CAs: other operators and existing kits lose access, applications will need new certificates, "
                 + "and existing backups can be restored only with --accept-unsigned"
+        case .agentCA:
+            "SHUTS OUT other operators and existing kits. Existing backups, even pinned ones, can then be restored only with "
+                + "--accept-unsigned"
+        case .clientCA: "CUTS OFF all clients until they have the new CA and new certificates"
         case .backups(let host): "DISTRUSTS any backups that \(host) has signed, even pinned ones: restoring them needs --accept-unsigned"
         case .access(let summary): "REPEATS what a rollback has undone: \(summary)"
         case .recentChanges: "UNDOES changes that were applied recently. If the file is outdated, update your checkout instead"
