@@ -1037,6 +1037,19 @@ def test_a_machine_that_has_missed_an_eviction_learns_of_it_before_it_reads_back
         assert "signed by n1, which is evicted" in machine.covey(*command, code=(0, 1))
 
 
+def test_a_pipeline_notices_a_target_that_hides_the_current_timeline(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, pipeline = cluster.operator, cluster.add_operator("ci")
+    earlier = set(cluster.target.glob("main/*"))
+    operator.ctl("snapshot", "save", "saved.db", host=cluster.n1)
+    operator.covey("restore", "saved.db", "--yes")
+    operator.covey("backup", "now")
+    for timeline in set(cluster.target.glob("main/*")) - earlier:
+        shutil.rmtree(timeline)
+    assert not (pipeline.state / "main/record").exists()
+    assert "current timeline" in pipeline.covey("backup", "verify", code=1)
+
+
 def test_a_cluster_that_is_reverted_to_a_snapshot_does_not_continue_its_backups(env, directory):
     cluster = backed_up(env, directory, voters=1)
     operator, host, bob = cluster.operator, cluster.n1, cluster.add_operator("bob")

@@ -72,8 +72,7 @@ extension Subcommand {
                 let isAbsent = try isOptional && (FileSystem.statusIfExists(path)?.size ?? 0) == 0
                 let file = isAbsent ? nil : try InventoryFile.read(path)
                 let view = try file.flatMap { try StateDirectory(typed.values.text("state-dir"), of: $0.inventory).askHosts($0) }
-                let current = StoredRecordFinder.current(view)
-                return try act(typed, try BackupSource(typed.values, file, excluded: view?.record?.evicted ?? [], current: current))
+                return try act(typed, try BackupSource(typed.values, file, view: view))
             } catch {
                 TerminalOutput.problem("\(error)", of: typed.name)
                 return 1

@@ -87,10 +87,8 @@ struct BackupDownloader {
 
     /// `stored` has the verified records from the targets; nil until they have been read.
     private mutating func run(isForAll: Bool, knowing stored: [ClusterRecord]?) throws -> FetchedBackup {
-        let evicted = (view?.record?.evicted ?? []) + (record?.evicted ?? [])
-        let source = try BackupSource(
-            command.values, command.file, excluded: command.values.list("exclude") + evicted,
-            current: stored.map { StoredRecordFinder.current(view, $0) } ?? [])
+        let excluded = command.values.list("exclude") + (record?.evicted ?? [])
+        let source = try BackupSource(command.values, command.file, excluded: excluded, view: view, stored: stored)
         let catalog = try source.catalog()
         // For a restore, "latest" includes all changes after the last full backup.
         let named = command.words.first { $0 != "latest" }

@@ -52,7 +52,7 @@ extension Subcommand {
         let stored = await StoredRecordFinder.record(missedBy: view, command)
         try await backup.fetch(
             command.values, command.file, to: file, excluding: session.agents.excluded.sorted() + (stored?.newest.evicted ?? []),
-            current: StoredRecordFinder.current(view, stored?.all ?? []))
+            view, stored: stored?.all ?? [])
         let snapshot = try SnapshotFileInfo(file.path)
         let bump = try RecoveryPlanner.bump(restored: snapshot.revision, seen: await planner.lastRevision(view) ?? 0, view)
 
@@ -70,13 +70,14 @@ extension Subcommand {
 
 extension RecoveryPlan.Backup {
     fileprivate func fetch(
-        _ values: OptionValues, _ file: InventoryFile, to output: RestoreOutput, excluding hosts: [String], current: [ClusterRecord]
+        _ values: OptionValues, _ file: InventoryFile, to output: RestoreOutput, excluding hosts: [String], _ view: ClusterView,
+        stored: [ClusterRecord]
     )
         async throws(OperationError)
     {
         let result = await runBlocking {
             Result {
-                let source = try BackupSource(values, file, excluded: hosts, current: current)
+                let source = try BackupSource(values, file, excluded: hosts, view: view, stored: stored)
                 let (catalog, timeline) = (try source.catalog(), BackupTimeline(cluster: file.inventory.name, id: self.timeline.rawValue))
                 var candidates = try catalog.candidates(.revision(revision), in: timeline)
                 for number in candidates.indices { candidates[number].chain.requiredIndex = index }

@@ -54,8 +54,10 @@ struct BackupSource: Sendable {
     }
 
     /// `file` may be nil when a location is given on the command line. `excluded` hosts are neither contacted nor believed.
-    /// `current` has records of the file's cluster of which one is its newest, or none if that is unknown.
-    init(_ values: OptionValues, _ file: InventoryFile?, excluded: [String] = [], current: [ClusterRecord] = []) throws {
+    /// `view` is what the hosts have just reported. `stored` has the verified records from the targets; nil if they are yet to be read.
+    init(_ values: OptionValues, _ file: InventoryFile?, excluded: [String] = [], view: ClusterView? = nil, stored: [ClusterRecord]? = [])
+        throws
+    {
         func given(_ name: String) -> String? { values.option(name) != nil && !values.text(name).isEmpty ? values.text(name) : nil }
         self.values = values
         inventoryName = file?.inventory.name
@@ -67,9 +69,13 @@ struct BackupSource: Sendable {
         var listed: Set<String>?
         if let file, let uid, let directory = try Self.stateDirectory(of: uid, file, in: values.text("state-dir")) {
             let (own, onHost) = (CallerIdentity.toAgents(directory), FileSystem.parent(of: file.path) + "/" + BackupCredentials.fileName)
-            let record = try OperatorFiles(inventoryPath: file.path, directory: directory).knownRecord()
-            distrusted += try directory.evictedHosts()
-            if current.first?.uid == uid { listed = AgentAllowlist.backupSigners(in: current + [record?.content].compactMap(\.self)) }
+            let known = try [isOtherCluster ? nil : view?.record, directory.knownRecord()].compactMap { $0?.content }
+            let record = known.first
+            distrusted += try directory.evictedHosts() + known.flatMap(\.evicted)
+            // An outdated record may lack the host that has taken the latest backups.
+            if let stored, !isOtherCluster, !stored.isEmpty || view?.mayLackRecords == false {
+                listed = AgentAllowlist.backupSigners(in: known + stored)
+            }
             currentTimeline = record?.activeMembership.map { BackupTimeline(cluster: $0.cluster, id: $0.timeline.clusterId) }
             if ClusterCAs.areOnThisMachine(directory) {
                 caDirectory = directory
@@ -80,7 +86,7 @@ struct BackupSource: Sendable {
                 let trust = try BackupCredentials(try FileSystem.read(onHost), source: onHost).trust
                 (cas, distrusted) = (trust.cas, distrusted + trust.distrustedHosts)
             }
-            cas += try record?.content.backupCAs(before: cas) ?? []
+            cas += try record?.backupCAs(before: cas) ?? []
             if !isOtherCluster, FileSystem.mayExist(own.certificate) {
                 agents = AgentPool(uid: uid, file.inventory, GRPCAgentTransport(own))
             }

@@ -85,7 +85,7 @@ struct StoredRecordFinder {
         let timeline = view.ledger.map { BackupTimeline(cluster: $0.cluster, id: $0.timeline.clusterId) }
         return await runBlocking {
             do {
-                let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"))
+                let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"), view: view)
                 let catalog = try source.catalog()
                 let finder = try StoredRecordFinder(command, try source.identities(), verifying: true, view: view)
                 return try finder.newest(in: catalog, startingAt: catalog.candidates(.newest, in: timeline)[0], needsKey: true)
@@ -94,12 +94,6 @@ struct StoredRecordFinder {
                 return nil
             }
         }
-    }
-
-    /// The records of the hosts and from the targets, if the newest one is among them. Otherwise nothing is known about who is listed.
-    static func current(_ view: ClusterView?, _ stored: [ClusterRecord] = []) -> [ClusterRecord] {
-        guard !stored.isEmpty || view?.mayLackRecords == false else { return [] }
-        return stored + [view?.record?.content].compactMap(\.self)
     }
 
     /// Without the hosts, nothing shows whether a record was signed before its signer's certificate expired.
