@@ -1824,6 +1824,19 @@ def test_a_plain_upgrade_does_not_return_to_a_package_that_was_given_up(env, dir
     assert {host.release() for host in cluster.voters} == {old}
 
 
+def test_a_full_operator_is_removed_from_etcd_that_is_distributed_as_an_artifact(env, directory):
+    env.require("etcd35")
+    server = "{engine: etcd, artifact: {file: %s, allowUnsigned: true}}" % env.commands["etcd35"][0]
+    cluster = Deployment(env, directory, server=server).bootstrap()
+    eve = cluster.add_operator("eve", "--full")
+    root = Credentials.at(eve.state / "main/pki/client-ca").issue(cluster.directory / "root", "/CN=root")
+    assert cluster.n1.accepts("client", root)
+    cluster.operator.covey("operator", "revoke", "eve", "--yes", code=4)
+    assert "--waive n1" in cluster.operator.covey("certs", "rotate-ca", "client", code=4)
+    cluster.operator.covey("certs", "rotate-ca", "client", "--waive", "n1,n2,n3")
+    assert not any(host.accepts("client", root) for host in cluster.voters)
+
+
 def test_members_on_etcd_34_survive_a_canary_on_35(env, directory):
     env.require("etcd34")
     env.require("etcd35")

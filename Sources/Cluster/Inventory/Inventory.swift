@@ -183,7 +183,7 @@ package struct Inventory: Sendable, Equatable {
     package let resolved: ResolvedSetting
     package let digest: InventoryDigest
 
-    /// The path of upstream etcd, if the hosts use an installed one.
+    /// The path of upstream etcd, if the hosts use an installed one. With an artifact it is nil, whatever the engine is.
     package var installedBinary: String? { artifact.file == nil ? engine.binary : nil }
 
     /// The existing unit that runs this host's adopted member, for which Covey renders nothing; nil if Covey's own unit runs it.

@@ -112,7 +112,7 @@ struct UpdateTrustBundleStep: SynchronousStep {
     /// Why the port does not accept certificates of exactly these CAs; nil when it does, or when nothing runs there.
     private func verificationFailure() throws(AgentError) -> String? {
         // etcd reads the bundle at its next start, which the coordinator requests.
-        if kind != .agent, machine.renderedInventory?.installedBinary != nil { return nil }
+        if kind != .agent, machine.renderedInventory?.engine.binary != nil { return nil }
         guard let taken = try machine.acceptedCAs(kind) else { return nil }
         return taken == Set(caSet.map(\.commonName))
             ? nil : "the port accepts certificates issued by \(taken.sorted().joined(separator: " and "))"
