@@ -1797,7 +1797,7 @@ def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
     assert "nothing to roll back" in operator.covey("release", "rollback", code=3)
 
 
-@pytest.mark.parametrize("way_back", ["abort", "binary"])
+@pytest.mark.parametrize("way_back", ["abort", "binary", "rollback"])
 def test_a_plain_upgrade_does_not_return_to_a_package_that_was_given_up(env, directory, way_back):
     cluster = Deployment(env, directory).bootstrap()
     operator, old = cluster.operator, cluster.n1.release()
@@ -1816,12 +1816,16 @@ def test_a_plain_upgrade_does_not_return_to_a_package_that_was_given_up(env, dir
         upgrade.send(signal.SIGINT)
         upgrade.wait(4)
         operator.covey("op", "abort", "--yes")
+    elif way_back == "rollback":
+        operator.covey("upgrade", "--canary", "0s", "--soak", "0s")
+        operator.covey("member", "replace", "n3", "n4", "--yes")
+        operator.covey("release", "rollback", "--soak", "0s")
     else:
         operator.covey("upgrade", "--canary", "0s", "--soak", "0s")
         operator.covey("release", "finalize")
         operator.covey("upgrade", "--binary", env.covey, "--canary", "0s", "--soak", "0s")
     assert "a release that was rolled back or replaced" in operator.covey("upgrade", "--yes", code=3)
-    assert {host.release() for host in cluster.voters} == {old}
+    assert cluster.n1.release() == cluster.n2.release() == old
 
 
 def test_a_full_operator_is_removed_from_etcd_that_is_distributed_as_an_artifact(env, directory):

@@ -122,7 +122,8 @@ extension OperatorSession {
         // Configuration management may have installed a new binary on all hosts.
         let areHostsAhead = own == current && hosts.allSatisfy { $0.supervisor == "systemd" && !known.contains($0.binaryDigest) }
         guard hosts.allSatisfy(\.isUnpackaged), !areHostsAhead else {
-            let inUse = view.agents.values.map(\.activeRelease) + [own.directoryName, current?.directoryName ?? ""]
+            let inUse =
+                try membership(view).members.map { view.agents[$0.name]?.activeRelease } + [own.directoryName, current?.directoryName]
             let givenUp = view.record?.openOperation == nil ? view.record?.triedReleases.filter { !inUse.contains($0) } ?? [] : []
             if let name = givenUp.first(where: { name in hosts.contains { name.hasSuffix("-" + $0.binaryDigest.prefix(12)) } }) {
                 throw OperationError(
