@@ -1362,6 +1362,18 @@ def access(machine):
     return {(entry["kind"], entry["name"]): entry for entry in json.loads(machine.covey("operator", "ls", "-o", "json").stdout)["access"]}
 
 
+def test_a_full_operator_whom_a_rotation_has_shut_out_is_listed_with_the_other_keys(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator = cluster.operator
+    cluster.add_operator("bob", "--full")
+    operator.covey("certs", "rotate-ca", "agent", "--compromised", "--yes")
+    assert "client CA keys" in access(operator)["operator", "bob"]["access"]
+    assert "ROTATES all CAs" in operator.covey("operator", "revoke", "bob", "--yes", code=4)
+    operator.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
+    assert access(operator)["operator", "bob"]["state"] == "revoked"
+    assert "ROTATES all CAs" not in operator.covey("operator", "revoke", "bob")
+
+
 def test_a_colleagues_first_command_does_not_miss_a_host_that_was_deleted(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     operator, bob = cluster.operator, cluster.add_operator("bob")

@@ -444,7 +444,8 @@ private struct CARotationSteps: Sendable {
         let old = try store.previousOperatorSerials()
         let own = ClusterCAs.grantedName(issuer.cas.directory) ?? OperatorCertificateGrant.root
         let others = operation.record.issued.filter { old.contains($0.serial) && $0.operatorName != own }
-        let ended = others.filter { rotation.isCompromised || !$0.isOfFullOperator }
+        let withAgentAccess = operation.record.issued.filter { $0.ca == CAKind.agent.rawValue }.map(\.owner)
+        let ended = others.filter { rotation.isCompromised || !$0.isOfFullOperator || !withAgentAccess.contains($0.owner) }
         let renewed = try operatorCertificates().filter { !old.contains($0.serial) }.map(\.owner)
         if case let owners = Set(others.map(\.owner)).subtracting(renewed).sorted(), !owners.isEmpty {
             operation.console.log("! these have only certificates of the old CA, and need new ones: \(owners.joined(separator: ", "))")

@@ -133,6 +133,7 @@ package struct ClusterRecord: Sendable, Equatable {
     }
 
     /// Moves certificates to the revocation list, and forgets those that expired long ago, allowing for a wrong clock.
+    /// CA keys do not expire, so their holders are never forgotten.
     package mutating func revoke(_ certificates: [AgentPB.IssuedCertificate], now: Int64) {
         for var certificate in certificates where !revoked.contains(where: { $0.serial == certificate.serial }) {
             certificate.revoked = now
@@ -141,7 +142,7 @@ package struct ClusterRecord: Sendable, Equatable {
         let serials = Set(revoked.map(\.serial))
         let horizon = now - 365 * 86_400
         issued.removeAll { serials.contains($0.serial) || $0.notAfter < horizon && !$0.hasCaKeys }
-        revoked.removeAll { $0.notAfter < horizon }
+        revoked.removeAll { $0.notAfter < horizon && !$0.hasCaKeys }
     }
 
     /// Takes over who is trusted, and which files are outdated, from a newer record that only a backup target has kept.
