@@ -1037,6 +1037,22 @@ def test_a_machine_that_has_missed_an_eviction_learns_of_it_before_it_reads_back
         assert "signed by n1, which is evicted" in machine.covey(*command, code=(0, 1))
 
 
+def test_a_restore_into_another_cluster_learns_of_an_eviction_from_the_target(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    bob, evicted = cluster.add_operator("bob"), cluster.n4.credentials("agent").copy(cluster.directory / "n4-agent")
+    (bob.directory / "key.txt").touch(0o600)
+    (bob.directory / "key.txt").write_text(AGE_IDENTITY)
+    staging = Machine(env.covey, bob.directory, "staging.yaml")
+    Deployment(env, directory + "/staging", staging, "5" * 32, voters=1).bootstrap()
+    restore = ["restore", "-i", "key.txt", "--target", cluster.target, "--from-cluster", cluster.n1.record().uid, "--dry-run"]
+    cluster.operator.covey("host", "evict", "n4", "--yes")
+    until(lambda: is_published(cluster, cluster.target), "the record is not in the target")
+    assert "authenticated" not in staging.covey(*restore)
+    for path in cluster.target.rglob("*Z.json"):
+        write_signed(cluster, evicted, path, json.loads(path.read_text()))
+    assert "signed by n4, which is evicted" in staging.covey(*restore, code=1)
+
+
 def test_a_pipeline_notices_a_target_that_hides_the_current_timeline(env, directory):
     cluster = backed_up(env, directory, voters=1)
     operator, pipeline = cluster.operator, cluster.add_operator("ci")

@@ -98,6 +98,10 @@ struct BackupDownloader {
         let isVerified = hasOperatorIdentity
         // A machine that has seen a record is checked against that of the hosts.
         let isFromScratch = try isForAll && (command.flag("successor") || directory.knownRecord() == nil)
+        if stored == nil, let other = source.otherDirectory {
+            let finder = try StoredRecordFinder(command, try source.identities(), ofOther: other)
+            return try run(isForAll: isForAll, knowing: finder.newest(in: catalog, startingAt: first, needsKey: false)?.all ?? [])
+        }
         if stored == nil {
             let finder = try StoredRecordFinder(command, try source.identities(), verifying: isVerified, view: view)
             let needsKey = isFromScratch && !command.flag("accept-unverified")

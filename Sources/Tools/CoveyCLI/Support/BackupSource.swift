@@ -29,6 +29,8 @@ struct BackupSource: Sendable {
     let mayLackNewerCAs = AtomicFlag()
     /// Nil unless this machine has the CA keys.
     private var caDirectory: StateDirectory?
+    /// Set if the backups are another cluster's, for which this machine has an identity.
+    private(set) var otherDirectory: StateDirectory?
     /// A clone has the name of its original.
     private let inventoryName: String?
     /// Nil unless this is an operator's machine and the targets are the inventory's.
@@ -71,10 +73,15 @@ struct BackupSource: Sendable {
             let (own, onHost) = (CallerIdentity.toAgents(directory), FileSystem.parent(of: file.path) + "/" + BackupCredentials.fileName)
             let known = try [isOtherCluster ? nil : view?.record, directory.knownRecord()].compactMap { $0?.content }
             let record = known.first
-            distrusted += try directory.evictedHosts() + known.flatMap(\.evicted)
+            distrusted += try directory.evictedHosts() + (known + (stored ?? [])).flatMap(\.evicted)
+            if isOtherCluster, FileSystem.mayExist(own.certificate) { otherDirectory = directory }
             // An outdated record may lack the host that has taken the latest backups.
-            if let stored, !isOtherCluster, !stored.isEmpty || view?.mayLackRecords == false {
-                listed = AgentAllowlist.backupSigners(in: known + stored)
+            if let stored, !stored.isEmpty || !isOtherCluster && view?.mayLackRecords == false {
+                // A target can offer a record of release 0.1, which has no list.
+                let lists = (known + stored).map(\.agents).filter { !$0.entries.isEmpty }
+                isListed = { agent in
+                    lists.isEmpty || lists.contains { $0.maySignBackups(serial: Hexadecimal.encode(agent.serial), issued: agent.notBefore) }
+                }
             }
             currentTimeline = record?.activeMembership.map { BackupTimeline(cluster: $0.cluster, id: $0.timeline.clusterId) }
             if ClusterCAs.areOnThisMachine(directory) {

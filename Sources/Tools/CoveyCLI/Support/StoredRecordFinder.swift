@@ -21,6 +21,7 @@ struct StoredRecordFinder {
 
     private let command: ClusterCommand
     private let identities: [AgeIdentity]
+    private let uid: String?
     /// Nil if this machine gets its CAs from the same backup, so that they cannot vouch for it.
     private var signatures: CertificateSignatures?
     /// What the hosts have reported to this command.
@@ -30,10 +31,23 @@ struct StoredRecordFinder {
         self.command = command
         self.view = view
         self.identities = identities
+        uid = command.inventory.uid
         guard verifying else { return }
         ClusterCAs.renewOperator(command.directory, command.inventory)
-        let former = try OperatorCertificateGrant.backupCAs(in: command.directory)
-        signatures = try CertificateSignatures(CallerIdentity.toAgents(command.directory), formerCAs: former)
+        signatures = try Self.signatures(in: command.directory)
+    }
+
+    /// For the backups of another cluster, whose state is in `directory`.
+    init(_ command: ClusterCommand, _ identities: [AgeIdentity], ofOther directory: StateDirectory) throws {
+        self.command = command
+        self.identities = identities
+        view = nil
+        uid = directory.uid
+        signatures = try Self.signatures(in: directory)
+    }
+
+    private static func signatures(in directory: StateDirectory) throws -> CertificateSignatures {
+        try CertificateSignatures(CallerIdentity.toAgents(directory), formerCAs: OperatorCertificateGrant.backupCAs(in: directory))
     }
 
     /// Looks at the backup that is restored, and at the last timeline that continues it. With `needsKey`, a record that is encrypted
@@ -116,7 +130,7 @@ struct StoredRecordFinder {
     private func verify(_ bytes: [UInt8], after earlier: VerifiedRecord?) throws -> VerifiedRecord? {
         let signed = try AgentPB.SignedRecord(decoding: bytes)
         guard let signatures else { return try VerifiedRecord(stored: signed) }
-        let record = try RecordVerifier(uid: try command.uid, scheme: signatures, known: earlier).verify(signed)
+        let record = try RecordVerifier(uid: try uid ?? command.uid, scheme: signatures, known: earlier).verify(signed)
         guard let view, let known = view.record else { return record }
         let isCurrent = known.acceptors.isMajority { view.records[$0] != nil }
         let verifier = RecordVerifier(uid: known.uid, scheme: signatures, known: known)
