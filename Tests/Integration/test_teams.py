@@ -977,6 +977,40 @@ def test_only_agents_that_were_listed_can_sign_a_backup(env, directory):
     assert "has never listed" in laptop.covey(*restore, "--successor", code=(1, 3))
 
 
+def test_backups_outlast_an_agent_certificate_that_a_colleague_has_issued(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
+    cluster.n1.kill()
+    bob.covey("host", "enroll", "n1", *cluster.remote_shell)
+    cluster.n1.start()
+    operator.wait_for_status("DEGRADED", ["n1"])
+    operator.covey("apply")
+    certificate = cluster.n1.credentials("agent").certificate.read_text()
+    signer = cluster.n1.configuration / "backup-signer.json"
+    until(lambda: json.loads(signer.read_text())["signer"]["certificate"] in certificate, "the worker keeps its earlier certificate")
+    operator.covey("backup", "now", "--pin")
+    operator.covey("certs", "rotate-ca", "agent", "--yes")
+    operator.covey("op", "pause", "--reason", "test")
+    assert "authenticated" not in operator.covey("backup", "ls")
+
+
+def test_a_successor_without_the_record_accepts_the_backups_of_its_predecessor(env, directory):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    production, machine = rehearsal.production, rehearsal.machine
+    production.operator.covey("certs", "rotate-ca", "agent", "--yes")
+    production.operator.covey("backup", "now", "--pin")
+    until(lambda: is_published(production, rehearsal.target), "the record does not reach the target")
+    production.operator.ctl("snapshot", "save", machine.directory / "snapshot.db", host=production.n1)
+    for host in production.hosts:
+        host.kill()
+    machine.covey("backup", "ls")
+    rehearsal.copy.enroll()
+    machine.covey("restore", "snapshot.db", "--successor", "--yes")
+    machine.covey("backup", "now")
+    assert "authenticated" not in machine.covey("backup", "ls")
+    assert "are not all listed" in machine.covey("operator", "ls")
+
+
 def test_the_key_on_a_discarded_disk_is_listed_for_as_long_as_it_can_sign_backups(env, directory):
     cluster = backed_up(env, directory, voters=1)
     operator = cluster.operator

@@ -89,7 +89,9 @@ struct SimulatedBackupWorker {
 
     /// What a command would restore that has the cluster's newest record.
     func restoredBackup(knowing record: ClusterRecord) throws -> BackupName? {
-        let trust = BackupTrust(cas: archive.trust.cas, listedAgents: AgentAllowlist.backupSigners(in: [record]))
+        let trust = BackupTrust(cas: archive.trust.cas) {
+            record.agents.maySignBackups(serial: Hexadecimal.encode($0.serial), issued: $0.notBefore)
+        }
         return try BackupArchive(archive.target, trust).listing(of: World.name, uid: host.uid).bases(of: timeline).last?.name
     }
 

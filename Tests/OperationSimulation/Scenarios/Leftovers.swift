@@ -97,7 +97,7 @@ struct Leftovers {
 
     /// The machine adds a backup to the original's own timeline.
     private func forgeBackup(on machine: SimulatedHost) throws {
-        guard let record = voters[0].record?.content else { return }
+        guard let record = voters[0].record?.content, record.agents.unknownUntil == 0 else { return }
         let location = BackupLocation()
         let original = try SimulatedBackupWorker(on: voters[0], timeline: 1, location)
         let genuine = BackupTimestamp(seconds: World.epoch)

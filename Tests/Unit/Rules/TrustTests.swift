@@ -33,6 +33,24 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
         #expect(record.revoked.isEmpty && record.agents.entries == [.init(old), .init(host: "kv2", serial: "03")])
     }
 
+    @Test func `only certificates that were listed sign backups, also in a successor`() throws {
+        var record = try Fixture.record { $0.issued = [certificate("ff", of: "kv1")] }
+        record.agents = AgentAllowlist([.init(old)])
+        AgentAllowlist.update(in: &record, presented: [.init(new)], now: Fixture.now)
+        var successor = AgentAllowlist([.init(host: "kv1", serial: "03")], unknownUntil: Fixture.now + 1)
+        #expect(successor.maySignBackups(serial: "ff", issued: Fixture.now))
+        successor.inheritSigners(from: record.agents)
+        #expect(["01", "02", "03", "ff"].map { successor.maySignBackups(serial: $0, issued: Fixture.now) } == [true, true, true, false])
+    }
+
+    @Test func `a revoked holder of CA keys is never forgotten`() throws {
+        var holder = certificate("04", of: "operator bob")
+        holder.hasCaKeys = true
+        var record = try Fixture.record { $0.issued = [old, holder] }
+        record.revoke([old, holder], now: Fixture.now + 3650 * 86_400)
+        #expect(record.revoked.map(\.serial) == ["04"])
+    }
+
     @Test func `the first list keeps the hosts that are down`() throws {
         var record = try Fixture.record { $0.issued = [old, certificate("03", of: "kv2")] }
         #expect(record.agents.admits("kv1", serial: "ff"))

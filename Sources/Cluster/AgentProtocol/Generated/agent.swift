@@ -281,6 +281,8 @@ package enum AgentPB {
         package var keysWithCas: [AgentPB.KeyWithCAs] = []
         package var agents: [AgentPB.ListedAgent] = []
         package var triedReleases: [String] = []
+        package var formerAgents: [AgentPB.ListedAgent] = []
+        package var agentsUnknownUntil: Int64 = 0
 
         package init() {}
         package init(
@@ -292,7 +294,8 @@ package enum AgentPB {
             joining: [String] = [], lastReplacement: Int64 = 0, drained: [String] = [], deviations: AgentPB.InventoryDeviations? = nil,
             appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
             releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = [],
-            keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = [], triedReleases: [String] = []
+            keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = [], triedReleases: [String] = [],
+            formerAgents: [AgentPB.ListedAgent] = [], agentsUnknownUntil: Int64 = 0
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -327,6 +330,8 @@ package enum AgentPB {
             self.keysWithCas = keysWithCas
             self.agents = agents
             self.triedReleases = triedReleases
+            self.formerAgents = formerAgents
+            self.agentsUnknownUntil = agentsUnknownUntil
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -365,12 +370,16 @@ package enum AgentPB {
                 case 31: try reader.read(&keysWithCas)
                 case 32: try reader.read(&agents)
                 case 33: try reader.read(&triedReleases)
+                case 34: try reader.read(&formerAgents)
+                case 35: try reader.read(&agentsUnknownUntil)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(35, agentsUnknownUntil)
+            writer.field(34, formerAgents)
             writer.field(33, triedReleases)
             writer.field(32, agents)
             writer.field(31, keysWithCas)
@@ -442,6 +451,8 @@ package enum AgentPB {
                 FieldDescriptor(31, "keys_with_cas", .message({ AgentPB.KeyWithCAs.descriptor }), .repeated),
                 FieldDescriptor(32, "agents", .message({ AgentPB.ListedAgent.descriptor }), .repeated),
                 FieldDescriptor(33, "tried_releases", .string, .repeated),
+                FieldDescriptor(34, "former_agents", .message({ AgentPB.ListedAgent.descriptor }), .repeated),
+                FieldDescriptor(35, "agents_unknown_until", .int64),
             ])
     }
 
@@ -3014,12 +3025,11 @@ package enum AgentPB {
         package var revoked: Int64 = 0
         package var hasCaKeys: Bool = false
         package var address: String = ""
-        package var isOfCompromisedCa: Bool = false
 
         package init() {}
         package init(
             ca: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0, hasCaKeys: Bool = false,
-            address: String = "", isOfCompromisedCa: Bool = false
+            address: String = ""
         ) {
             self.ca = ca
             self.serial = serial
@@ -3028,7 +3038,6 @@ package enum AgentPB {
             self.revoked = revoked
             self.hasCaKeys = hasCaKeys
             self.address = address
-            self.isOfCompromisedCa = isOfCompromisedCa
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -3041,14 +3050,12 @@ package enum AgentPB {
                 case 5: try reader.read(&revoked)
                 case 6: try reader.read(&hasCaKeys)
                 case 7: try reader.read(&address)
-                case 8: try reader.read(&isOfCompromisedCa)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(8, isOfCompromisedCa)
             writer.field(7, address)
             writer.field(6, hasCaKeys)
             writer.field(5, revoked)
@@ -3068,7 +3075,6 @@ package enum AgentPB {
                 FieldDescriptor(5, "revoked", .int64),
                 FieldDescriptor(6, "has_ca_keys", .bool),
                 FieldDescriptor(7, "address", .string),
-                FieldDescriptor(8, "is_of_compromised_ca", .bool),
             ])
     }
 

@@ -44,7 +44,7 @@ struct BackupWorkerSupervisor {
         }
         let isOwned = try machine.serverOwner.map { try machine.disk.statusIfExists(paths.backupSigner)?.user == $0.user } ?? true
         // A restore would reject what an unlisted certificate signs, so the earlier one stays in use until the new one is listed.
-        let isListed = AgentAllowlist.backupSigners(in: [record])?.contains(Hexadecimal.encode(agent.serial)) != false
+        let isListed = record.agents.admits(machine.name, serial: Hexadecimal.encode(agent.serial))
         guard !isOwned || stored.map({ isListed && !$0.isCurrent(agent: agent, trust: trust) }) != false else { return }
         let credentials = try BackupCredentials(agent: agent, agentKey: try machine.pki.key(paths.key), trust: trust)
         let new = paths.backupSigner + ".new"

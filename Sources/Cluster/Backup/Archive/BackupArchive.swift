@@ -122,7 +122,11 @@ package final class BackupArchive {
             try trust.check(json)
             listing.manifests.append(manifest)
         } catch {
-            listing.rejected.append(.init(manifest, reason: error.reason, isFromDistrustedHost: trust.isSignedByDistrustedHost(json)))
+            let isDistrusted = trust.isSignedByDistrustedHost(json)
+            listing.rejected.append(
+                .init(
+                    manifest, reason: error.reason, isFromDistrustedHost: isDistrusted, isFromUnlistedHost: isDistrusted && error.isUnlisted
+                ))
         }
     }
 

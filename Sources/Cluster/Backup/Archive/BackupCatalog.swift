@@ -110,11 +110,18 @@ package final class BackupCatalog {
         }
         // Without signatures, a cluster cannot be distinguished from any other with a copy of its inventory.
         if other == nil, sources.contains(where: \.archive.trust.acceptsUnsigned) { other = history.timeline(concurrentWith: timeline) }
+        if other == nil, point == .newest { other = unlistedTimeline(after: timeline) }
         guard let other else { return }
         let known = [other, timeline].first { $0 == knownTimeline }.map { "\n--timeline \($0.short) is the one that this machine manages." }
         throw .failed(
             "timelines \(other.short) and \(timeline.short) ran at the same time, so one belongs to a copy of the cluster. "
                 + "Choose one with --timeline ID; see: \(Remedy.show(.backups))\(known ?? "")")
+    }
+
+    /// A cluster that was declared dead and has returned does not list the hosts of its successor.
+    private func unlistedTimeline(after timeline: BackupTimeline) -> BackupTimeline? {
+        let unlisted = sources.flatMap(\.listing.rejected).filter(\.isFromUnlistedHost).map(\.manifest.name.timeline)
+        return history.entries.map(\.timeline).drop { $0 != timeline }.dropFirst().last(where: unlisted.contains)
     }
 
     private func whyNoBase(_ timeline: BackupTimeline, _ point: RestoreChain.RestorePoint) -> ArchiveError {

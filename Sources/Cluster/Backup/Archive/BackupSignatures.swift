@@ -66,20 +66,24 @@ package struct BackupCredentials: Sendable {
 package final class BackupTrust: Sendable {
     package let cas: [Certificate]
     package let distrustedHosts: [String]
-    /// The serial numbers of the agent certificates that the cluster has listed; nil admits any certificate of the CAs.
-    package let listedAgents: Set<String>?
+    /// Whether the cluster has listed the agent's certificate; nil admits any certificate of the CAs.
+    package let isListed: (@Sendable (Certificate) -> Bool)?
     /// Signatures are not checked at all.
     package let acceptsUnsigned: Bool
     /// Verifying a certificate is slow, and thousands of segments have the same signer.
     private let signers = Mutex<[String: PrivateKey]>([:])
 
-    package init(cas: [Certificate], distrustedHosts: [String] = [], listedAgents: Set<String>? = nil, acceptsUnsigned: Bool = false) {
-        self.listedAgents = listedAgents
+    package init(
+        cas: [Certificate], distrustedHosts: [String] = [], acceptsUnsigned: Bool = false,
+        isListed: (@Sendable (Certificate) -> Bool)? = nil
+    ) {
+        self.isListed = isListed
         (self.cas, self.distrustedHosts, self.acceptsUnsigned) = (cas, distrustedHosts, acceptsUnsigned)
     }
 
     package struct Rejection: Error {
         package var reason: String
+        var isUnlisted = false
     }
 
     package func check(_ document: JSONValue) throws(Rejection) {
@@ -95,7 +99,7 @@ package final class BackupTrust: Sendable {
     /// False for a document that has any other fault.
     func isSignedByDistrustedHost(_ document: JSONValue) -> Bool {
         func isAccepted(by trust: BackupTrust) -> Bool { (try? trust.check(document)) != nil }
-        guard !distrustedHosts.isEmpty || listedAgents != nil else { return false }
+        guard !distrustedHosts.isEmpty || isListed != nil else { return false }
         return !isAccepted(by: self) && isAccepted(by: BackupTrust(cas: cas))
     }
 
@@ -115,8 +119,8 @@ package final class BackupTrust: Sendable {
         if let host = distrustedHosts.first(where: { agent.commonName == "agent:" + $0 }) {
             throw Rejection(reason: "it was signed by \(host), which is evicted or excluded")
         }
-        guard listedAgents?.contains(Hexadecimal.encode(agent.serial)) != false else {
-            throw Rejection(reason: "it was signed by a machine that the cluster has never listed (\(agent.commonName))")
+        guard isListed?(agent) != false else {
+            throw Rejection(reason: "it was signed by a machine that the cluster has never listed (\(agent.commonName))", isUnlisted: true)
         }
         signers.withLock { $0[id] = key }
         return key

@@ -9,8 +9,11 @@ package struct BackupListing: Sendable {
         package var reason: String
         /// The signature is intact, and belongs to a host that is evicted, excluded or unlisted.
         package var isFromDistrustedHost: Bool
+        /// That host has a certificate of the cluster's CA, and may belong to a successor of which the record does not know.
+        package var isFromUnlistedHost: Bool
 
-        package init(_ manifest: BackupManifest, reason: String, isFromDistrustedHost: Bool = false) {
+        package init(_ manifest: BackupManifest, reason: String, isFromDistrustedHost: Bool = false, isFromUnlistedHost: Bool = false) {
+            self.isFromUnlistedHost = isFromUnlistedHost
             self.manifest = manifest
             self.reason = reason
             self.isFromDistrustedHost = isFromDistrustedHost

@@ -259,9 +259,7 @@ private struct CARotationSteps: Sendable {
             switch step {
             case .make: try await createCA(&store)
             case .trust(let names, let caSet): try await trust(store.bundle(of: caSet), on: names)
-            case .activate:
-                if role == .agent, rotation.isCompromised { try await operation.commit { AgentAllowlist.markAsCompromised(in: &$0) } }
-                try await activate(&store)
+            case .activate: try await activate(&store)
             case .reissue(let names): try await reissue(names)
             case .wait(let clients): return show(clients, needing: store.names.previous ?? "")
             case .retire:
@@ -269,7 +267,11 @@ private struct CARotationSteps: Sendable {
                 if role == .agent { showUnlistedHosts() }
                 let old = try operation.record.replacedCAs(role) + store.inherited + [store.previous].compactMap(\.self)
                 let fingerprints = Set(old.map { Hexadecimal.encode($0.fingerprint) })
-                try await operation.commit { $0.distrust(fingerprints, of: role) }
+                let endsEarlierBackups = try role == .agent && store.backupCAs().isEmpty
+                try await operation.commit { [now = operation.runtime.now] in
+                    $0.distrust(fingerprints, of: role)
+                    if endsEarlierBackups { AgentAllowlist.forgetFormerSigners(in: &$0, now: now) }
+                }
                 try store.distrust(Array(fingerprints))
                 try reloadCredentials()
             case .done:

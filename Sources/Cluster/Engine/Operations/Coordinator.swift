@@ -266,6 +266,7 @@ package struct Coordinator: Sendable {
         // After the loss of all hosts, only this machine knows whose signatures on earlier backups count.
         let backupCAs = try environment.certificates?.backupCAs() ?? []
         let evicted = try environment.certificates?.evictedHosts() ?? []
+        let isInherited = try environment.certificates?.isInherited() ?? false
         let takeover: OperationLock.Request.Takeover = resuming.map { .operation($0.id) } ?? (proposal.isEmergency ? .always : .never)
         let request = OperationLock.Request(
             takeover: takeover, requiresAllHosts: proposal.requiresAllHosts, startsEra: !proposal.acceptors.isEmpty || substitutes != nil)
@@ -286,6 +287,8 @@ package struct Coordinator: Sendable {
             record.target = proposal.target ?? record.target
             let absent = record.hosts.map(\.name).filter { view.agents[$0] == nil }
             if isOperator {
+                let isOlderThanList = head == nil ? isInherited || operation.isRecovery : record.agents.entries.isEmpty
+                if isOlderThanList { record.agents.unknownUntil = now }
                 record.agents.start(absent: absent, issued: record.issued)
                 record.issued.addMissingAddresses(from: record.inventory.inventory)
             }

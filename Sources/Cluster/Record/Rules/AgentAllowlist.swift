@@ -8,8 +8,16 @@ import Primitives
 package struct AgentAllowlist: Sendable, Equatable {
     /// The oldest first. It is empty only in a record of release 0.1, which admits hosts by name.
     package private(set) var entries: [AgentPB.ListedAgent]
+    /// Those that have been replaced or removed.
+    package private(set) var former: [AgentPB.ListedAgent]
+    /// A cluster that is older than its list had other certificates before this time, in seconds since 1970.
+    package var unknownUntil: Int64
 
-    package init(_ entries: [AgentPB.ListedAgent] = []) { self.entries = entries }
+    package init(_ entries: [AgentPB.ListedAgent] = [], former: [AgentPB.ListedAgent] = [], unknownUntil: Int64 = 0) {
+        self.entries = entries
+        self.former = former
+        self.unknownUntil = unknownUntil
+    }
 
     package func admits(_ host: String, serial: String) -> Bool {
         #if PLANTED_DEFECTS
@@ -24,7 +32,7 @@ package struct AgentAllowlist: Sendable, Equatable {
     }
 
     /// For hosts that leave the cluster, whose names may pass to other machines.
-    package mutating func remove(_ hosts: Set<String>) { entries.removeAll { hosts.contains($0.host) } }
+    package mutating func remove(_ hosts: Set<String>) { retire(entries.filter { hosts.contains($0.host) }) }
 
     /// Whether `update` would change the list for a host that presents this certificate.
     package static func needsUpdate(in record: ClusterRecord, for agent: AgentPB.ListedAgent) -> Bool {
@@ -36,7 +44,7 @@ package struct AgentAllowlist: Sendable, Equatable {
         for agent in presented where mayList(agent, record) {
             record.agents.add(agent)
             let earlier = record.agents.entries.prefix { $0 != agent }.filter { $0.host == agent.host }
-            record.agents.entries.removeAll(where: earlier.contains)
+            record.agents.retire(earlier)
             let certificates = record.issued.filter { earlier.contains(.init($0)) }
             if !certificates.isEmpty { record.revoke(certificates, now: now) }
         }
@@ -47,29 +55,32 @@ package struct AgentAllowlist: Sendable, Equatable {
         if entries.isEmpty { entries = issued.filter { $0.isOfAgent && hosts.contains($0.owner) }.map { .init($0) } }
     }
 
-    /// The serial numbers whose signatures on backups count; nil if no record has a list. An agent's earlier certificates are among
-    /// them, because its backups outlast them.
-    package static func backupSigners(in records: [ClusterRecord]) -> Set<String>? {
-        guard records.contains(where: { !$0.agents.entries.isEmpty }) else { return nil }
-        return Set(records.flatMap { $0.agents.entries.map(\.serial) + ($0.issued + $0.revoked).filter(\.isOfAgent).map(\.serial) })
+    /// An agent's earlier certificates count too, because its backups outlast them. `issued` is in seconds since 1970.
+    package func maySignBackups(serial: String, issued: Int64) -> Bool {
+        issued < unknownUntil || (entries + former).contains { $0.serial == serial }
     }
 
-    /// The certificates that can do nothing but sign backups. Those of a host that has left are listed with that host.
-    package static func formerCertificates(in record: ClusterRecord) -> [AgentPB.IssuedCertificate] {
-        let unlisted = record.unlistedHosts
-        return (record.issued + record.revoked).filter {
-            $0.isOfAgent && !$0.isOfCompromisedCa && !record.agents.admits($0.owner, serial: $0.serial)
-                && !record.evicted.contains($0.owner) && !unlisted.contains($0.owner)
-        }
+    /// For a record that continues another one, whose backups stay valid.
+    package mutating func inheritSigners(from other: AgentAllowlist) {
+        guard !other.entries.isEmpty else { return }
+        former += (other.former + other.entries).filter { !former.contains($0) && !entries.contains($0) }
+        unknownUntil = other.unknownUntil
     }
 
-    /// For the moment before a rotation for a compromise activates its CA.
-    package static func markAsCompromised(in record: inout ClusterRecord) {
-        for list in [\ClusterRecord.issued, \.revoked] {
-            for index in record[keyPath: list].indices where record[keyPath: list][index].isOfAgent {
-                record[keyPath: list][index].isOfCompromisedCa = true
-            }
-        }
+    /// The hosts whose earlier certificates can still sign backups.
+    package var hostsWithFormerSigners: Set<String> { Set(former.filter { !entries.contains($0) }.map(\.host)) }
+
+    /// For the end of a rotation for a compromise, when no backup of the earlier CAs counts any more.
+    package static func forgetFormerSigners(in record: inout ClusterRecord, now: Int64) {
+        let entries = record.agents.entries
+        update(in: &record, presented: entries.filter { entry in entries.last { $0.host == entry.host } == entry }, now: now)
+        record.agents.former = []
+        record.agents.unknownUntil = 0
+    }
+
+    private mutating func retire(_ agents: [AgentPB.ListedAgent]) {
+        former += agents.filter { !former.contains($0) }
+        entries.removeAll(where: agents.contains)
     }
 
     private static func mayList(_ agent: AgentPB.ListedAgent, _ record: ClusterRecord) -> Bool {

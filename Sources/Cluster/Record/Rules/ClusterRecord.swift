@@ -152,6 +152,7 @@ package struct ClusterRecord: Sendable, Equatable {
         evicted += stored.evicted.filter { !evicted.contains($0) }
         revoke(stored.revoked + issued.filter { evicted.contains($0.owner) }, now: now)
         exposedRecipients = Set(exposedRecipients + stored.exposedRecipients).sorted()
+        agents.inheritSigners(from: stored.agents)
         exposedCAs = stored.exposedCAs
         sharedCAs = stored.sharedCAs
         appliedFiles = stored.appliedFiles
@@ -302,7 +303,7 @@ package struct ClusterRecord: Sendable, Equatable {
             deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
             previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs,
             exposedRecipients: exposedRecipients, exposedCas: exposedCAs, keysWithCas: keysWithCAs, agents: agents.entries,
-            triedReleases: triedReleases
+            triedReleases: triedReleases, formerAgents: agents.former, agentsUnknownUntil: agents.unknownUntil
         ).encoded()
     }
 
@@ -326,7 +327,7 @@ package struct ClusterRecord: Sendable, Equatable {
             exposedRecipients = wire.exposedRecipients
             exposedCAs = wire.exposedCas
             keysWithCAs = wire.keysWithCas
-            agents = AgentAllowlist(wire.agents)
+            agents = AgentAllowlist(wire.agents, former: wire.formerAgents, unknownUntil: wire.agentsUnknownUntil)
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }
             operation?.inventory = ""
             membership = Ledger(text: wire.membership)

@@ -84,7 +84,7 @@ private struct AccessList {
 
     private mutating func addFormerAgents() {
         let remedy = Remedy.rotateCA(role: CAKind.agent.rawValue, isCompromised: true)
-        for host in Set(AgentAllowlist.formerCertificates(in: record).map(\.owner)).sorted() {
+        for host in record.agents.hostsWithFormerSigners.subtracting(record.evicted + record.unlistedHosts).sorted() {
             add("former agent key", host, state: "active", until: nil, "signing backups; if an old disk is in other hands: \(remedy)")
         }
     }
@@ -110,6 +110,9 @@ private struct AccessList {
     private mutating func addNotes() {
         let inventory = record.inventory.inventory
         if inventory.backup?.recipients.isEmpty == true { notes.append("Anyone who can read a backup target can read the data.") }
+        if inventory.backup != nil, record.agents.unknownUntil != 0 {
+            notes.append("Agent keys from before \(UTCTime.text(record.agents.unknownUntil)) are not all listed, and can sign backups.")
+        }
         for role in CARole.allCases {
             let settings = role.settings(inventory)
             if settings.isNone {

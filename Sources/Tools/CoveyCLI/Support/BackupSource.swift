@@ -68,7 +68,7 @@ struct BackupSource: Sendable {
         uid = given("from-cluster") ?? (cluster == file?.inventory.name ? file?.inventory.uid : nil)
         let acceptsUnsigned = values.option("accept-unsigned") != nil && values.bool("accept-unsigned")
         var (cas, distrusted, agents) = ([Certificate](), excluded, AgentPool?.none)
-        var listed: Set<String>?
+        var isListed: (@Sendable (Certificate) -> Bool)?
         if let file, let uid, let directory = try Self.stateDirectory(of: uid, file, in: values.text("state-dir")) {
             let (own, onHost) = (CallerIdentity.toAgents(directory), FileSystem.parent(of: file.path) + "/" + BackupCredentials.fileName)
             let known = try [isOtherCluster ? nil : view?.record, directory.knownRecord()].compactMap { $0?.content }
@@ -99,7 +99,7 @@ struct BackupSource: Sendable {
             }
             agents?.exclude(distrusted)
         }
-        trust = BackupTrust(cas: cas, distrustedHosts: distrusted, listedAgents: listed, acceptsUnsigned: acceptsUnsigned)
+        trust = BackupTrust(cas: cas, distrustedHosts: distrusted, acceptsUnsigned: acceptsUnsigned, isListed: isListed)
         if let typed = Self.explicitTarget(values) {
             (targets, self.agents) = ([typed], nil)
             return
@@ -154,8 +154,8 @@ struct BackupSource: Sendable {
         case .unreadable, .notNewer: break
         }
         return BackupTrust(
-            cas: try trust.cas + Self.agentCAs(in: caDirectory), distrustedHosts: trust.distrustedHosts, listedAgents: trust.listedAgents,
-            acceptsUnsigned: trust.acceptsUnsigned)
+            cas: try trust.cas + Self.agentCAs(in: caDirectory), distrustedHosts: trust.distrustedHosts,
+            acceptsUnsigned: trust.acceptsUnsigned, isListed: trust.isListed)
     }
 
     /// Lists all targets. A directory that has no backups on this machine is looked for on each host.
