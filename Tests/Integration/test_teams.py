@@ -1071,6 +1071,26 @@ def test_a_machine_that_has_missed_an_eviction_learns_of_it_before_it_reads_back
         assert "signed by n1, which is evicted" in machine.covey(*command, code=(0, 1))
 
 
+def test_a_new_backup_needs_no_retired_key_although_the_last_heartbeat_is_older(env, directory):
+    target = pathlib.Path(directory, "target")
+    target.mkdir()
+    backup = "{targets: {near: %s}, changes: 1s, encryptTo: [%s]}" % (target, OTHER_RECIPIENT)
+    operator = Deployment(env, directory + "/cluster", backup=backup, voters=1).bootstrap().operator
+    operator.covey("backup", "now")
+    operator.ctl("put", "key", "old")
+    until(lambda: any(target.rglob("known.json")), "no heartbeat is uploaded")
+    [heartbeat] = target.rglob("known.json")
+    stale = heartbeat.read_bytes()
+    operator.edit(OTHER_RECIPIENT, AGE_RECIPIENT)
+    operator.covey("apply", "--yes")
+    operator.ctl("put", "key", "new")
+    until(lambda: operator.covey("backup", "now") and AGE_RECIPIENT in max(target.rglob("*Z.json")).read_text(), "the key is not used")
+    heartbeat.write_bytes(stale)
+    (operator.directory / "key.txt").touch(0o600)
+    (operator.directory / "key.txt").write_text(AGE_IDENTITY)
+    operator.covey("restore", "-i", "key.txt", "--dry-run")
+
+
 def test_a_restore_into_another_cluster_learns_of_an_eviction_from_the_target(env, directory):
     cluster = backed_up(env, directory, voters=1)
     bob, evicted = cluster.add_operator("bob"), cluster.n4.credentials("agent").copy(cluster.directory / "n4-agent")
