@@ -1437,11 +1437,11 @@ def test_a_full_operator_whom_a_rotation_has_shut_out_is_listed_with_the_other_k
     operator = cluster.operator
     cluster.add_operator("bob", "--full")
     operator.covey("certs", "rotate-ca", "agent", "--compromised", "--yes")
-    assert "client CA keys" in access(operator)["operator", "bob"]["access"]
-    assert "ROTATES all CAs" in operator.covey("operator", "revoke", "bob", "--yes", code=4)
-    operator.covey("certs", "rotate-ca", "client", "--compromised", "--yes")
-    assert access(operator)["operator", "bob"]["state"] == "revoked"
-    assert "ROTATES all CAs" not in operator.covey("operator", "revoke", "bob")
+    assert "CA keys (client, peer)" in access(operator)["operator", "bob"]["access"]
+    assert "ROTATES all CAs" in operator.covey("operator", "revoke", "bob", code=3)
+    for role in ("peer", "client"):
+        operator.covey("certs", "rotate-ca", role, "--quiet-period", "0s", "--yes")
+    assert access(operator)["operator", "bob"]["access"] == "none"
 
 
 def test_a_colleagues_first_command_does_not_miss_a_host_that_was_deleted(env, directory):

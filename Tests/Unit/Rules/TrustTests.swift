@@ -49,6 +49,10 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
         var record = try Fixture.record { $0.issued = [old, holder] }
         record.revoke([old, holder], now: Fixture.now + 3650 * 86_400)
         #expect(record.revoked.map(\.serial) == ["04"])
+
+        record.exposedCAs = [.init(holder: "carol", role: "client", fingerprint: "00")]
+        record.revoke([certificate("05", of: "operator carol")], now: Fixture.now + 3650 * 86_400)
+        #expect(record.revoked.map(\.serial) == ["04", "05"])
     }
 
     @Test func `the first list keeps the hosts that are down`() throws {

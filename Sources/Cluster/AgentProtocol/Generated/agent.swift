@@ -283,6 +283,7 @@ package enum AgentPB {
         package var triedReleases: [String] = []
         package var formerAgents: [AgentPB.ListedAgent] = []
         package var agentsUnknownUntil: Int64 = 0
+        package var formerHolders: [AgentPB.ExposedCA] = []
 
         package init() {}
         package init(
@@ -295,7 +296,7 @@ package enum AgentPB {
             appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
             releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = [],
             keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = [], triedReleases: [String] = [],
-            formerAgents: [AgentPB.ListedAgent] = [], agentsUnknownUntil: Int64 = 0
+            formerAgents: [AgentPB.ListedAgent] = [], agentsUnknownUntil: Int64 = 0, formerHolders: [AgentPB.ExposedCA] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -332,6 +333,7 @@ package enum AgentPB {
             self.triedReleases = triedReleases
             self.formerAgents = formerAgents
             self.agentsUnknownUntil = agentsUnknownUntil
+            self.formerHolders = formerHolders
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -372,12 +374,14 @@ package enum AgentPB {
                 case 33: try reader.read(&triedReleases)
                 case 34: try reader.read(&formerAgents)
                 case 35: try reader.read(&agentsUnknownUntil)
+                case 36: try reader.read(&formerHolders)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(36, formerHolders)
             writer.field(35, agentsUnknownUntil)
             writer.field(34, formerAgents)
             writer.field(33, triedReleases)
@@ -453,6 +457,7 @@ package enum AgentPB {
                 FieldDescriptor(33, "tried_releases", .string, .repeated),
                 FieldDescriptor(34, "former_agents", .message({ AgentPB.ListedAgent.descriptor }), .repeated),
                 FieldDescriptor(35, "agents_unknown_until", .int64),
+                FieldDescriptor(36, "former_holders", .message({ AgentPB.ExposedCA.descriptor }), .repeated),
             ])
     }
 

@@ -56,6 +56,8 @@ package struct ClusterRecord: Sendable, Equatable {
     package var keysWithCAs: [AgentPB.KeyWithCAs] = []
     /// An entry ends when its CA is distrusted.
     package var exposedCAs: [AgentPB.ExposedCA] = []
+    /// The same for full operators who have not left, but whom a rotation of the agent CA has shut out.
+    package var formerHolders: [AgentPB.ExposedCA] = []
     /// The names of hosts that are no longer trusted.
     package var evicted: [String] = []
     /// Why operations are refused; empty if they are allowed.
@@ -142,7 +144,8 @@ package struct ClusterRecord: Sendable, Equatable {
         let serials = Set(revoked.map(\.serial))
         let horizon = now - 365 * 86_400
         issued.removeAll { serials.contains($0.serial) || $0.notAfter < horizon && !$0.hasCaKeys }
-        revoked.removeAll { $0.notAfter < horizon && !$0.hasCaKeys }
+        let holders = Set((exposedCAs + formerHolders).map(\.holder))
+        revoked.removeAll { $0.notAfter < horizon && !$0.hasCaKeys && $0.operatorName.map(holders.contains) != true }
     }
 
     /// Takes over who is trusted, and which files are outdated, from a newer record that only a backup target has kept.
@@ -154,6 +157,7 @@ package struct ClusterRecord: Sendable, Equatable {
         exposedRecipients = Set(exposedRecipients + stored.exposedRecipients).sorted()
         agents.inheritSigners(from: stored.agents)
         exposedCAs = stored.exposedCAs
+        formerHolders = stored.formerHolders
         sharedCAs = stored.sharedCAs
         appliedFiles = stored.appliedFiles
         keysWithCAs = stored.keysWithCAs
@@ -209,6 +213,7 @@ package struct ClusterRecord: Sendable, Equatable {
     package mutating func distrust(_ fingerprints: Set<String>, of role: CAKind) {
         distrustedCAs += fingerprints.subtracting(distrustedCAs).sorted()
         exposedCAs.removeAll { fingerprints.contains($0.fingerprint) }
+        formerHolders.removeAll { fingerprints.contains($0.fingerprint) }
         for index in keysWithCAs.indices where keysWithCAs[index].isCutOff { keysWithCAs[index].roles.removeAll { $0 == role.rawValue } }
         keysWithCAs.removeAll(where: \.roles.isEmpty)
     }
@@ -303,7 +308,7 @@ package struct ClusterRecord: Sendable, Equatable {
             deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
             previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs,
             exposedRecipients: exposedRecipients, exposedCas: exposedCAs, keysWithCas: keysWithCAs, agents: agents.entries,
-            triedReleases: triedReleases, formerAgents: agents.former, agentsUnknownUntil: agents.unknownUntil
+            triedReleases: triedReleases, formerAgents: agents.former, agentsUnknownUntil: agents.unknownUntil, formerHolders: formerHolders
         ).encoded()
     }
 
@@ -326,6 +331,7 @@ package struct ClusterRecord: Sendable, Equatable {
             sharedCAs = wire.sharedCas
             exposedRecipients = wire.exposedRecipients
             exposedCAs = wire.exposedCas
+            formerHolders = wire.formerHolders
             keysWithCAs = wire.keysWithCas
             agents = AgentAllowlist(wire.agents, former: wire.formerAgents, unknownUntil: wire.agentsUnknownUntil)
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }

@@ -62,11 +62,9 @@ private struct AccessList {
         if forAgents.contains(where: { $0.isOfFullOperator && $0.revoked == 0 }) {
             return add("operator", name, state: "active", until: nil, "full: hosts, data and CA keys")
         }
-        // A rotation of the agent CA for a compromise has shut them out, but has left them the other CAs.
-        if forAgents.contains(where: \.hasCaKeys) {
-            let access = "\(valid(forAgents).isEmpty ? "" : "hosts and ")data, and may have the peer and client CA keys"
-            return add(
-                "operator", name, state: "active", until: nil, "\(access); to end that: \(Remedy.revokeOperator(name, rotatingCAs: false))")
+        if case let roles = Set(record.formerHolders.filter { $0.holder == name }.map(\.role)).sorted(), !roles.isEmpty {
+            let keys = "CA keys (\(roles.joined(separator: ", "))); to end that, rotate those CAs"
+            return add("operator", name, state: "active", until: nil, valid(forAgents).isEmpty ? keys : "hosts, data, and \(keys)")
         }
         guard !valid(forAgents).isEmpty else { return add("operator", name, theirs, "data; needs a new grant for the hosts") }
         let hasLostData = theirs.count > forAgents.count && valid(theirs).count == valid(forAgents).count

@@ -56,7 +56,7 @@ private struct Departure {
                 hadCAs: true)
             return CommandFailure.exitCode(.stopped)
         }
-        let hadCAs = command.flag("rotate-cas") || !exposed.isEmpty || theirs.contains(where: \.isOfFullOperator)
+        let hadCAs = command.flag("rotate-cas") || theirs.contains(where: \.isOfFullOperator)
         if hadCAs {
             guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
             session.console.show(Impact(losses: [.allCAs]).text)
@@ -232,12 +232,9 @@ struct CertificateOwners {
     {
         let now = session.runtime.now
         let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: mayInterrupt(theirs, view)) {
-            $0.revoke(theirs, now: now)
             $0.exposedCAs = $0.exposedCAs.filter { !cas.contains($0) } + cas
-            // From here on, `exposedCAs` says which keys they have.
-            for index in $0.revoked.indices where !cas.isEmpty && $0.revoked[index].operatorName == name {
-                $0.revoked[index].hasCaKeys = false
-            }
+            $0.revoke(theirs, now: now)
+            if !cas.isEmpty { $0.formerHolders.removeAll { $0.holder == name } }
         }
         try await session.coordinator.run(update, view: view)
         // For recovery kits.
