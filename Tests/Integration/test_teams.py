@@ -1444,6 +1444,19 @@ def test_a_full_operator_whom_a_rotation_has_shut_out_is_listed_with_the_other_k
     assert access(operator)["operator", "bob"]["access"] == "none"
 
 
+def test_an_eviction_does_not_pass_new_cas_to_an_operator_who_is_leaving(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator = cluster.operator
+    cluster.add_operator("eve", "--full")
+    cluster.n4.kill()
+    assert "STILL HAS the agent CA" in operator.covey("operator", "revoke", "eve", "--yes", code=4)
+    before = ca_keys(operator)
+    refusal = operator.covey("host", "evict", "n4", "--rotate-cas", "--yes", code=(3, 4))
+    assert ca_keys(operator) == before and cluster.n1.record().evicted == ["n4"]
+    operator.covey(*re.search(r"covey (operator revoke eve --rotate-cas)", refusal.output)[1].split(), "--yes", code=4)
+    assert not ca_keys(operator) & before
+
+
 def test_a_colleagues_first_command_does_not_miss_a_host_that_was_deleted(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     operator, bob = cluster.operator, cluster.add_operator("bob")

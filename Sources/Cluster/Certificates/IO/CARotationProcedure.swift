@@ -83,9 +83,9 @@ package struct CARotationProcedure: Procedure {
         guard coordinator.environment.certificates != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let membership = try coordinator.checking { try view.activeMembership() }
         let inventory = view.record?.inventory.inventory ?? coordinator.inventory
-        if !isCompromised, let holder = view.record?.exposedCAs.first(where: { $0.role == CAKind.agent.rawValue })?.holder {
+        if !shutsOutKeyHolders, let holder = view.record?.exposedCAs.first(where: { $0.role == CAKind.agent.rawValue })?.holder {
             let refusal = Refusal(
-                "ACCESS", "a routine rotation would pass the new CA on to the former operator \(holder)", "Finish that departure",
+                "ACCESS", "this rotation would pass the new CA on to the former operator \(holder)", "Finish that departure",
                 .revokeOperator(holder, rotatingCAs: true))
             throw OperationError(refusal, file: coordinator.file)
         }
