@@ -1435,8 +1435,9 @@ def access(machine):
 def test_a_full_operator_whom_a_rotation_has_shut_out_is_listed_with_the_other_keys(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     operator = cluster.operator
-    cluster.add_operator("bob", "--full")
+    bob = cluster.add_operator("bob", "--full")
     operator.covey("certs", "rotate-ca", "agent", "--compromised", "--yes")
+    assert "would not work" in bob.covey("kit", "export", "--to", AGE_RECIPIENT, code=3)
     assert "CA keys (client, peer)" in access(operator)["operator", "bob"]["access"]
     assert "ROTATES all CAs" in operator.covey("operator", "revoke", "bob", code=3)
     for role in ("peer", "client"):

@@ -64,7 +64,13 @@ extension ClusterCommand {
         guard ClusterCAs.areOnThisMachine(directory) else { throw OperatorCertificateGrant.missingCAKeysFailure }
         return run { command, session throws(OperationError) in
             // This updates the known record, because another operator may have evicted a host.
-            if await session.reader.observe(.hosts).agents.isEmpty {
+            if case let view = await session.reader.observe(.hosts), view.agents.isEmpty {
+                if view.isCallerRejected {
+                    throw OperationError(
+                        .refused,
+                        text: "no agent accepts this machine, so a kit from here would not work: "
+                            + ClusterCAs.outdatedAdvice(command.directory.root))
+                }
                 session.console.log("! no agent is reachable, so the kit lists only the evictions that this machine has seen")
             }
             try session.coordinator.retireReplacedCAs(session.reader.record?.content)
