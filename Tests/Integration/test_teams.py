@@ -12,6 +12,7 @@ import signal
 import socket
 import subprocess
 
+import grpc
 import pytest
 
 from harness.addresses import free_ports
@@ -1443,6 +1444,9 @@ def test_a_full_operator_whom_a_rotation_has_shut_out_is_listed_with_the_other_k
     for role in ("peer", "client"):
         operator.covey("certs", "rotate-ca", role, "--quiet-period", "0s", "--yes")
     assert access(operator)["operator", "bob"]["access"] == "none"
+    before = ca_keys(operator)
+    operator.covey("operator", "revoke", "bob", "--yes")
+    assert ca_keys(operator) == before
 
 
 def test_an_eviction_does_not_pass_new_cas_to_an_operator_who_is_leaving(env, directory):

@@ -56,7 +56,9 @@ private struct Departure {
                 hadCAs: true)
             return CommandFailure.exitCode(.stopped)
         }
-        let hadCAs = command.flag("rotate-cas") || theirs.contains(where: \.isOfFullOperator)
+        // Whatever revokes a full operator's certificate records which CAs they keep.
+        let keepsCAs = !exposed.isEmpty || view.record?.formerHolders.contains { $0.holder == name } == true
+        let hadCAs = command.flag("rotate-cas") || keepsCAs || theirs.contains { $0.isOfFullOperator && $0.revoked == 0 }
         if hadCAs {
             guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
             session.console.show(Impact(losses: [.allCAs]).text)
