@@ -286,6 +286,18 @@ def revoked_key(cluster):
     return key
 
 
+def test_an_open_connection_to_an_agent_does_not_outlast_its_grant(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    host, key = cluster.n1, key_of(cluster.add_operator("bob", "--lifetime", "45s"))
+    tls = grpc.ssl_channel_credentials((host.identity / "ca.crt").read_bytes(), key.key.read_bytes(), key.certificate.read_bytes())
+    request = message("ObserveRequest")(cluster="main").SerializeToString()
+    envelope = message("Envelope")(cluster_uid=host.record().uid, host=host.name, request=request).SerializeToString()
+    options = [("grpc.ssl_target_name_override", host.name), ("grpc.enable_http_proxy", 0)]
+    with grpc.secure_channel(host.address + ":2378", tls, options) as channel:
+        observe = channel.unary_unary("/coveyagentpb.Agent/Observe")
+        until(lambda: "has expired" in (observe.future(envelope, timeout=20).details() or ""), "the expired operator is still served")
+
+
 def test_a_revocation_does_not_end_a_colleagues_restore(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
