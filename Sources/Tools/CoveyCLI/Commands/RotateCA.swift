@@ -77,6 +77,10 @@ extension ClusterCommand {
         let names = try CARotationProcedure.store(role, in: directory).names
         guard names.previous != nil else {
             TerminalOutput.data("\(names.current) has replaced \(rotation.from).\n")
+            if role == .client {
+                TerminalOutput.error(
+                    "Clients accept servers of the old CA until you give them this file again: \(directory.client)/ca.crt\n")
+            }
             if flag("compromised"), !flag("keep-backup-keys"), inventory.backup?.caRecipients.isEmpty == false {
                 TerminalOutput.error("The backup keys could decrypt the old CA. After the last rotation, replace them in spec.backup.\n")
             }
