@@ -10,16 +10,17 @@ import re
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 
-import grpc
 import pytest
 
 from harness.addresses import free_ports
 from harness.agents import (
-    AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
+    AGE_IDENTITY, AGE_RECIPIENT, AGENT_PORT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
 
 pytestmark = pytest.mark.qualify("teams")
+EMPTY_SETTINGS_FRAME = bytes.fromhex("000000040000000000")
 OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
 
 
@@ -286,16 +287,35 @@ def revoked_key(cluster):
     return key
 
 
-def test_an_open_connection_to_an_agent_does_not_outlast_its_grant(env, directory):
+def http2_connection(host, port, credentials):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.load_cert_chain(credentials.certificate, credentials.key)
+    context.set_alpn_protocols(["h2"])
+    stream = context.wrap_socket(socket.create_connection((host.address, port), 20))
+    stream.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + EMPTY_SETTINGS_FRAME)
+    return stream
+
+
+def is_open(stream):
+    """Whether the server acknowledges a frame."""
+    try:
+        stream.sendall(EMPTY_SETTINGS_FRAME)
+        return bool(stream.recv(4096))
+    except (ssl.SSLError, ConnectionError):
+        return False
+
+
+def test_an_operators_connections_end_with_the_grant_but_an_applications_do_not(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
-    host, key = cluster.n1, key_of(cluster.add_operator("bob", "--lifetime", "45s"))
-    tls = grpc.ssl_channel_credentials((host.identity / "ca.crt").read_bytes(), key.key.read_bytes(), key.certificate.read_bytes())
-    request = message("ObserveRequest")(cluster="main").SerializeToString()
-    envelope = message("Envelope")(cluster_uid=host.record().uid, host=host.name, request=request).SerializeToString()
-    options = [("grpc.ssl_target_name_override", host.name), ("grpc.enable_http_proxy", 0)]
-    with grpc.secure_channel(host.address + ":2378", tls, options) as channel:
-        observe = channel.unary_unary("/coveyagentpb.Agent/Observe")
-        until(lambda: "has expired" in (observe.future(envelope, timeout=20).details() or ""), "the expired operator is still served")
+    host, operator = cluster.n1, cluster.operator
+    operator.covey("certs", "issue", "shop", "--lifetime", "45s")
+    application = http2_connection(host, host.ports["client"], Credentials.at(operator.directory / "shop/client"))
+    bob = cluster.add_operator("bob", "--lifetime", "45s")
+    streams = [http2_connection(host, AGENT_PORT, key_of(bob)), http2_connection(host, host.ports["client"], bob.client_credentials())]
+    assert all(map(is_open, streams))
+    until(lambda: [is_open(stream) for stream in [application, *streams]] == [True, False, False], "the wrong connections are open")
+    assert access(operator)["operator", "bob"]["state"] == "expired" and is_open(application)
 
 
 def test_a_revocation_does_not_end_a_colleagues_restore(env, directory):

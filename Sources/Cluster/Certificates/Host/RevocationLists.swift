@@ -15,7 +15,13 @@ package struct RevocationLists {
     package init(_ machine: Machine) { self.machine = machine }
 
     /// Empty lists are written too, because a server does not start without its list.
-    package func write(_ revoked: [AgentPB.IssuedCertificate]) throws(AgentError) {
+    package func write(_ record: ClusterRecord) throws(AgentError) {
+        // Only a handshake checks the expiry, whereas these lists also end open connections. Those of applications stay, as with etcd.
+        let expired = record.issued.filter { $0.operatorName != nil && $0.notAfter < machine.now }
+        try write(record.revoked + expired)
+    }
+
+    private func write(_ revoked: [AgentPB.IssuedCertificate]) throws(AgentError) {
         try machine.makeConfigurationDirectory()
         let lists: [(CAKind, String)] = [
             (.agent, machine.paths.revokedIdentities), (.client, "\(machine.paths.configuration)/\(CertificateFiles.revokedClients)"),

@@ -150,12 +150,6 @@ extension ManagedHost {
         let caller = identity.principal
         try acceptor.checkAddressee(uid: envelope.clusterUid, host: envelope.host)
         if access != .anyAgent { try acceptor.checkIsListed(caller, serial: identity.serial) }
-        // The handshake has checked the expiry, but a connection can stay open for longer. Full operators renew their certificates.
-        if caller.isOperator, let grant = machine.knownRecord?.issued.first(where: { $0.serial == identity.serial }),
-            !grant.isOfFullOperator, grant.notAfter < machine.now
-        {
-            throw AgentError(.denied, "\(machine.name): the grant of \(caller) has expired")
-        }
         switch access {
         case .operators where !caller.isOperator:
             throw AgentError(.denied, "\"\(caller)\" is not authorized to make this request to an agent")

@@ -55,7 +55,7 @@ package final class LinuxHostSystem: HostSystem {
 
     package func writeDerivedFiles(_ record: ClusterRecord) throws(AgentError) {
         machine.recordState = .success(record)
-        try RevocationLists(machine).write(record.revoked)
+        try RevocationLists(machine).write(record)
         let files = MemberFiles(machine, server)
         if let membership = record.membership {
             _ = try files.writeIfChanged(RenderedFile(path: machine.paths.ledgerCopy, text: PrettyJSON.text(membership.json)))

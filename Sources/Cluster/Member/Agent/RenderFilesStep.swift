@@ -37,7 +37,7 @@ struct RenderFilesStep: SynchronousStep {
         }
         try checkEngine(inventory)
         try host.adoptedUnit.change(to: isMember(ledger) ? inventory.adoptedUnit(of: me.name) : nil)
-        try RevocationLists(machine).write(request.step.record.revoked)
+        try RevocationLists(machine).write(request.step.record)
         let ofServer = try host.files.rendered(inventory, me, ledger, forNextStart: true)
         try host.files.checkSettings(inventory, ofServer)
         let unit = try machine.unit()
