@@ -1415,6 +1415,28 @@ def test_a_rotation_of_the_client_ca_names_idle_holders_and_their_status_says_wh
     bob.expect_keys()
 
 
+def test_files_that_are_issued_while_a_rotation_waits_lack_the_old_client_ca(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
+    operator.covey("certs", "issue", "shop")
+    old = Credentials.at(operator.directory / "shop/client")
+    assert cluster.n1.accepts("client", old)
+    operator.covey("certs", "issue", "former")
+    operator.covey("certs", "revoke", "former")
+    assert "revocation-check" not in operator.covey("certs", "rotate-ca", "client", "--yes", code=4)
+    new = (operator.state / "main/pki/client-ca.crt").read_text()
+
+    bob.covey("certs", "issue", "shop")
+    bob.covey("kubeadm", "--output-dir", "kubeadm")
+    carol = cluster.add_operator("carol")
+    files = [bob.directory / "shop/ca.crt", bob.directory / "kubeadm/ca.crt", *(m.state / "main/client/ca.crt" for m in (operator, carol))]
+    assert [file.read_text() for file in files] == [new] * 4
+    carol.expect_keys()
+    assert cluster.n1.accepts("client", old)
+    operator.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", "--yes")
+    carol.expect_keys()
+
+
 def test_a_kit_outlasts_routine_rotations(env, directory):
     cluster = backed_up(env, directory, voters=1)
     operator, first, second = cluster.operator, Machine(env.covey, directory + "/first"), Machine(env.covey, directory + "/second")
@@ -1475,12 +1497,24 @@ def test_a_full_operator_whom_a_rotation_has_shut_out_is_listed_with_the_other_k
     assert "ROTATES all CAs" in operator.covey("operator", "revoke", "bob", code=3)
     for role in ("peer", "client"):
         rotation = operator.covey("certs", "rotate-ca", role, "--quiet-period", "0s", "--yes")
-    bundle = operator.directory / re.search(r"this file again: (\S+)", rotation.output)[1]
+    bundle = operator.directory / re.search(r"Give them: (\S+)", rotation.output)[1]
     assert bundle.read_text() == (operator.state / "main/pki/client-ca.crt").read_text()
     assert access(operator)["operator", "bob"]["access"] == "none"
     before = ca_keys(operator)
     operator.covey("operator", "revoke", "bob", "--yes")
     assert ca_keys(operator) == before
+
+
+def test_a_reclaim_ends_the_grants_and_lists_who_keeps_ca_keys(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    cluster.add_operator("bob", "--full")
+    cluster.add_operator("carol")
+    laptop = cluster.machine("laptop")
+    laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+    listed = access(laptop)
+    assert listed["operator", "bob"]["access"].startswith("CA keys (client, peer)")
+    assert listed["operator", "carol"]["access"] == "data; needs a new grant for the hosts"
+    laptop.wait_for_status("HEALTHY")
 
 
 def test_an_eviction_does_not_pass_new_cas_to_an_operator_who_is_leaving(env, directory):

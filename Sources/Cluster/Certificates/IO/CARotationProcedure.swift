@@ -261,7 +261,9 @@ private struct CARotationSteps: Sendable {
             case .trust(let names, let caSet): try await trust(store.bundle(of: caSet), on: names)
             case .activate: try await activate(&store)
             case .reissue(let names): try await reissue(names)
-            case .wait(let clients): return show(clients, needing: store.names.previous ?? "")
+            case .wait(let clients):
+                if role == .client { try await withholdPreviousCAFromClients(store) }
+                return show(clients, needing: store.names.previous ?? "")
             case .retire:
                 try await revokeGrants(ofPrevious: store)
                 if role == .agent { showUnlistedHosts() }
@@ -310,6 +312,13 @@ private struct CARotationSteps: Sendable {
         // host distrusts the old agent CA while its record still depends on it.
         try await operation.pass("activate-ca \(store.names.current)")
         operation.console.log("every host trusts both CAs; \(store.names.current) now issues the certificates")
+    }
+
+    /// Clients get new files while the rotation waits for them, and would otherwise trust the old CA beyond its end.
+    private func withholdPreviousCAFromClients(_ store: CAStore) async throws {
+        try store.markPreviousAsUnused()
+        try await share()
+        try reloadCredentials()
     }
 
     /// Hosts prune only the backups that they can verify.

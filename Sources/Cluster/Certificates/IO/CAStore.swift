@@ -5,6 +5,7 @@
 //     peer-ca.former.crt    the previous CA, trusted until no certificate depends on it
 //     peer-ca.inherited.crt older CAs that hosts may still need, because another machine left their rotation unfinished
 //     client-ca.bridge.crt  the current CA cross-signed by the previous one, for clients that trust only that one
+//     client-ca.unused.crt  the previous CA again, once no member presents a certificate from it
 //     agent-ca.backups.crt  earlier agent CAs, which only verify the backups from their time
 //     retired/              CAs that are no longer trusted, with their keys
 //
@@ -89,6 +90,12 @@ package struct CAStore: Sendable {
     /// The CAs that must be trusted now.
     package var bundle: [UInt8] { all.flatMap(\.pem) }
 
+    /// The CAs that a client needs to verify the members. It keeps that file for years, so a CA is left out as soon as possible.
+    func bundleForClients() throws(PKIError) -> [UInt8] {
+        guard let previous, try files.readIfExists(path(".unused", "crt")) == previous.pem else { return bundle }
+        return current.pem + (next?.pem ?? [])
+    }
+
     /// The bundle with only these CAs.
     package func bundle(of names: [String]) -> [UInt8] { all.filter { names.contains($0.commonName) }.flatMap(\.pem) }
 
@@ -144,12 +151,18 @@ package struct CAStore: Sendable {
         try reload()
     }
 
+    /// Records that all members present certificates from the current CA.
+    func markPreviousAsUnused() throws(PKIError) {
+        if let previous { try files.write(previous.pem, to: path(".unused", "crt"), mode: 0o644) }
+    }
+
     /// Stops trusting the previous CA. Its files are kept for audits.
     package mutating func retirePrevious() throws(PKIError) {
         guard let previous else { return }
         try archive(previous, from: ".former")
         try files.remove(path(".former", "crt"))
         try files.remove(path(".former", "operators"))
+        try files.remove(path(".unused", "crt"))
         try reload()
     }
 

@@ -29,6 +29,8 @@ package struct ClusterCAs: Sendable {
     private let current: [CAKind: Certificate]
     private let bundles: [CAKind: [UInt8]]
     private let crossCertificates: [CAKind: [UInt8]]
+    /// The CAs with which clients verify the members.
+    package let bundleForClients: [UInt8]
     /// What was created, one line each.
     package private(set) var events: [String] = []
 
@@ -73,6 +75,7 @@ package struct ClusterCAs: Sendable {
         var current: [CAKind: Certificate] = [:]
         var bundles: [CAKind: [UInt8]] = [:]
         var crossCertificates: [CAKind: [UInt8]] = [:]
+        var bundleForClients: [UInt8]?
         for kind in [CAKind.agent, .client, .peer] {
             let settings = CARole(rawValue: kind.rawValue)?.settings(inventory)
             if settings?.files != nil, missingOwnCA != nil { continue }
@@ -96,6 +99,7 @@ package struct ClusterCAs: Sendable {
             try Self.check(store.current, kind, path: path + ".crt", uid: inventory.uid, now: now)
             (issuing[kind], current[kind]) = (try store.issuer(), store.current)
             (bundles[kind], crossCertificates[kind]) = (store.bundle, store.crossCertificate)
+            if kind == .client { bundleForClients = try store.bundleForClients() }
         }
         guard let agents = issuing[.agent] else { throw Self.incompletePair(missing: directory.pki + "/agent-ca.key") }
         if let external = try ExternalOperatorCertificate(inventory, to: directory.client, now: now, on: directory.disk) {
@@ -103,6 +107,7 @@ package struct ClusterCAs: Sendable {
         }
         (self.agents, self.issuing, self.current) = (agents, issuing, current)
         (self.bundles, self.crossCertificates) = (bundles, crossCertificates)
+        self.bundleForClients = bundleForClients ?? bundles[.client] ?? []
         try renewOperatorCertificates()
         // By now, this machine can at least reach the agents.
         if let missingOwnCA { throw missingOwnCA }
@@ -155,9 +160,8 @@ package struct ClusterCAs: Sendable {
         ]
         for (kind, place, name, seconds) in identities where current[kind] != nil {
             try files.makeDirectories(place)
-            if try files.readIfExists(place + "/ca.crt") != bundle(kind) {
-                try files.write(bundle(kind), to: place + "/ca.crt", mode: 0o644)
-            }
+            let trusted = kind == .client ? bundleForClients : bundle(kind)
+            if try files.readIfExists(place + "/ca.crt") != trusted { try files.write(trusted, to: place + "/ca.crt", mode: 0o644) }
             guard let ca = issuing[kind] else { continue }
             let path = "\(place)/\(kind.rawValue)"
             // A certificate or key that cannot be read is replaced.

@@ -126,7 +126,7 @@ package struct OperatorCertificateGrant: Equatable {
         // With authentication on, the common name is the user.
         client = try issue(.client, Self.root, request.client)
         agentCA = String(decoding: caSet.bundle(.agent), as: UTF8.self)
-        clientCA = String(decoding: caSet.bundle(.client), as: UTF8.self)
+        clientCA = String(decoding: caSet.bundleForClients, as: UTF8.self)
     }
 
     package func entries() throws(PKIError) -> [AgentPB.IssuedCertificate] {

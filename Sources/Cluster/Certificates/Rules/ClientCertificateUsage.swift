@@ -22,6 +22,9 @@ package struct ClientCertificateUsage: Sendable, Equatable {
     /// The address from which this request reached the member.
     package var requesterAddress: String
 
+    /// The name in the certificates with which Covey checks a revocation.
+    package static let probeName = "covey-revocation-check"
+
     /// Nil if the JSON is not such a response.
     package init?(_ json: JSONValue) {
         guard let now = json["now"]?.int64, let since = json["completeSince"]?.int64, let all = json["clients"]?.array else { return nil }
@@ -52,7 +55,7 @@ package struct ClientCertificateUsage: Sendable, Equatable {
             all.append(
                 CARotation.Client(name: "(\(member) has recorded clients for only \(now - completeSince) s)", address: member, age: 0))
         }
-        return all.filter { !waived.contains($0.name) && !waived.contains($0.address) }
+        return all.filter { $0.name != Self.probeName && !waived.contains($0.name) && !waived.contains($0.address) }
     }
 }
 

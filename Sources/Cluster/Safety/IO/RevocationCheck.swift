@@ -63,7 +63,7 @@ struct RevocationCheck: Sendable {
         let (key, now) = (try PrivateKey.generate(), Int64(Clock.wall() / 1_000_000_000))
         // Without alternative names, members do not compare the certificate with the address that it is presented from.
         var leaf = CertificateTemplate(
-            commonName: kind == .agent ? Principal.operator("revocation-check").description : "covey-revocation-check",
+            commonName: kind == .agent ? Principal.operator("revocation-check").description : ClientCertificateUsage.probeName,
             organizations: [cas.inventory.name], usages: [.client], now: now, validitySeconds: 600)
         leaf.setUnits(uid: cas.inventory.uid)
         leaf.backdate(for: kind)

@@ -78,7 +78,7 @@ extension ClusterCommand {
         let credentials = TLSCredentials(trustedCA: output + "/ca.crt", certificate: output + "/client.crt", key: output + "/client.key")
         let environment = ClientEnvironment(inventory, credentials, try memberHosts())
         try StateDirectory.createForKeys(output)
-        try FileSystem.write(caSet.bundle(.client), to: credentials.trustedCA, mode: 0o644)
+        try FileSystem.write(caSet.bundleForClients, to: credentials.trustedCA, mode: 0o644)
         try FileSystem.write(leaf.pem + caSet.crossCertificate(.client), to: credentials.certificate, mode: 0o644)
         try FileSystem.write(key.pem, to: credentials.key, mode: 0o600)
         try FileSystem.write(Array(environment.file.utf8), to: output + "/env", mode: 0o644)

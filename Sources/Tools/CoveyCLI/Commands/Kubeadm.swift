@@ -155,7 +155,7 @@ extension Subcommand {
             throw .library(what: "spec.tls.clientCA", reason: reason)
         }
         let leaf = try clients.issue(profile(now: caSet.now), for: key)
-        var trusted = try Certificate.chain(pem: caSet.bundle(.client), source: "the client CA")
+        var trusted = try Certificate.chain(pem: caSet.bundleForClients, source: "the client CA")
         for other in overrides {
             try other.checkTrusts(leaf, now: caSet.now)
             for ca in other.trusted where !trusted.contains(where: { $0.fingerprint == ca.fingerprint }) { trusted.append(ca) }

@@ -36,7 +36,7 @@ struct KubeadmOverride {
             throw OperationError(.refused, text: "\(path) has no TLS for clients, but the API server has one setting for all clusters")
         }
         (self.resource, self.file, endpoints) = (resource, file, try directory.memberHosts(file).map(\.clientURL))
-        trusted = try Certificate.chain(pem: ClusterCAs(directory, file.inventory).bundle(.client), source: "the client CA of \(path)")
+        trusted = try Certificate.chain(pem: ClusterCAs(directory, file.inventory).bundleForClients, source: "the client CA of \(path)")
     }
 
     /// The API server presents one certificate to all clusters.

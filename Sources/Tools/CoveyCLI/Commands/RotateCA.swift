@@ -79,7 +79,7 @@ extension ClusterCommand {
             TerminalOutput.data("\(names.current) has replaced \(rotation.from).\n")
             if role == .client {
                 TerminalOutput.error(
-                    "Clients accept servers of the old CA until you give them this file again: \(directory.client)/ca.crt\n")
+                    "Clients whose CA file still has the old CA accept its servers. Give them: \(directory.client)/ca.crt\n")
             }
             if flag("compromised"), !flag("keep-backup-keys"), inventory.backup?.caRecipients.isEmpty == false {
                 TerminalOutput.error("The backup keys could decrypt the old CA. After the last rotation, replace them in spec.backup.\n")
