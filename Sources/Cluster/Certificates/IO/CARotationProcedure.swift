@@ -462,19 +462,8 @@ private struct CARotationSteps: Sendable {
             operation.console.log("! these have only certificates of the old CA, and need new ones: \(owners.joined(separator: ", "))")
         }
         guard !ended.isEmpty else { return }
-        let held = try role == .agent ? memberCAs(of: Set(ended.filter(\.isOfFullOperator).compactMap(\.operatorName)).sorted()) : []
-        try await operation.commit { [now = operation.runtime.now] record in
-            record.formerHolders = record.formerHolders.filter { !held.contains($0) } + held
-            record.revoke(ended, now: now)
-        }
-    }
-
-    private func memberCAs(of holders: [String]) throws -> [AgentPB.ExposedCA] {
-        try [CAKind.peer, .client].filter { CARotationProcedure.obstacle($0, inventory) == nil }.flatMap { role in
-            try CARotationProcedure.store(role, in: issuer.cas.directory).all.flatMap { ca in
-                holders.map { .init(holder: $0, role: role.rawValue, fingerprint: Hexadecimal.encode(ca.fingerprint)) }
-            }
-        }
+        let shutOut = try ShutOutOperators(ended, in: issuer.cas.directory, inventory)
+        try await operation.commit { [now = operation.runtime.now] in shutOut.apply(to: &$0, now: now) }
     }
 
     private func showUnlistedHosts() {

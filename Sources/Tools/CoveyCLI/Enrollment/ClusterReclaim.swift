@@ -174,8 +174,13 @@ struct ClusterReclaim: Sendable {
         }
         let store = try CARotationProcedure.store(.agent, in: command.directory)
         let backupCAs = try coordinator.checking { try store.backupCAs() }
+        let own = ClusterCAs.grantedName(command.directory) ?? OperatorCertificateGrant.root
+        let grants = (view.record?.issued ?? []).filter { $0.ca == CAKind.agent.rawValue && ($0.operatorName ?? own) != own }
+        // After a rollback, the agents return to this machine's CA, whose grants are valid.
+        let shutOut = try coordinator.checking { try ShutOutOperators(isAfterRollback ? [] : grants, in: command.directory, inventory) }
         try await coordinator.run(
-            RecordUpdate(["reclaim"], isEmergency: true) { record in
+            RecordUpdate(["reclaim"], isEmergency: true) { [now = session.runtime.now] record in
+                shutOut.apply(to: &record, now: now)
                 record.setBackupCAs(backupCAs, before: store.current)
                 record.hasRecoveryKit = false
                 record.sharedCAs = []
