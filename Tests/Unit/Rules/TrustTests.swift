@@ -92,6 +92,21 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
         #expect(UndoneAccessChanges(in: record, accordingTo: [lost]).isEmpty)
     }
 
+    @Test func `a repeated revocation keeps track of the CA keys that its operator has`() throws {
+        let held = AgentPB.ExposedCA(holder: "bob", role: "client", fingerprint: "00")
+        let lost = try Fixture.record {
+            $0.revoked = [certificate("01", of: "operator bob")]
+            $0.formerHolders = [held]
+        }
+        var record = try Fixture.record()
+        UndoneAccessChanges(in: record, accordingTo: [lost]).apply(to: &record, now: Fixture.now)
+        #expect(record.formerHolders == [held])
+
+        // A departure has ended the entry.
+        record.formerHolders = []
+        #expect(UndoneAccessChanges(in: record, accordingTo: [lost]).isEmpty)
+    }
+
     @Test func `a target's record counts only if the cluster lacks its revocations, and a current operator has signed it`() throws {
         func view(_ current: ClusterRecord, signer: Principal) throws -> ClusterView {
             let lost = try Fixture.record { $0.revoked = [certificate("01", of: "operator bob")] }

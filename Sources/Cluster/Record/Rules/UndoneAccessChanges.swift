@@ -10,6 +10,7 @@ package struct UndoneAccessChanges: Sendable, Equatable {
     private var evictedFormerHosts: [String] = []
     private var distrustedCAs: [String] = []
     private var exposedCAs: [AgentPB.ExposedCA] = []
+    private var formerHolders: [AgentPB.ExposedCA] = []
     private var exposedRecipients: [String] = []
     /// Hosts of the cluster that were evicted. Only another eviction can remove them.
     package private(set) var evictedHosts: [String] = []
@@ -46,6 +47,11 @@ package struct UndoneAccessChanges: Sendable, Equatable {
         for ca in others.flatMap(\.exposedCAs) where ca.role != CAKind.agent.rawValue && !ended.contains(ca.fingerprint) {
             if !(record.exposedCAs + exposedCAs).contains(ca) { exposedCAs.append(ca) }
         }
+        // Without these entries, the repeated revocation of a full operator would hide that they keep CA keys.
+        let shutOut = Set(revoked.compactMap(\.operatorName))
+        for ca in others.flatMap(\.formerHolders) where shutOut.contains(ca.holder) && !ended.contains(ca.fingerprint) {
+            if !formerHolders.contains(ca) { formerHolders.append(ca) }
+        }
     }
 
     package var isEmpty: Bool { self == UndoneAccessChanges() }
@@ -68,6 +74,7 @@ package struct UndoneAccessChanges: Sendable, Equatable {
         record.evicted += evictedFormerHosts.filter { !record.evicted.contains($0) }
         record.distrustedCAs += distrustedCAs.filter { !record.distrustedCAs.contains($0) }
         record.exposedCAs += exposedCAs.filter { !record.exposedCAs.contains($0) }
+        record.formerHolders += formerHolders.filter { !record.formerHolders.contains($0) }
         record.exposedRecipients = Set(record.exposedRecipients + exposedRecipients).sorted()
     }
 }
