@@ -73,7 +73,8 @@ private struct Departure {
             return code
         }
 
-        let others = Set(session.reader.record?.issued.compactMap(\.operatorName) ?? [])
+        let current = (session.reader.record?.issued ?? []).filter { $0.isOfFullOperator || $0.notAfter > session.runtime.now }
+        let others = Set(current.compactMap(\.operatorName))
             .subtracting([ClusterCAs.grantedName(command.directory) ?? OperatorCertificateGrant.root])
         try checkNoColleagueHasNewerCAs()
         var unfinished: [String] = []
