@@ -1464,6 +1464,7 @@ def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env,
     operator.covey("certs", "rotate-ca", "peer", "--yes")
     rotate_all(operator, "--compromised")
     assert "gets no CA keys" in operator.covey("backup", "now")
+    until(lambda: "backup.key" in {finding["code"] for finding in operator.status()["findings"]}, "the exposed key is not reported")
     import_kit(cluster, thief)
     assert "use a newer recovery kit" in thief.covey("backup", "ls", code=(0, 1))
     assert ca_keys(thief).isdisjoint(ca_keys(operator))

@@ -39,12 +39,17 @@ enum BackupHealthCheck: HostHealthCheck {
         if backupSettings.changesSeconds > 0, let late = laggingTarget(report, now) {
             return HealthFinding(problem: .backupTarget, evidence: late)
         }
+        let keys = Set((backupSettings.recipients + backupSettings.caRecipients).map { $0.lowercased() })
+        if case let exposed = keys.intersection(machine.knownRecord?.exposedRecipients ?? []), !exposed.isEmpty {
+            return HealthFinding(
+                problem: .backupKey,
+                evidence: "spec.backup still lists keys that were exposed together with a CA: \(exposed.sorted().joined(separator: ", ")). "
+                    + "Replace them, apply that, and run: \(Remedy.backUpNow)")
+        }
         let stored = try machine.disk.readIfExists(machine.paths.encryptedCAsVersion).map { String(decoding: $0, as: UTF8.self) }
         let storedAt = try machine.disk.statusIfExists(machine.paths.encryptedCAsVersion)?.modified ?? .max
         let areCurrent = stored == machine.knownRecord?.caVersion && report.verified?.taken.seconds ?? 0 >= storedAt
-        let needsNewKey = machine.knownRecord.map { $0.caRecipients(of: $0.inventory.inventory).isEmpty } == true
-        return HealthFinding(
-            problem: .backupsAreGood, evidence: healthySummary(report, last, areCAKeysCurrent: areCurrent, needsNewKey: needsNewKey))
+        return HealthFinding(problem: .backupsAreGood, evidence: healthySummary(report, last, areCAKeysCurrent: areCurrent))
     }
 
     /// A target that hangs reports nothing, so it counts as failed after this long.
@@ -58,7 +63,7 @@ enum BackupHealthCheck: HostHealthCheck {
     }
 
     /// `the last verified backup was taken at ..., revision 918204; changes are sent up to ...; NOT ENCRYPTED`
-    private static func healthySummary(_ report: BackupReport, _ last: String, areCAKeysCurrent: Bool, needsNewKey: Bool) -> String {
+    private static func healthySummary(_ report: BackupReport, _ last: String, areCAKeysCurrent: Bool) -> String {
         var text = last + (report.verified.map { ", revision \($0.revision)" } ?? "")
         // Only the state of the target that is furthest behind can be relied on.
         if let until = report.targets.compactMap(\.changesMoment).min() {
@@ -66,8 +71,7 @@ enum BackupHealthCheck: HostHealthCheck {
         }
         if report.isEncrypted, report.verified != nil {
             let hasKeys = areCAKeysCurrent && report.targets.allSatisfy(\.hasCAKeys)
-            let condition = needsNewKey ? ", once spec.backup has keys that were not exposed" : ""
-            text += hasKeys ? "; with the CA keys" : "; WITHOUT the current CA keys (\(Remedy.backUpNow) adds them\(condition))"
+            text += hasKeys ? "; with the CA keys" : "; WITHOUT the current CA keys (\(Remedy.backUpNow) adds them)"
         }
         if !report.isEncrypted { text += "; NOT ENCRYPTED" }
         for target in report.targets where target.unauthenticatedFiles > 0 {

@@ -24,6 +24,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case backupTarget = "backup.target"
     case backupDamage = "backup.damaged"
     case backupRival = "backup.shared"
+    case backupKey = "backup.key"
     case backupWorker = "backup.worker"
     case backupOverride = "backup.override"
     case backupCredentials = "backup.credentials"
@@ -57,7 +58,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
             .fail
         case .readOnlyDisk, .unitOverride, .portInUse, .descriptors: .fail
         case .backup, .backupTarget, .backupDamage, .backupRival, .growth, .healingBlocked, .caExpiry, .renewal: .warn
-        case .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: .warn
+        case .backupKey, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: .warn
         case .backupsAreGood, .waiting: .pass
         }
     }
@@ -70,7 +71,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .restarts, .descriptors: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
         case .renewal, .expiredCertificate, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: false
-        case .backupRival: false
+        case .backupRival, .backupKey: false
         }
     }
 
@@ -85,7 +86,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .disk, .unreadableFile: .checkDisk(host: host)
         case .readOnlyDisk: .readKernelLog(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
-        case .restarts, .backupsAreGood, .backupRival, .growth, .spaceExhausted, .healingBlocked, .caExpiry, .waiting: nil
+        case .restarts, .backupsAreGood, .backupRival, .backupKey, .growth, .spaceExhausted, .healingBlocked, .caExpiry, .waiting: nil
         case .backups, .backup, .backupTarget, .backupDamage: .backUpNow
         case .backupWorker: .restartServer(host: host, unit: "covey-backup@\(cluster)")
         case .descriptors: .restartServer(host: host, unit: "covey-server@\(cluster)")
@@ -119,6 +120,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .backupTarget: "backups cannot be uploaded to their target"
         case .backupDamage: "a backup target has damaged or lost a file"
         case .backupRival: "a second cluster with this identity uses a backup target"
+        case .backupKey: "backups are encrypted to an exposed key"
         case .backupWorker: "its backup worker does not work"
         case .backupOverride: "its backup worker does not start with local overrides of its unit"
         case .backupCredentials: "its backup worker cannot read its credentials"
