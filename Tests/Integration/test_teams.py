@@ -1124,9 +1124,14 @@ def test_a_new_backup_needs_no_retired_key_although_the_last_heartbeat_is_older(
     operator.covey("restore", "-i", "key.txt", "--dry-run")
 
 
-def test_a_restore_into_another_cluster_learns_of_an_eviction_from_the_target(env, directory):
+@pytest.mark.parametrize("has_missed_rotation", [False, True])
+def test_a_restore_into_another_cluster_learns_of_an_eviction_from_the_target(env, directory, has_missed_rotation):
     cluster = backed_up(env, directory, voters=1)
-    bob, evicted = cluster.add_operator("bob"), cluster.n4.credentials("agent").copy(cluster.directory / "n4-agent")
+    bob = cluster.add_operator("bob", *["--full"] * has_missed_rotation)
+    if has_missed_rotation:
+        cluster.operator.covey("certs", "rotate-ca", "agent", "--yes")
+        cluster.operator.covey("backup", "now")
+    evicted = cluster.n4.credentials("agent").copy(cluster.directory / "n4-agent")
     (bob.directory / "key.txt").touch(0o600)
     (bob.directory / "key.txt").write_text(AGE_IDENTITY)
     staging = Machine(env.covey, bob.directory, "staging.yaml")

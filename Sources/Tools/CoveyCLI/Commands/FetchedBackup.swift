@@ -99,14 +99,15 @@ struct BackupDownloader {
         // A machine that has seen a record is checked against that of the hosts.
         let isFromScratch = try isForAll && (command.flag("successor") || directory.knownRecord() == nil)
         if stored == nil, let other = source.otherDirectory {
-            let finder = try StoredRecordFinder(command, try source.identities(), ofOther: other)
-            return try run(isForAll: isForAll, knowing: finder.newest(in: catalog, startingAt: first, needsKey: false)?.all ?? [])
+            let finder = try StoredRecordFinder(command, catalog, try source.identities(), ofOther: other)
+            let found = try finder.newest(startingAt: first, needsKey: !command.flag("accept-unverified"))
+            return try run(isForAll: isForAll, knowing: found?.all ?? [])
         }
         if stored == nil {
-            let finder = try StoredRecordFinder(command, try source.identities(), verifying: isVerified, view: view)
+            let finder = try StoredRecordFinder(command, catalog, try source.identities(), verifying: isVerified, view: view)
             let needsKey = isFromScratch && !command.flag("accept-unverified")
             let isOwn = !isVerified || first.chain.base.uid == command.inventory.uid
-            let found = try isOwn ? finder.newest(in: catalog, startingAt: first, needsKey: needsKey) : nil
+            let found = try isOwn ? finder.newest(startingAt: first, needsKey: needsKey) : nil
             record = found?.newest
             // Only the record shows whether the backup's signer is listed, or evicted.
             if isVerified { return try run(isForAll: isForAll, knowing: found?.all ?? []) }

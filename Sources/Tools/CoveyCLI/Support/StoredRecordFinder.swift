@@ -20,6 +20,7 @@ struct StoredRecordFinder {
     }
 
     private let command: ClusterCommand
+    private let catalog: BackupCatalog
     private let identities: [AgeIdentity]
     private let uid: String?
     /// Nil if this machine gets its CAs from the same backup, so that they cannot vouch for it.
@@ -27,32 +28,35 @@ struct StoredRecordFinder {
     /// What the hosts have reported to this command.
     private let view: ClusterView?
 
-    init(_ command: ClusterCommand, _ identities: [AgeIdentity], verifying: Bool, view: ClusterView?) throws {
+    init(_ command: ClusterCommand, _ catalog: BackupCatalog, _ identities: [AgeIdentity], verifying: Bool, view: ClusterView?) throws {
         self.command = command
+        self.catalog = catalog
         self.view = view
         self.identities = identities
         uid = command.inventory.uid
         guard verifying else { return }
         ClusterCAs.renewOperator(command.directory, command.inventory)
-        signatures = try Self.signatures(in: command.directory)
+        signatures = try Self.signatures(in: command.directory, catalog)
     }
 
     /// For the backups of another cluster, whose state is in `directory`.
-    init(_ command: ClusterCommand, _ identities: [AgeIdentity], ofOther directory: StateDirectory) throws {
+    init(_ command: ClusterCommand, _ catalog: BackupCatalog, _ identities: [AgeIdentity], ofOther directory: StateDirectory) throws {
         self.command = command
+        self.catalog = catalog
         self.identities = identities
         view = nil
         uid = directory.uid
-        signatures = try Self.signatures(in: directory)
+        signatures = try Self.signatures(in: directory, catalog)
     }
 
-    private static func signatures(in directory: StateDirectory) throws -> CertificateSignatures {
-        try CertificateSignatures(CallerIdentity.toAgents(directory), formerCAs: OperatorCertificateGrant.backupCAs(in: directory))
+    /// Any CA that vouches for a backup must also vouch for the record that may evict its signer.
+    private static func signatures(in directory: StateDirectory, _ catalog: BackupCatalog) throws -> CertificateSignatures {
+        try CertificateSignatures(CallerIdentity.toAgents(directory), formerCAs: catalog.sources.flatMap(\.archive.trust.cas))
     }
 
     /// Looks at the backup that is restored, and at the last timeline that continues it. With `needsKey`, a record that is encrypted
     /// to another key is an error.
-    func newest(in catalog: BackupCatalog, startingAt used: BackupCatalog.Candidate, needsKey: Bool) throws -> Result? {
+    func newest(startingAt used: BackupCatalog.Candidate, needsKey: Bool) throws -> Result? {
         var lacksKey = false
         var newest: VerifiedRecord?
         var all: [ClusterRecord] = []
@@ -101,8 +105,8 @@ struct StoredRecordFinder {
             do {
                 let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"), view: view)
                 let catalog = try source.catalog()
-                let finder = try StoredRecordFinder(command, try source.identities(), verifying: true, view: view)
-                return try finder.newest(in: catalog, startingAt: catalog.candidates(.newest, in: timeline)[0], needsKey: true)
+                let finder = try StoredRecordFinder(command, catalog, try source.identities(), verifying: true, view: view)
+                return try finder.newest(startingAt: catalog.candidates(.newest, in: timeline)[0], needsKey: true)
             } catch {
                 ProgressLog(command.inventory).log("! the cluster record in the backup targets cannot be read: \(error)")
                 return nil
