@@ -1762,7 +1762,7 @@ def test_an_old_checkout_is_refused_without_any_generation(env, directory):
     operator, bob = cluster.operator, cluster.add_operator("bob")
     assert "Nothing to do" in bob.covey("apply")
     operator.edit("quietTime: 1s", "quietTime: 2s")
-    operator.covey("apply")
+    assert "changes spec.policy.quietTime" in operator.covey("apply")
     assert "would undo recent changes" in bob.covey("status")
     bob.edit("maxFsyncP99: 1s", "maxFsyncP99: 900ms")
     for command in (["apply"], ["member", "replace", "n2", "n4"], ["upgrade"]):

@@ -43,6 +43,13 @@ struct InventoryFileTests {
         #expect(try voters(all.withoutHost("kv3").withoutHost("kv4")) == ["kv1", "kv2", "kv5"])
     }
 
+    @Test func `a checkout from before a distinct change is recognized however many routine ones follow`() throws {
+        let routine = try (1...45).map { try file([1, 2, 3], "maxFsyncP99: 1s, quota: \($0)GiB") }
+        let record = try record(afterApplying: [file()] + routine)
+        for old in try [file()] + routine.suffix(20).dropLast() { #expect(record.isUndone(by: old.inventory, resolved: old.inventory)) }
+        #expect(record.appliedFiles.count <= 32)
+    }
+
     @Test(arguments: [
         ("", true), ("quota: 1GiB", true), ("quota: 2GiB", true), ("quota: 1GiB, maxFsyncP99: 1s", true), ("maxFsyncP99: 1s", true),
         ("quota: 9GiB", false), ("quota: 10GiB", false), ("quota: 9GiB, maxFsyncP99: 1s", false),

@@ -88,9 +88,9 @@ package final class ApplyProcedure: Procedure {
             let changes = plan.kind == .nothing ? [] : view.record?.content.changes(by: target.inventory) ?? []
             let saved = SavedPlan(plan, file: coordinator.source.inventory, changes: changes, view.record?.content)
             try coordinator.checking { try options.approved?.check(allows: saved) }
-            if options.isDryRun || coordinator.undoesChanges {
+            if options.isDryRun || coordinator.undoesChanges || (options.adding + options.removing + options.rebuilding).isEmpty {
                 coordinator.console.show(changes.map { "  * \($0)\n" }.joined())
-            } else if !(options.adding + options.removing + options.rebuilding).isEmpty {
+            } else {
                 showPendingEdits(coordinator, view)
             }
             if plan.kind != .nothing, !options.isReviewed { showForgottenRoles(coordinator, target, view) }

@@ -4,9 +4,6 @@ import AgentProtocol
 import Inventory
 
 extension ClusterRecord {
-    /// A file that is older than all of these usually still resembles the first one most.
-    private static let appliedFilesMax = 32
-
     /// The inventory that the file stands for: with the roles, evictions and engine that have been changed without it.
     package func resolving(_ file: InventoryDocument) throws(InventoryDocument.Failure) -> InventoryDocument {
         guard deviations != .init() else { return file }
@@ -65,7 +62,8 @@ extension ClusterRecord {
                 // A copy that was pulled differs from the last file by the deviations.
                 let pulled = AgentPB.InventoryFingerprint(inventory.inventory)
                 if pulled != appliedFiles.last, pulled != fingerprint { appliedFiles.append(pulled) }
-                appliedFiles = appliedFiles.suffix(Self.appliedFilesMax - 1) + [fingerprint]
+                appliedFiles.append(fingerprint)
+                appliedFiles.thinOut(to: 32, keepingLast: 20)
             }
             deviations = source.deviations ?? .init()
             let retired = caRecipients(of: inventory.inventory).filter { !caRecipients(of: target.inventory).contains($0) }
@@ -75,6 +73,17 @@ extension ClusterRecord {
         }
         if target.inventory.generation != inventory.inventory.generation { isGenerationAutomatic = false }
         inventory = target
+    }
+}
+
+extension [AgentPB.InventoryFingerprint] {
+    /// Drops the older files that differ least from their successors, because their checkouts resemble those. The first one stays.
+    fileprivate mutating func thinOut(to limit: Int, keepingLast recent: Int) {
+        while count > limit {
+            let gaps = zip(self, dropFirst()).map { $0.distance(to: $1) }
+            let older = (1..<count - recent).min { gaps[$0] < gaps[$1] }
+            remove(at: older ?? 0)
+        }
     }
 }
 
