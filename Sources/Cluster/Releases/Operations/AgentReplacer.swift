@@ -17,7 +17,9 @@ struct AgentReplacer: Sendable {
         for host in operation.record.hosts.map(\.name).filter({ !operation.voters.contains($0) }) + operation.voters {
             guard view.agents[host]?.recordProblem.isEmpty == true else {
                 operation.console.log(
-                    host, "! it cannot take part, so it keeps its agent. A member there will run \(release.directoryName)")
+                    host,
+                    "! it cannot take part, so it keeps its agent. A member there will run \(release.directoryName). When it is back, "
+                        + "name that release's binary to replace the agent too: \(Remedy.upgradeToBinary)")
                 continue
             }
             try await replace(on: host, with: release)
