@@ -1585,7 +1585,9 @@ def test_a_full_operator_outlasts_rotations_repairs_a_host_and_removes_the_found
     for role, name in (("agent", "operator"), ("peer", "n2"), ("client", "root")):
         forged = Credentials.at(founder.state / ("main/pki/%s-ca" % role)).issue(cluster.directory / role, "/CN=" + name)
         assert not cluster.n1.accepts(role, forged, n2)
-    assert access(bob)["operator", "root"]["access"] == access(bob)["application", "shop"]["access"] == "none"
+    assert access(bob)["operator", "root"]["access"] == "only through a current recovery kit"
+    assert access(bob)["application", "shop"]["access"] == "none" and "is root again" in bob.covey("operator", "revoke", "root", "--yes")
+    assert "only if a rotation has shut it out" in founder.covey("operator", "request", "alice")
     bob.wait_until_healthy()
 
 

@@ -112,7 +112,7 @@ def test_all_commands_follow_the_same_conventions(testbed):
     fleet = testbed.cluster
     expect(fleet.operate("help", "apply") == fleet.operate("apply", "--help"), "help apply and apply --help differ")
     for args, code in (
-        (["version"], 0), (["status"], 0), (["apply"], 0), (["operator", "request", "alice"], 2), (["restart", "nobody"], 2),
+        (["version"], 0), (["status"], 0), (["apply"], 0), (["operator", "request", "root"], 2), (["restart", "nobody"], 2),
         (["apply", "--reason", "x"], 2), (["kit", "import", "nothing", "--identity", "nobody"], 2),
     ):
         done = subprocess.run(fleet.args(*args, "-o", "json"), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, timeout=60)

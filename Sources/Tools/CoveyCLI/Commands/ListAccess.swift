@@ -66,6 +66,9 @@ private struct AccessList {
             let keys = "CA keys (\(roles.joined(separator: ", "))); to end that, rotate those CAs"
             return add("operator", name, state: "active", until: nil, valid(forAgents).isEmpty ? keys : "hosts, data, and \(keys)")
         }
+        if name == OperatorCertificateGrant.root, valid(theirs).isEmpty {
+            return add("operator", name, state: "revoked", until: nil, "only through a current recovery kit")
+        }
         guard !valid(forAgents).isEmpty else { return add("operator", name, theirs, "data; needs a new grant for the hosts") }
         let hasLostData = theirs.count > forAgents.count && valid(theirs).count == valid(forAgents).count
         add("operator", name, theirs, hasLostData ? "hosts; needs a new grant for the data" : "hosts and data")

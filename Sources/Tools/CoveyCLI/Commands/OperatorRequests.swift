@@ -65,11 +65,10 @@ extension ClusterCommand {
         guard isPlainName(name), name != OperatorCertificateGrant.root else {
             throw OperatorUsageError(description: "\"\(name)\" is not a valid name: use letters, digits and dashes, and not root")
         }
-        let isFounder = ClusterCAs.areOnThisMachine(directory) && ClusterCAs.grantedName(directory) == nil
-        guard try !isFounder || directory.exclusionNotice() != nil else {
-            throw OperatorUsageError(
-                description: "this machine has the CAs of \(inventory.name) (\(directory.pki)), so it already has access. "
-                    + "If they no longer work, move that directory aside")
+        if ClusterCAs.areOnThisMachine(directory), try directory.exclusionNotice() == nil {
+            TerminalOutput.error(
+                "! This machine has CAs of \(inventory.name). It needs a grant only if a rotation has shut it out, and accepting one "
+                    + "moves \(directory.pki) aside.\n")
         }
         var request = try OperatorCertificateGrant.request(name, inventory.name, directory)
         request.uid = inventory.uid ?? ""

@@ -64,6 +64,12 @@ private struct Departure {
             session.console.show(Impact(losses: [.allCAs]).text)
             try await session.console.confirm(Impact(losses: [.allCAs]))
         }
+        if !hadCAs, name == OperatorCertificateGrant.root, theirs.allSatisfy({ $0.revoked != 0 }) {
+            let again = Remedy.revokeOperator(name, rotatingCAs: true).command(file: file)
+            TerminalOutput.data(
+                "root is revoked already. But anyone who can decrypt a current recovery kit is root again. To end that: \(again)\n")
+            return 0
+        }
         let code = try await owners.revoke(theirs, of: name, exposing: hadCAs ? currentCAs(view) : [], commandName: command.name, view)
         guard hadCAs else {
             let again = Remedy.revokeOperator(name, rotatingCAs: true).command(file: file)
