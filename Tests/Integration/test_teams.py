@@ -1402,9 +1402,12 @@ def test_a_rotation_that_a_colleague_has_finished_does_not_begin_again(env, dire
 def test_a_full_operator_can_finish_a_postponed_rotation_of_the_agent_ca(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     bob = cluster.add_operator("bob", "--full")
-    cluster.add_operator("ci")
+    ci = cluster.add_operator("ci")
+    ci.covey("apply")
     bob.covey("certs", "issue", "shop")
     cluster.operator.covey("certs", "rotate-ca", "agent", "--yes", code=4)
+    status = ci.covey("status", code=(11, 12))
+    assert "needs a new grant" in status and "agent.unlisted" not in status
 
     assert "installed the CAs" in bob.covey("inventory", "pull")
     bob.covey("certs", "rotate-ca", "agent", "--waive", "ci", "--yes")

@@ -321,7 +321,8 @@ extension ClusterReport {
             if let reason = view.invalidRecords[name], view.agents.count > 1, view.invalidRecords.count == view.agents.count {
                 worsen(
                     .invalidRecord, on: name, .degraded,
-                    "\(name) has a record that cannot be verified (\(reason)); this machine's agent CA may be out of date", .pull)
+                    "\(name) has a record that cannot be verified (\(reason)); this machine's agent CA may be out of date. An operator "
+                        + "without the CA keys needs a new grant (\(Remedy.requestGrant(name: nil))). With them", .pull)
             } else if let reason = view.invalidRecords[name] {
                 worsen(
                     .invalidRecord, on: name, .degraded, "\(name) reports an invalid cluster record (\(reason)); if it was tampered with",
@@ -359,7 +360,9 @@ extension ClusterReport {
                 worsen(
                     .agentRevoked, on: name, .degraded, "the agent on \(name) has a revoked certificate, so other agents reject it",
                     .enroll(host: name))
-            } else if let serial = agent.agentCertificate?.serial, !isBusy, view.record?.agents.admits(name, serial: serial) == false {
+            } else if let serial = agent.agentCertificate?.serial, !isBusy, view.invalidRecords[name] == nil,
+                view.record?.agents.admits(name, serial: serial) == false
+            {
                 let text = "the cluster record does not list the certificate of the agent on \(name), so the agents reject it"
                 worsen(.agentUnlisted, on: name, .degraded, text, .apply)
             }
