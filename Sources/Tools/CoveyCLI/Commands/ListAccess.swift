@@ -104,7 +104,8 @@ private struct AccessList {
                 (record.caRecipients(of: inventory) + record.keysWithCAs.map(\.key)).contains(key) ? "CA keys" : nil,
             ]
             let state = record.exposedRecipients.contains(key.lowercased()) ? "exposed" : "active"
-            add("backup key", key, state: state, until: nil, parts.compactMap(\.self).joined(separator: " and "))
+            let access = parts.compactMap(\.self).joined(separator: " and ")
+            add("backup key", key, state: state, until: nil, access.isEmpty ? "earlier CA keys" : access)
         }
     }
 

@@ -63,6 +63,7 @@ private struct Departure {
             guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
             session.console.show(Impact(losses: [.allCAs]).text)
             try await session.console.confirm(Impact(losses: [.allCAs]))
+            session.console.log("if this is interrupted, run it again, because it ends with a list of what else \(name) could hold")
         }
         if !hadCAs, name == OperatorCertificateGrant.root, theirs.allSatisfy({ $0.revoked != 0 }) {
             let again = Remedy.revokeOperator(name, rotatingCAs: true).command(file: file)
