@@ -670,6 +670,11 @@ def test_an_outdated_kit_enrolls_no_host(env, directory):
 
     result = rehearsal.machine.covey(*rehearsal.command, "--successor", "--yes", *rehearsal.copy.remote_shell, code=1)
     assert "import a newer recovery kit" in result and "enrolled" not in result
+    first = min(rehearsal.target.glob("main/*/full/*.json"))
+    earlier = [*rehearsal.command, first.stem.lstrip("0"), "--successor", "--yes", *rehearsal.copy.remote_shell]
+    assert "import a newer recovery kit" in rehearsal.machine.covey(*earlier, code=1)
+    assert "cannot be verified" in rehearsal.machine.covey(*earlier, "--accept-unsigned", code=3)
+    assert "ACCESS AGAIN" in rehearsal.restore("--successor", "--accept-unverified", first.stem.lstrip("0"))
 
 
 def test_an_old_kit_brings_back_neither_a_stolen_ca_nor_old_settings(env, directory):
@@ -718,6 +723,25 @@ def test_a_restore_from_scratch_needs_the_key_of_the_latest_revocations(env, dir
     until(lambda: any(OTHER_RECIPIENT in path.read_text() for path in rehearsal.target.glob("main/*/full/*.json")),
           "the new key gets no full backup")
     until(lambda: "Put both keys" in rehearsal.machine.covey(*command, code=3), "the record is read with the retired key")
+
+
+def test_a_restore_onto_reinstalled_hosts_needs_the_key_of_the_latest_revocations(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    operator, bob = cluster.operator, cluster.add_operator("bob", "--full")
+    bob.covey("apply")
+    (bob.directory / "key.txt").touch(0o600)
+    (bob.directory / "key.txt").write_text(AGE_IDENTITY)
+    operator.covey("backup", "pin", "latest")
+    [pin] = cluster.target.rglob("*.pin")
+    restore = ["restore", pin.stem.lstrip("0"), "-i", "key.txt", "--yes"]
+    operator.edit(AGE_RECIPIENT, OTHER_RECIPIENT)
+    operator.covey("apply")
+    operator.covey("backup", "now")
+    until(lambda: is_published(cluster, cluster.target), "the record is not in the target")
+    for host in cluster.hosts:
+        host.kill()
+        shutil.rmtree(host.root)
+    assert "Put both keys" in bob.covey(*restore, code=3)
 
 
 def test_a_retired_backup_key_is_listed_and_gets_no_new_kit(env, directory):

@@ -33,6 +33,8 @@ struct FetchedBackup: Sendable {
     var record: ClusterRecord?
     /// The cluster has reused revisions of this timeline.
     var isRolledBack: Bool
+    /// The operator has accepted that the cluster's last record cannot be read.
+    var givesUpRevocations: Bool
 
     /// The token of the timeline that the restore ends; empty when unknown.
     var token: String {
@@ -61,6 +63,7 @@ struct BackupDownloader {
     private var areCAsConfirmed = false
     /// The newest record in the targets. It is verified if this machine had an identity before the restore.
     private var record: ClusterRecord?
+    private var givesUpRevocations = false
     /// Nil if this machine has no identity for the hosts.
     private var view: ClusterView?
     private var directory: StateDirectory { command.directory }
@@ -96,24 +99,27 @@ struct BackupDownloader {
         let (first, files) = try source.operatorFiles(candidates, catalog)
         if source.mayLackNewerCAs.isSet { try checkNothingIsNewer(than: first.chain, in: catalog) }
         let isVerified = hasOperatorIdentity
-        // A machine that has seen a record is checked against that of the hosts.
-        let isFromScratch = try isForAll && (command.flag("successor") || directory.knownRecord() == nil)
+        // Unless most hosts have the record, and this machine is checked against it, only the targets know who has access.
+        let hostsHaveRecord = view.map { view in view.record?.acceptors.isMajority { view.records[$0] != nil } == true } == true
+        let reliesOnTargets = try !hostsHaveRecord || command.flag("successor") || directory.knownRecord() == nil
+        let isWaived = command.flag("accept-unverified")
         if stored == nil, let other = source.otherDirectory {
             let finder = try StoredRecordFinder(command, catalog, try source.identities(), ofOther: other)
-            let found = try finder.newest(startingAt: first, needsKey: !command.flag("accept-unverified"))
+            let found = try finder.newest(startingAt: first, needsLatest: !isWaived)
             return try run(isForAll: isForAll, knowing: found?.all ?? [])
         }
         if stored == nil {
             let finder = try StoredRecordFinder(command, catalog, try source.identities(), verifying: isVerified, view: view)
-            let needsKey = isFromScratch && !command.flag("accept-unverified")
+            let needsLatest = reliesOnTargets && !isWaived && (isForAll || !hostsHaveRecord)
             let isOwn = !isVerified || first.chain.base.uid == command.inventory.uid
-            let found = try isOwn ? finder.newest(startingAt: first, needsKey: needsKey) : nil
+            let found = try isOwn ? finder.newest(startingAt: first, needsLatest: needsLatest) : nil
             record = found?.newest
+            if reliesOnTargets, found?.isLatest == false { givesUpRevocations = true }
             // Only the record shows whether the backup's signer is listed, or evicted.
             if isVerified { return try run(isForAll: isForAll, knowing: found?.all ?? []) }
         }
         let isSameCluster = try checkOrigin(files, of: first, in: source, isForAll: isForAll)
-        if isFromScratch, isSameCluster, isVerified, let record {
+        if isForAll, reliesOnTargets, isSameCluster, isVerified, let record {
             let check = OutdatedKitCheck(command: command, record: record)
             if !command.values.isSet("timeline") { try check.checkCAs(otherwise: "--timeline \(first.chain.base.name.timeline.short)") }
             try check.checkInventory()
@@ -146,7 +152,8 @@ struct BackupDownloader {
             title: "\(name.short) of timeline \(name.timeline.short) in \(used.source.archive.target.title)\(changes)",
             point: restored.point, timeline: name.timeline, operatorFiles: isSameCluster ? files : nil,
             highestRevision: catalog.highestRevision, record: isSameCluster && isVerified ? record : nil,
-            isRolledBack: catalog.sources.contains { $0.listing.isRolledBack(name.timeline) })
+            isRolledBack: catalog.sources.contains { $0.listing.isRolledBack(name.timeline) },
+            givesUpRevocations: isSameCluster && givesUpRevocations)
         events.log("fetched \(backup.title)  \(ProgressLog.seconds(Clock.monotonic() - began))")
         try enrollment?.wait()
         return backup
@@ -155,12 +162,14 @@ struct BackupDownloader {
     private static let newerKitAdvice = "Give up no data yet: " + OutdatedKitCheck.advice
 
     /// A kit from before a compromise would restore old data as the newest, and give the hosts the stolen CAs.
-    private func checkNothingIsNewer(than chain: RestoreChain, in catalog: BackupCatalog) throws(OperationError) {
+    private mutating func checkNothingIsNewer(than chain: RestoreChain, in catalog: BackupCatalog) throws(OperationError) {
         let later = catalog.sources.flatMap(\.listing.rejected).last { !$0.isFromDistrustedHost && $0.manifest.taken > chain.base.taken }
-        guard chain.restorePoint == .newest, !command.values.isSet("timeline"), let later else { return }
+        guard let later else { return }
+        givesUpRevocations = true
+        if command.flag("accept-unverified") { return }
         throw OperationError(
             text: "the later backup \(later.manifest.name.short) is not authenticated.\n\(Self.newerKitAdvice)\n"
-                + "Only if there is none, restore the earlier data with these CAs by adding: --timeline \(chain.base.name.timeline.short)")
+                + "Only if there is none, restore earlier data with these CAs, and \(StoredRecordFinder.waiver)")
     }
 
     /// Refuses another cluster's backup unless --from-cluster names it, and gives a new inventory its UID. Returns whether the backup

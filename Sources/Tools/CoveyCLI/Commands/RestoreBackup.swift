@@ -187,7 +187,7 @@ private struct RestoreBackupCommand {
         }
         let text =
             lossSummary(backup, path, seen, view, host) + (isForKubernetes ? kubernetesNotice(apiServers) : "")
-            + UnreachableHostsNotice.confirmationText(view)
+            + (fetched?.givesUpRevocations == true ? Self.lostRevocationsNotice : "") + UnreachableHostsNotice.confirmationText(view)
         guard !command.values.bool("dry-run") else {
             if TerminalOutput.isJSONMode.isSet {
                 TerminalOutput.json([
@@ -224,6 +224,10 @@ private struct RestoreBackupCommand {
         }
         return record
     }
+
+    private static let lostRevocationsNotice =
+        "  - LOST: the revocations and CA rotations in the record that cannot be read. Anybody who has left since may have ACCESS AGAIN.\n"
+        + "    Afterwards, check: \(Remedy.show(.operators))\n"
 
     private var isForKubernetes: Bool { command.name.hasPrefix("kubeadm") }
 

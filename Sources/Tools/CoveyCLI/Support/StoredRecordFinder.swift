@@ -17,7 +17,11 @@ struct StoredRecordFinder {
         var newest: ClusterRecord
         /// Every valid record that was read; none if a newer one may be encrypted to another key.
         var all: [ClusterRecord]
+        /// False if a target has a record that may be newer, and cannot be read or verified.
+        var isLatest: Bool
     }
+
+    static let waiver = "give the later revocations up by adding: --accept-unverified"
 
     private let command: ClusterCommand
     private let catalog: BackupCatalog
@@ -54,19 +58,22 @@ struct StoredRecordFinder {
         try CertificateSignatures(CallerIdentity.toAgents(directory), formerCAs: catalog.sources.flatMap(\.archive.trust.cas))
     }
 
-    /// Looks at the backup that is restored, and at the last timeline that continues it. With `needsKey`, a record that is encrypted
-    /// to another key is an error.
-    func newest(startingAt used: BackupCatalog.Candidate, needsKey: Bool) throws -> Result? {
+    /// Looks at the backup that is restored, and at the last timeline that continues it. With `needsLatest`, it is an error if a newer
+    /// record may be there than the one that is found.
+    func newest(startingAt used: BackupCatalog.Candidate, needsLatest: Bool) throws -> Result? {
         var lacksKey = false
+        var unreadable: String?
         var newest: VerifiedRecord?
         var all: [ClusterRecord] = []
-        func consider(_ name: String, _ read: () throws -> [UInt8]?) {
+        func consider(_ name: String, isPublished: Bool = false, _ read: () throws -> [UInt8]?) {
             do {
                 guard let bytes = try read(), let record = try verify(bytes, after: newest) else { return }
                 all.append(record.content)
                 if newest.map({ record.content.order(relativeTo: $0.content) != .older }) ?? true { newest = record }
             } catch {
                 if case .decryption? = error as? ArchiveError { lacksKey = true }
+                // A backup's own record may be from before a compromise, whereas the published one is always the last.
+                if isPublished { unreadable = name }
                 ProgressLog(command.inventory).log("! the cluster record in \(name) is ignored, with its revocations: \(error)")
             }
         }
@@ -80,20 +87,27 @@ struct StoredRecordFinder {
             if let last = source.listing.bases(of: timeline).last, last.name != base.name {
                 consider(last.name.short) { try record(in: last, source) }
             }
-            consider(source.name) { try PublishedRecord.read(of: timeline, in: source.archive, with: identities) }
+            consider(source.name, isPublished: true) { try PublishedRecord.read(of: timeline, in: source.archive, with: identities) }
         }
-        guard lacksKey, needsKey else {
-            guard let newest else { return nil }
-            warnIfUnconfirmed(newest)
-            var record = newest.content
-            // After a rollback of all hosts, the newest record can lack revocations.
-            UndoneAccessChanges(in: record, accordingTo: all).apply(to: &record, now: ClusterCAs.wallSeconds)
-            return Result(newest: record, all: lacksKey ? [] : all)
+        if needsLatest, lacksKey {
+            throw OperationError(
+                .refused,
+                text: "the backup key was replaced, and the latest revocations need the other one. Put both keys into the file that -i "
+                    + "names.\nOnly if that key is lost, \(Self.waiver)")
         }
-        throw OperationError(
-            .refused,
-            text: "the backup key was replaced, and the latest revocations need the other one. Put both keys into the file that -i names.\n"
-                + "Only if that key is lost, give those revocations up by adding: --accept-unverified")
+        if needsLatest, let unreadable {
+            throw OperationError(
+                .refused,
+                text: "the latest cluster record in \(unreadable) cannot be verified, and may end somebody's access. If the CAs were "
+                    + "replaced, use a newer grant or recovery kit: \(Remedy.importRecoveryKit())\n"
+                    + "Only if there is none, or the record is damaged or forged, \(Self.waiver)")
+        }
+        guard let newest else { return nil }
+        warnIfUnconfirmed(newest)
+        var content = newest.content
+        // After a rollback of all hosts, the newest record can lack revocations.
+        UndoneAccessChanges(in: content, accordingTo: all).apply(to: &content, now: ClusterCAs.wallSeconds)
+        return Result(newest: content, all: lacksKey ? [] : all, isLatest: !lacksKey && unreadable == nil)
     }
 
     /// For a recovery whose data does not come with a record. Its plan says so if this finds nothing.
@@ -106,7 +120,7 @@ struct StoredRecordFinder {
                 let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"), view: view)
                 let catalog = try source.catalog()
                 let finder = try StoredRecordFinder(command, catalog, try source.identities(), verifying: true, view: view)
-                return try finder.newest(startingAt: catalog.candidates(.newest, in: timeline)[0], needsKey: true)
+                return try finder.newest(startingAt: catalog.candidates(.newest, in: timeline)[0], needsLatest: true)
             } catch {
                 ProgressLog(command.inventory).log("! the cluster record in the backup targets cannot be read: \(error)")
                 return nil
