@@ -31,8 +31,9 @@ systemd-tmpfiles --create covey.conf
 if [ -d /run/systemd/system ]; then
     journalctl --update-catalog || true
     systemctl daemon-reload || true
-    # Members keep the old binary until a rolling restart. The agent serves no clients, so restarting it is safe.
+    # Members keep the old binary until a rolling restart. The agent and the backup worker serve no clients.
     systemctl try-restart covey-agent.service 'covey-agent@*.service' || true
+    systemctl try-restart --no-block 'covey-backup@*.service' || true
 fi
 
 %preun
