@@ -47,16 +47,13 @@ package struct UpgradeProcedure: Procedure {
         let behind = Set(Self.hosts(operation).filter { agents[$0]?.runningRelease != releases[$0] ?? "" })
         let changed = operation.hosts(past: "activate").filter { !behind.contains($0) }
         let canary = Duration.seconds(options.canarySeconds)
+        let names = Set(releases.values).sorted().joined(separator: ", ")
         let (restarter, soak) = (MemberRestarter(operation), operation.environment.soak)
         return [
             // A member whose canary period was interrupted completes it before the next one is touched.
             .unlisted { if let last = changed.last { try await restarter.resumeCanary(last, for: changed.count > 1 ? soak : canary) } },
             .unlisted {
-                guard !behind.isEmpty else {
-                    let names = Set(releases.values).sorted()
-                    let advice = names.count > 1 ? ". The hosts have different packages; install the same one on each" : ""
-                    return operation.console.log("every member already runs \(names.joined(separator: ", "))\(advice)")
-                }
+                guard !behind.isEmpty else { return operation.console.log("every member already runs \(names)") }
                 try await restarter.roll(behind, into: .staged(releases, canary: changed.isEmpty ? canary : soak))
             },
             .unlisted {
@@ -64,6 +61,11 @@ package struct UpgradeProcedure: Procedure {
                 let isFileNew = operation.record.inventory.inventory.digest != operation.inventory.digest
                 if isFileNew { try await HostSteps(operation).publish() }
                 try await AgentReplacer(operation).replaceAll()
+                if Set(releases.values).count > 1 {
+                    operation.console.log(
+                        "! the members run different builds (\(names)). Unless their architectures differ, install the same package on "
+                            + "each host, and run again: \(Remedy.upgrade)")
+                }
                 if behind.isEmpty, changed.isEmpty { return }
                 operation.console.log("to revert: \(Remedy.rollBack). To make the upgrade permanent: \(Remedy.finalize)")
             },
