@@ -779,6 +779,18 @@ def test_a_copied_file_with_other_host_names_enrolls_nothing(env, directory):
     assert not (cluster.directory / "s1").exists()
 
 
+@pytest.mark.parametrize("from_kit", [True, False])
+def test_a_rehearsal_that_has_kept_one_voters_address_changes_nothing(env, directory, from_kit):
+    rehearsal = Rehearsal(env, directory, from_kit)
+    machine, before = rehearsal.machine, rehearsal.production_state()
+    machine.edit(rehearsal.copy.n3.inventory_entry, rehearsal.production.n3.inventory_entry)
+    refusal = machine.run("covey", *rehearsal.command, "--to", "new.yaml", "--yes", *rehearsal.copy.remote_shell, code=3)
+    assert "give every host another address" in refusal and "enrolled" not in refusal
+    for command in (["restart"], ["host", "evict", "n4", "--yes"]):
+        machine.covey(*command, code=3)
+    assert rehearsal.production_state() == before
+
+
 def test_a_rehearsal_on_a_reinstalled_spare_creates_a_clone(env, directory):
     rehearsal = Rehearsal(env, directory)
     rehearsal.production.n4.kill()

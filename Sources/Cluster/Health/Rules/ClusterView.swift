@@ -224,14 +224,16 @@ package struct ClusterView: Sendable {
                 + "this cluster's state directory.")
     }
 
-    /// Refuses a file that lists none of the voters of a running cluster, because it is probably a copy that kept the UID. To end the
-    /// cluster's timeline, it must list most of them.
+    /// Refuses a file that lists none of the voters of a running cluster, or most of them at other addresses, because it is probably a
+    /// copy that kept the UID. To end the cluster's timeline, it must list most of them.
     package func checkIsDescribed(by inventory: Inventory, isEnding: Bool = false) throws(Refusal) {
         if let refusal = survivingOriginal(on: inventory) { throw refusal }
         guard let record, let membership = record.activeMembership, inventory.digest != record.inventory.inventory.digest else { return }
         let voters = record.hosts.filter { membership.member(named: $0.name)?.wasStarted == true }
         let listed = voters.filter { host in inventory.hosts.contains { $0.name == host.name && $0.address == host.address } }
-        guard isEnding ? !voters.isMajority(listed.contains) : listed.isEmpty, voters.isMajority({ $0.address == agents[$0.name]?.address })
+        let areElsewhere = voters.isMajority { inventory.hosts.lists($0.name, elsewhereThan: $0.address) }
+        guard isEnding ? !voters.isMajority(listed.contains) : listed.isEmpty || areElsewhere,
+            voters.isMajority({ $0.address == agents[$0.name]?.address })
         else { return }
         let missing = voters.filter { !listed.contains($0) }.map { "\($0.name) (\($0.address))" }.joined(separator: ", ")
         throw Refusal(

@@ -41,7 +41,14 @@ struct RestoreIdentity {
     /// Whether to create a clone of the cluster with this UID. Throws if it is declared dead, but is not. `source` has the backup.
     func needsClone(of uid: String, _ source: BackupCatalog.Source) throws(OperationError) -> Bool {
         // The cluster may have moved to these hosts since.
-        if command.inventory.voters.contains(where: { hasAgent(of: uid, $0) }) { return false }
+        if case let own = command.inventory.voters.filter({ hasAgent(of: uid, $0) }), !own.isEmpty {
+            guard !command.inventory.voters.isMajority(own.contains), let alive = majorityElsewhere(of: uid) else { return false }
+            throw OperationError(
+                .refused,
+                text: "\(own.map(\.address).joined(separator: ", ")) in \(command.file.path) belongs to cluster \(uid), whose other agents "
+                    + "respond at \(alive.map(\.address).joined(separator: ", ")).\n"
+                    + "For a rehearsal or a copy, give every host another address. Otherwise switch those hosts off")
+        }
         guard try mayKeepIdentity(uid) else { return true }
         if command.flag("successor") { try checkCloneIsGone() }
         guard try areBackupsAdvancing(uid, in: source) else { return false }
