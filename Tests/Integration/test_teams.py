@@ -791,6 +791,29 @@ def test_a_rehearsal_that_has_kept_one_voters_address_changes_nothing(env, direc
     assert rehearsal.production_state() == before
 
 
+@pytest.mark.parametrize("command", [["apply"], ["restore", "saved.db"]])
+def test_a_successor_without_the_record_says_how_to_shut_out_those_who_have_left(env, directory, command):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    production, machine = rehearsal.production, rehearsal.machine
+    eve = production.add_operator("eve", "--full")
+    credentials = eve.client_credentials().copy(production.directory / "eve-client")
+    production.operator.ctl("snapshot", "save", machine.directory / "saved.db", host=production.n1)
+    for host in production.hosts:
+        host.kill()
+    machine.configure(backup=None)
+    machine.covey("host", "enroll", *rehearsal.copy.remote_shell)
+    for host in rehearsal.copy.hosts:
+        host.start()
+
+    advice = re.search(r"in this order: (.*)", machine.covey(*command, "--successor", "--yes").output)[1]
+    for rotation in advice.split("; "):
+        machine.covey(*rotation.split()[1:], "--quiet-period", "0s", "--yes")
+    machine.wait_until_healthy(["n1"])
+    shutil.copy(machine.file, eve.file)
+    eve.covey("inventory", "pull", code=(0, 1, 3))
+    assert ca_keys(eve).isdisjoint(ca_keys(machine)) and not rehearsal.copy.n1.accepts("client", credentials)
+
+
 def test_a_rehearsal_on_a_reinstalled_spare_creates_a_clone(env, directory):
     rehearsal = Rehearsal(env, directory)
     rehearsal.production.n4.kill()

@@ -129,6 +129,9 @@ import Testing
         view.agents["kv1"]?.data = Fixture.data(101)
         #expect(try refusal { try plan([1, 2, 3], from: view) } == "DATA")
         view.record = try Fixture.record { $0.end(.init(token: "t1", clusterId: 7)) }.verified
+        view.records = [:]
+        #expect(try plan([1, 2, 3], from: view).impact.losses == [.quarantine(host: "kv1"), .emptyCluster, .revocations])
+        view.records["kv1"] = view.record
         #expect(try plan([1, 2, 3], from: view).impact.losses == [.quarantine(host: "kv1"), .emptyCluster])
         view.record = try Fixture.record { $0.membership?.state = .pending }.verified
         #expect(try plan([1, 2, 3], from: view).impact.losses == [], "an interrupted bootstrap keeps its data")

@@ -174,7 +174,7 @@ package struct ChangePlanner {
         let hadData = view.ledger == nil && (desired.hadData || view.record?.endedTimelines.contains { $0.clusterId != 0 } == true)
         voters = names.indices.map { UInt64($0) }
         healthy = voters
-        append(.bootstrap(names), losses: hadData ? [.emptyCluster] : [])
+        append(.bootstrap(names), losses: hadData ? [.emptyCluster] + (view.records.isEmpty ? [.revocations] : []) : [])
         if inventory.enablesAuthentication { append(.enableAuthentication) }
     }
 

@@ -1,6 +1,7 @@
 // What an operation gives up. The operator confirms the losses of a plan, they become part of the signed record, and agents refuse any
 // destructive step that is not listed there.
 
+import Advice
 import Formats
 
 package enum Loss: Sendable, Hashable {
@@ -12,6 +13,8 @@ package enum Loss: Sendable, Hashable {
     case endTimeline(token: String)
     /// A cluster that had data is bootstrapped again.
     case emptyCluster
+    /// The CAs of a cluster that had data are used again, and no host has its record.
+    case revocations
     /// A resumed operation tolerates fewer failures than the plan that was confirmed.
     case lowerTolerance(Int)
     /// The record's majority is unreachable, and that of Raft's voters decides instead.
@@ -41,6 +44,12 @@ package enum Loss: Sendable, Hashable {
     /// The inventory file resembles an earlier one. A revert cannot be distinguished from an old branch in the same checkout.
     case recentChanges
 
+    /// A routine rotation alone would pass the new CAs on to a full operator who has left.
+    package static let adviceForLostRevocations =
+        "If anybody or any host has left, run afterwards, in this order: "
+        + [Remedy.rotateCA(role: "agent", isCompromised: true), .rotateCA(role: "peer"), .rotateCA(role: "client")].map(\.description)
+        .joined(separator: "; ")
+
     /// The form in which a record lists the loss.
     package var key: String {
         switch self {
@@ -49,6 +58,7 @@ package enum Loss: Sendable, Hashable {
         case .outage: "outage"
         case .endTimeline(let token): "end \(token)"
         case .emptyCluster: "empty"
+        case .revocations: "revocations"
         case .lowerTolerance(let count): "tolerance \(count)"
         case .replaceCA(let role): "replace \(role.rawValue) CA"
         case .distrustUnknownCA: "distrust unknown CA"
@@ -74,6 +84,9 @@ package enum Loss: Sendable, Hashable {
         case .endTimeline(let token): "ENDS timeline \(token): its members are stopped and can never rejoin"
         case .emptyCluster:
             "creates a NEW, EMPTY cluster in place of one that had data. If that one still exists, these hosts get full access to it"
+        case .revocations:
+            "FORGETS the grants and revocations that this machine has not seen. Their certificates REACH THE DATA, and are not listed. "
+                + Self.adviceForLostRevocations
         case .lowerTolerance(let count): "LOWERS the fault tolerance to \(count), below the plan that was confirmed"
         case .replaceCA(let role):
             "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"

@@ -90,7 +90,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         } else if view.record == nil, !isClone {
             coordinator.console.show(
                 "  - No host has the cluster record, so grants, revocations, rotations and settings since the recovery kit or backup was\n"
-                    + "    written may be LOST. If anybody or any host has left since then, rotate all CAs: \(Remedy.rotateCA(role: nil))\n"
+                    + "    written may be LOST. \(Loss.adviceForLostRevocations)\n"
             )
         } else if let storedRecord, storedRecord.origin == view.record?.origin {
             // After a rollback of all hosts, their record can be the later one and still lack these.

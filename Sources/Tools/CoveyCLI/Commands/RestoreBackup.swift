@@ -227,7 +227,7 @@ private struct RestoreBackupCommand {
 
     private static let lostRevocationsNotice =
         "  - LOST: the revocations and CA rotations in the record that cannot be read. Anybody who has left since may have ACCESS AGAIN.\n"
-        + "    Afterwards, check: \(Remedy.show(.operators))\n"
+        + "    \(Loss.adviceForLostRevocations)\n"
 
     private var isForKubernetes: Bool { command.name.hasPrefix("kubeadm") }
 
