@@ -2035,6 +2035,14 @@ def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
     assert "nothing to roll back" in operator.covey("release", "rollback", code=3)
 
 
+def test_a_plain_upgrade_does_not_downgrade_to_the_hosts_packages(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    cluster.operator.covey("upgrade", "--binary", unreliable_release(env, cluster)[0], "--canary", "0s", "--soak", "0s", "--yes")
+    (cluster.n1.root / "usr/lib/covey/bin").mkdir(parents=True)
+    (cluster.n1.root / "usr/lib/covey/bin/etcd").touch()
+    assert "but the cluster runs 9.9.9" in cluster.operator.covey("upgrade", "--yes", code=3)
+
+
 @pytest.mark.parametrize("way_back", ["abort", "binary", "rollback"])
 def test_a_plain_upgrade_does_not_return_to_a_package_that_was_given_up(env, directory, way_back):
     cluster = Deployment(env, directory).bootstrap()

@@ -131,18 +131,25 @@ extension OperatorSession {
                     text: "the hosts' package is \(name), a release that was rolled back or replaced. Install a newer package on each "
                         + "host. To return to that release, name its binary: \(Remedy.upgradeToBinary)")
             }
+            for host in hosts {
+                var packaged = own
+                packaged.version = host.version.reported
+                try refuseDowngrade(from: current, to: packaged, called: "the package on \(host.host.reported)")
+            }
             if hosts.contains(where: { $0.binaryDigest != own.sha256 }) {
                 console.log(
                     "! using the hosts' packages, which differ from this binary (\(own.directoryName)). To get it, install its package")
             }
             return nil
         }
-        if let current, own.isOlder(than: current) {
-            throw OperationError(
-                .refused,
-                text: "this binary is \(own.version), but the cluster runs \(current.version). To downgrade: \(Remedy.upgradeToBinary)")
-        }
+        try refuseDowngrade(from: current, to: own, called: "this binary")
         console.log("upgrading to this binary, \(own.directoryName)")
         return release
+    }
+
+    private func refuseDowngrade(from current: ArtifactManifest?, to new: ArtifactManifest, called name: String) throws(OperationError) {
+        guard let current, new.isOlder(than: current) else { return }
+        throw OperationError(
+            .refused, text: "\(name) is \(new.version), but the cluster runs \(current.version). To downgrade: \(Remedy.upgradeToBinary)")
     }
 }
