@@ -50,6 +50,15 @@ struct InventoryFileTests {
         #expect(record.appliedFiles.count <= 32)
     }
 
+    @Test func `a file that brings a retired backup key back is outdated`() throws {
+        let key = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
+        let old = try Fixture.document([1, 2, 3], generation: 0, spec: "backup: {targets: {near: /backup}, encryptTo: [\(key)]}").inventory
+        var record = try record(afterApplying: [file()])
+        #expect(!record.isUndone(by: old, resolved: old))
+        record.addKeysWithCAs([key], ofKit: false)
+        #expect(record.isUndone(by: old, resolved: old))
+    }
+
     @Test(arguments: [
         ("", true), ("quota: 1GiB", true), ("quota: 2GiB", true), ("quota: 1GiB, maxFsyncP99: 1s", true), ("maxFsyncP99: 1s", true),
         ("quota: 9GiB", false), ("quota: 10GiB", false), ("quota: 9GiB, maxFsyncP99: 1s", false),

@@ -32,6 +32,8 @@ extension ClusterRecord {
         func distance(to other: AgentPB.InventoryFingerprint) -> Int { min(literal.distance(to: other), effective.distance(to: other)) }
         let current = min(distance(to: last), distance(to: .init(inventory.inventory)))
         if appliedFiles.dropLast().contains(where: { distance(to: $0) < current }) { return true }
+        let addedKeys = Set(file.backup?.caRecipients ?? []).subtracting(inventory.inventory.backup?.caRecipients ?? [])
+        if keysWithCAs.contains(where: { !$0.isOfKit && addedKeys.contains($0.key) }) { return true }
         // After a restore onto other hosts, an old file with the new addresses resembles the last one most.
         return settings(revertedBy: file).contains { $0.hasPrefix("spec.backup.") }
     }
