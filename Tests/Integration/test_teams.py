@@ -814,6 +814,26 @@ def test_a_successor_without_the_record_says_how_to_shut_out_those_who_have_left
     assert ca_keys(eve).isdisjoint(ca_keys(machine)) and not rehearsal.copy.n1.accepts("client", credentials)
 
 
+def test_reading_backups_does_not_replace_the_cas_that_a_restored_cluster_uses(env, directory):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    production, machine = rehearsal.production, rehearsal.machine
+    rotate_all(production.operator)
+    production.operator.covey("backup", "now")
+    production.operator.ctl("snapshot", "save", machine.directory / "saved.db", host=production.n1)
+    until(lambda: is_published(production, rehearsal.target), "the record does not reach the target")
+    for host in production.hosts:
+        host.kill()
+    machine.covey("host", "enroll", *rehearsal.copy.remote_shell)
+    for host in rehearsal.copy.hosts:
+        host.start()
+    machine.covey("restore", "saved.db", "--successor", "--yes")
+
+    before = ca_keys(machine)
+    assert "not authenticated" not in machine.covey("backup", "ls")
+    assert ca_keys(machine) == before
+    machine.expect_keys()
+
+
 def test_a_rehearsal_on_a_reinstalled_spare_creates_a_clone(env, directory):
     rehearsal = Rehearsal(env, directory)
     rehearsal.production.n4.kill()

@@ -81,6 +81,18 @@ package struct SharedCAs: Sendable {
         return .installed
     }
 
+    /// The agent CAs of a newer version, without installing it. Nil if it is unreadable.
+    package func newerAgentCAs(in encrypted: [UInt8]) throws(PKIError) -> [Certificate]? {
+        guard let contents = try decrypt(encrypted) else { return nil }
+        guard try contents.version > localVersion() else { return [] }
+        var found: [Certificate] = []
+        for place in ["", ".next", ".former", ".backups"] {
+            guard let pem = contents.files["agent-ca\(place).crt"] else { continue }
+            found += try Certificate.chain(pem: Array(pem.utf8), source: "the shared CAs")
+        }
+        return found
+    }
+
     /// Nil unless another machine has replaced a CA for a compromise, so that this one has neither its key nor a way to get later ones.
     package func exclusionNotice(_ record: ClusterRecord) throws(PKIError) -> String? {
         guard !record.sharedCAs.isEmpty, try decrypt(record.sharedCAs) == nil else { return nil }

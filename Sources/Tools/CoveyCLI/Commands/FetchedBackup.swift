@@ -91,7 +91,9 @@ struct BackupDownloader {
     /// `stored` has the verified records from the targets; nil until they have been read.
     private mutating func run(isForAll: Bool, knowing stored: [ClusterRecord]?) throws -> FetchedBackup {
         let excluded = command.values.list("exclude") + (record?.evicted ?? [])
-        let source = try BackupSource(command.values, command.file, excluded: excluded, view: view, stored: stored)
+        var source = try BackupSource(command.values, command.file, excluded: excluded, view: view, stored: stored)
+        // New hosts get this machine's CAs.
+        if isForAll, source.otherDirectory == nil, view?.records.isEmpty != false { source.installsCAs = true }
         let catalog = try source.catalog()
         // For a restore, "latest" includes all changes after the last full backup.
         let named = command.words.first { $0 != "latest" }
