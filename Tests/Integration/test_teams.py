@@ -833,6 +833,14 @@ def test_reading_backups_does_not_replace_the_cas_that_a_restored_cluster_uses(e
     assert ca_keys(machine) == before
     machine.expect_keys()
 
+    machine.covey("backup", "now")
+    until(lambda: is_published(rehearsal.copy, rehearsal.target), "the record does not reach the target")
+    for host in rehearsal.copy.hosts:
+        host.kill()
+        shutil.rmtree(host.root)
+    rehearsal.restore("--successor")
+    assert ca_keys(machine) == before
+
 
 def test_a_rehearsal_on_a_reinstalled_spare_creates_a_clone(env, directory):
     rehearsal = Rehearsal(env, directory)
@@ -1542,7 +1550,17 @@ def test_a_kit_outlasts_routine_rotations(env, directory):
     assert "no agent is reachable" in operator.covey("inventory", "pull", code=3)
     import_kit(cluster, second)
     assert ca_keys(second).isdisjoint(ca_keys(operator))
-    assert second.covey(*get).stdout == "late\nchange\n" and ca_keys(second) == ca_keys(operator)
+    assert second.covey(*get).stdout == "late\nchange\n"
+
+    second.file.write_text(operator.file.read_text())
+    for host in cluster.hosts:
+        shutil.rmtree(host.root)
+    restore = second.start("restore", "-i", "key.txt", "--successor", "--yes", *cluster.remote_shell)
+    for host in cluster.hosts:
+        restore.wait_for(host.name + "  enrolled")
+        host.start()
+    restore.wait(0)
+    assert ca_keys(second) == ca_keys(operator) and cluster.n1.accepts("client", operator.client_credentials())
 
 
 def test_neither_the_kit_nor_the_backup_key_gets_the_cas_after_a_compromise(env, directory):

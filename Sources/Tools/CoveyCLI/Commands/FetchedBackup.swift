@@ -91,9 +91,7 @@ struct BackupDownloader {
     /// `stored` has the verified records from the targets; nil until they have been read.
     private mutating func run(isForAll: Bool, knowing stored: [ClusterRecord]?) throws -> FetchedBackup {
         let excluded = command.values.list("exclude") + (record?.evicted ?? [])
-        var source = try BackupSource(command.values, command.file, excluded: excluded, view: view, stored: stored)
-        // New hosts get this machine's CAs.
-        if isForAll, source.otherDirectory == nil, view?.records.isEmpty != false { source.installsCAs = true }
+        let source = try BackupSource(command.values, command.file, excluded: excluded, view: view, stored: stored)
         let catalog = try source.catalog()
         // For a restore, "latest" includes all changes after the last full backup.
         let named = command.words.first { $0 != "latest" }
@@ -122,6 +120,10 @@ struct BackupDownloader {
         }
         let isSameCluster = try checkOrigin(files, of: first, in: source, isForAll: isForAll)
         if isForAll, reliesOnTargets, isSameCluster, isVerified, let record {
+            if ClusterCAs.areOnThisMachine(directory), try SharedCAs(directory).adopt(record.sharedCAs) == .installed {
+                events.log("installed the rotated CAs from the cluster record")
+                ClusterCAs.renewOperator(directory, command.inventory)
+            }
             let check = OutdatedKitCheck(command: command, record: record)
             if !command.values.isSet("timeline") { try check.checkCAs(otherwise: "--timeline \(first.chain.base.name.timeline.short)") }
             try check.checkInventory()

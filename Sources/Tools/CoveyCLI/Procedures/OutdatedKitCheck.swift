@@ -22,7 +22,6 @@ struct OutdatedKitCheck {
     /// Routine rotations have been installed by now, so a CA that the record has replaced was compromised.
     func checkCAs(otherwise option: String) throws {
         guard ClusterCAs.areOnThisMachine(command.directory) else { return }
-        try SharedCAs(command.directory).adopt(record.sharedCAs)
         for role in CARole.issuedByCovey(command.inventory) where role.settings(command.inventory).files == nil {
             guard record.successor(of: try CAStore(command.directory.pki, CAKind(role)).current.pem, role.rawValue) != nil else { continue }
             throw OperationError(

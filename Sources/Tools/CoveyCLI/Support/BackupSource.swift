@@ -29,8 +29,6 @@ struct BackupSource: Sendable {
     let mayLackNewerCAs = AtomicFlag()
     /// Nil unless this machine has the CA keys.
     private var caDirectory: StateDirectory?
-    /// Whether rotated CAs from a target replace this machine's. A cluster that was restored from a snapshot file may never have had them.
-    var installsCAs = false
     /// Set if the backups are another cluster's, for which this machine has an identity.
     private(set) var otherDirectory: StateDirectory?
     /// A clone has the name of its original.
@@ -88,7 +86,6 @@ struct BackupSource: Sendable {
             currentTimeline = record?.activeMembership.map { BackupTimeline(cluster: $0.cluster, id: $0.timeline.clusterId) }
             if ClusterCAs.areOnThisMachine(directory) {
                 caDirectory = directory
-                installsCAs = known.isEmpty
                 cas = try Self.agentCAs(in: directory)
             } else if FileSystem.mayExist(own.trustedCA) {
                 cas = try Certificate.load(own.trustedCA) + OperatorCertificateGrant.backupCAs(in: directory)
@@ -137,7 +134,8 @@ struct BackupSource: Sendable {
         return try Certificate.chain(pem: store.bundle) + store.backupCAs()
     }
 
-    /// Includes the CAs that have been rotated since this machine got its own.
+    /// Includes the CAs that have been rotated since this machine got its own. Only a record installs them, because a cluster that was
+    /// restored from a snapshot file may never have had them.
     private func trust(for target: any BackupTarget) throws -> BackupTrust {
         guard let caDirectory, let cluster = cluster ?? inventoryName, let uid, !(target is HostDirectoryTarget) else { return trust }
         var encrypted: [UInt8] = []
@@ -147,11 +145,8 @@ struct BackupSource: Sendable {
             // The listing explains any other failure of the target better.
             if error.kind == .unreachable { throw error }
         }
-        let shared = SharedCAs(caDirectory)
-        let newer = try shared.newerAgentCAs(in: encrypted)
-        if installsCAs, try shared.adopt(encrypted) == .installed {
-            TerminalOutput.error("Installed the rotated CAs from \(target.title).\n")
-        } else if newer == nil, !encrypted.isEmpty {
+        let newer = try SharedCAs(caDirectory).newerAgentCAs(in: encrypted)
+        if newer == nil, !encrypted.isEmpty {
             mayLackNewerCAs.set()
             Self.warn(
                 "\(target.title) has CAs that this machine cannot decrypt. If another machine has rotated them after a compromise, all "
