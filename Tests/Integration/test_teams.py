@@ -1959,15 +1959,15 @@ def test_a_plan_sends_no_credentials_to_an_endpoint_of_its_branch(env, directory
             endpoint.accept()
 
 
-def unreliable_release(env, cluster):
+def unreliable_release(env, cluster, failure="exit 1"):
     """Returns a binary, and the file whose existence keeps its servers from starting."""
     flag = cluster.directory / "crash"
-    script = 'case "$*" in --version) echo "covey 9.9.9"; exit ;; *check-config*) ;; server*) [ -e %s ] && exit 1 ;; esac; exec %s "$@"'
-    return write_script(cluster.directory / "unreliable", script % (flag, env.covey)), flag
+    script = 'case "$*" in --version) echo "covey 9.9.9"; exit ;; *check-config*) ;; server*) [ -e %s ] && %s ;; esac; exec %s "$@"'
+    return write_script(cluster.directory / "unreliable", script % (flag, failure, env.covey)), flag
 
 
-def upgrade_to_unreliable_release(env, cluster):
-    binary, flag = unreliable_release(env, cluster)
+def upgrade_to_unreliable_release(env, cluster, failure="exit 1"):
+    binary, flag = unreliable_release(env, cluster, failure)
     cluster.operator.covey("upgrade", "--binary", binary, "--canary", "0s", "--soak", "0s")
     return binary, flag
 
@@ -2023,6 +2023,51 @@ def test_a_rollback_ends_an_outage_without_a_host_that_is_down(env, directory):
     until(lambda: "release rollback" in operator.covey("status", code=range(11, 15)), "the status does not name the remaining member")
     operator.covey("release", "rollback", "--soak", "0s")
     assert {host.release() for host in cluster.voters} == {old}
+
+
+@pytest.mark.parametrize("command", ["rollback", "upgrade"])
+def test_a_release_that_hangs_is_replaced_without_a_host_that_is_down(env, directory, command):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, old = cluster.operator, cluster.n1.release()
+    upgrade_to_unreliable_release(env, cluster, "exec sleep 3600")[1].touch()
+    cluster.n1.kill()
+    for host in (cluster.n2, cluster.n3):
+        os.kill(host.server_pid(), signal.SIGKILL)
+    until(lambda: "stay unresponsive because of the release" in operator.covey("status", code=range(11, 15)), "the release is not suspected")
+    if command == "rollback":
+        operator.covey("release", "rollback", "--yes")
+    else:
+        assert "QUORUM" in operator.covey("upgrade", "--binary", env.covey, "--yes", code=3)
+        operator.covey("upgrade", "--binary", env.covey, "--yes", "--override", "QUORUM", "--reason", "it hangs")
+    assert cluster.n2.release() == cluster.n3.release() == old
+    operator.ctl("put", "served", "again", host=cluster.n2)
+
+
+@pytest.mark.parametrize("loss", ["one member's data", "all data", "a second failure"])
+def test_a_rebuild_or_restore_obeys_a_rollback_that_members_cannot_follow(env, directory, loss):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, old = cluster.operator, cluster.n1.release()
+    operator.ctl("snapshot", "save", "saved.db", host=cluster.n1)
+    upgrade_to_unreliable_release(env, cluster)[1].touch()
+    for host in cluster.voters:
+        os.kill(host.server_pid(), signal.SIGKILL)
+    until(lambda: "release rollback" in operator.covey("status", code=range(11, 15)), "the status does not suspect the release")
+    for host in cluster.voters[:1 if loss == "one member's data" else 3]:
+        if loss == "a second failure":
+            for path in host.data.rglob("*"):
+                if path.is_file() and path.parent.name != "wal":
+                    path.write_bytes(b"damaged" * 4096)
+        else:
+            shutil.rmtree(host.data)
+
+    if loss == "a second failure":
+        operator.covey("release", "rollback", "--yes", code=4)
+        operator.covey("op", "abort", "--yes")
+    else:
+        assert "lacks its data" in operator.covey("release", "rollback", "--yes")
+    operator.covey(*(["member", "rebuild", "n1"] if loss == "one member's data" else ["restore", "saved.db"]), "--yes")
+    assert {host.release() for host in cluster.voters} == {old}
+    operator.expect_keys()
 
 
 def test_a_release_that_fails_its_canary_in_an_apply_reaches_no_new_member(env, directory):

@@ -88,7 +88,8 @@ extension ClusterReport {
         describeRepairs(view)
         if let symptom = view.suspectedRelease {
             add(symptom)
-            if symptom.remedies == [.rollBack] { prioritize(symptom) }
+            // An unresponsive server may only be starting.
+            if symptom.remedies == [.rollBack], !view.crashingVoters.isEmpty { prioritize(symptom) }
         }
         // A restore loses data, so it comes after everything that may bring a host back.
         if rows.filter(\.isVoter).allSatisfy(\.isUnknown) {

@@ -58,7 +58,7 @@ package struct MemberRestarter: Sendable {
     package func roll(_ names: Set<String>, into target: Target) async throws(OperationError) {
         let view = await operation.observe()
         if let releases = target.releases, view.needsJointRestart, operation.record.allows(.outage) {
-            let rest = names.subtracting(try await revive(names, with: releases, view))
+            let rest = names.subtracting(try await revive(names, with: releases, isRollback: target.isRollback, view))
             if rest.isEmpty { return }
             return try await roll(rest, into: target, await operation.observe())
         }
@@ -67,23 +67,32 @@ package struct MemberRestarter: Sendable {
 
     /// Restarts those that do not serve all at once, because none can until a quorum is back. Returns their names.
     /// The rollback target is kept, in case this does not help.
-    private func revive(_ names: Set<String>, with releases: [String: String], _ view: ClusterView)
+    private func revive(_ names: Set<String>, with releases: [String: String], isRollback: Bool, _ view: ClusterView)
         async throws(OperationError)
         -> [String]
     {
         let unhealthy = view.unhealthyVoters
         let down = unhealthy.filter(names.contains)
+        // No release can start these.
+        let withoutData = unhealthy.filter { view.agents[$0] != nil && view.dataOwner(on: $0) != .currentMember }
+        let started = down.filter { !withoutData.contains($0) }
         try await checkUpgradePath(down, releases, view)
+        if isRollback { try await self.releases.recordRollback(to: Set(releases.values)) }
         try await operation.run([
             Phase("restart \(down.joined(separator: ", "))", "together, because they were not serving") {
                 for name in down {
                     try await operation.pass("activate \(name)")
                     try await self.releases.activate(releases[name], on: name)
                 }
-                let before = await down.concurrentMap { await operation.unit(of: $0)?.mainProcess ?? 0 }
-                try await HostSteps(operation).control(down, [.restart])
-                for (name, process) in zip(down, before) { try await waitUntilRejoined(name, after: process) }
-                for name in unhealthy where !down.contains(name) && view.agents[name] != nil {
+                let before = await started.concurrentMap { await operation.unit(of: $0)?.mainProcess ?? 0 }
+                try await HostSteps(operation).control(started, [.restart])
+                for name in withoutData {
+                    operation.console.log(name, "! its member lacks its data, and stays down. Afterwards, see: \(Remedy.show(.status))")
+                }
+                let candidates = operation.voters.filter { view.agents[$0] != nil && !withoutData.contains($0) }
+                guard operation.voters.isMajority(candidates.contains) else { return }
+                for (name, process) in zip(started, before) { try await waitUntilRejoined(name, after: process) }
+                for name in unhealthy where !down.contains(name) && candidates.contains(name) {
                     try await HostSteps(operation).waitUntilHealthy(name)
                 }
             }
@@ -101,7 +110,9 @@ package struct MemberRestarter: Sendable {
         case .previous(let installed): staged = installed
         }
         if let staged { try await checkUpgradePath(order, staged, view) }
-        if let staged, !target.isRollback { try await releases.recordAttempt(toRun: Set(staged.values)) }
+        if let names = staged.map({ Set($0.values) }) {
+            try await target.isRollback ? releases.recordRollback(to: names) : releases.recordAttempt(toRun: names)
+        }
         var phases: [Phase] = []
         for name in order {
             let (release, activates) = (staged?[name], staged != nil)

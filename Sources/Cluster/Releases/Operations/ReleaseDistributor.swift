@@ -83,6 +83,12 @@ package struct ReleaseDistributor: Sendable {
         try await operation.commit { $0.setRelease(release, under: inventory, isRollback: isRollback) }
     }
 
+    /// Precedes the restarts, so that a member that is rebuilt or restored because they fail does not get the rejected release.
+    func recordRollback(to names: Set<String>) async throws(OperationError) {
+        guard let previous = operation.record.previousRelease, names == [previous.directoryName] else { return }
+        try await operation.commit { $0.setRelease(previous, under: $0.inventory.inventory, isRollback: true) }
+    }
+
     private static let triedReleasesMax = 32
 
     /// A rollback undoes the last upgrade, so after one that has failed it must not undo the one before.

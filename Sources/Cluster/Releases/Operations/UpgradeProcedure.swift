@@ -30,7 +30,8 @@ package struct UpgradeProcedure: Procedure {
         let isBegun = isResuming || Set((view.ledger?.voters ?? []).compactMap { view.agents[$0.name]?.runningRelease }).count > 1
         let checks = SafetyCheck.change.filter { !isBegun || $0 != .version }
         // The checks would refuse the fix for a release that has taken the cluster down.
-        if view.isStoppedByCrashes || view.crashingVoters.count > 1 {
+        let isOverridden = view.hasNoServingMember && options.overrides.checks.contains(SafetyCheck.quorum.rawValue)
+        if view.isStoppedByCrashes || view.crashingVoters.count > 1 || isOverridden {
             coordinator.agents.exclude(view.unreachable.keys)
             return Proposal(impact: Impact(losses: [.outage], tolerance: 0), target: target)
         }
@@ -112,9 +113,8 @@ package struct RollbackProcedure: Procedure {
 
     package init(planningWith coordinator: Coordinator) async throws(OperationError) {
         let view = await coordinator.reader.observe(.health)
-        // An outage is ended without the hosts that are down.
         let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
-            .filter { view.agents[$0] != nil || !view.isStoppedByCrashes }
+            .filter { view.agents[$0] != nil || !view.hasNoServingMember }
         if let target = view.rollbackTarget {
             coordinator.console.show("The cluster returns to \(target.directoryName).\n")
             options = OperationOptions(rollbacks: members.map { .init(host: $0, release: target.directoryName) }, release: target.bytes)

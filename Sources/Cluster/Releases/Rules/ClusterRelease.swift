@@ -45,8 +45,8 @@ extension ClusterView {
     package var rollbackTarget: ArtifactManifest? {
         guard let record = record?.content else { return nil }
         let known = record.releases.map(\.directoryName) + [""]
-        let isUpgrading = ledger?.members.contains { !known.contains(agents[$0.name]?.activeRelease ?? "") } == true
-        return isUpgrading ? record.release : record.previousRelease
+        let used = (ledger?.members ?? []).compactMap { agents[$0.name] }.flatMap { [$0.activeRelease, $0.runningRelease] }
+        return used.allSatisfy(known.contains) ? record.previousRelease : record.release
     }
 
     package var unhealthyVoters: [String] { (ledger?.voters ?? []).map(\.name).filter { members[$0]?.isHealthy != true } }
@@ -59,14 +59,29 @@ extension ClusterView {
         unhealthyVoters.filter { agents[$0]?.has(.restarts) == true && dataOwner(on: $0) == .currentMember }
     }
 
+    /// Their servers have been started on their own data, but have hung or given up.
+    private var unresponsiveVoters: [String] {
+        unhealthyVoters.filter { host in
+            guard let member = members[host], member.facts == nil, !member.isRejected, let unit = agents[host]?.unit else { return false }
+            return unit.active != "inactive" && dataOwner(on: host) == .currentMember
+        }
+    }
+
+    /// Such an outage is ended without the hosts that are down.
+    package var hasNoServingMember: Bool { !members.values.contains(where: \.isHealthy) }
+
     /// Whether the cluster is down, and another release may bring it back.
-    package var isStoppedByCrashes: Bool { !crashingVoters.isEmpty && !members.values.contains(where: \.isHealthy) }
+    package var isStoppedByCrashes: Bool { !crashingVoters.isEmpty && hasNoServingMember }
 
     var suspectedRelease: Symptom? {
+        guard record?.openOperation == nil else { return nil }
         let hasMissedRollback = record?.release != nil && rollbackTarget == record?.release
-        guard record?.openOperation == nil, let first = crashingVoters.first,
-            crashingVoters.count > 1 || hasMissedRollback || isStoppedByCrashes && rollbackTarget != nil
-        else { return nil }
+        guard let first = crashingVoters.first else {
+            guard hasNoServingMember, rollbackTarget != nil, let first = unresponsiveVoters.first else { return nil }
+            let text = "if the servers on \(unresponsiveVoters.joined(separator: ", ")) stay unresponsive because of the release"
+            return Symptom(.advice, on: first, .healthy, text, [.rollBack])
+        }
+        guard crashingVoters.count > 1 || hasMissedRollback || hasNoServingMember && rollbackTarget != nil else { return nil }
         let text = "if the release is the cause of the crashes on \(crashingVoters.joined(separator: ", "))"
         return Symptom(.advice, on: first, .healthy, text, [rollbackTarget == nil ? .upgradeToBinary : .rollBack])
     }
