@@ -96,10 +96,11 @@ struct StoredRecordFinder {
                     + "names.\nOnly if that key is lost, \(Self.waiver)")
         }
         if needsLatest, let unreadable {
+            let other = catalog.sources.count > 1 ? "If that target has only missed the latest uploads, name another: --target NAME\n" : ""
             throw OperationError(
                 .refused,
                 text: "the latest cluster record in \(unreadable) cannot be verified, and may end somebody's access. If the CAs were "
-                    + "replaced, use a newer grant or recovery kit: \(Remedy.importRecoveryKit())\n"
+                    + "replaced, use a newer grant or recovery kit: \(Remedy.importRecoveryKit())\n\(other)"
                     + "Only if there is none, or the record is damaged or forged, \(Self.waiver)")
         }
         guard let newest else { return nil }
@@ -120,7 +121,8 @@ struct StoredRecordFinder {
                 let source = try BackupSource(command.values, command.file, excluded: command.values.list("exclude"), view: view)
                 let catalog = try source.catalog()
                 let finder = try StoredRecordFinder(command, catalog, try source.identities(), verifying: true, view: view)
-                return try finder.newest(startingAt: catalog.candidates(.newest, in: timeline)[0], needsLatest: true)
+                let found = try finder.newest(startingAt: catalog.candidates(.newest, in: timeline)[0], needsLatest: false)
+                return found?.isLatest == true ? found : nil
             } catch {
                 ProgressLog(command.inventory).log("! the cluster record in the backup targets cannot be read: \(error)")
                 return nil
