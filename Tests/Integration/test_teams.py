@@ -516,6 +516,45 @@ def test_a_restore_from_scratch_keeps_what_was_decided_after_the_last_backup(env
     rehearsal.machine.covey("operator", "revoke", "bob")
 
 
+@pytest.mark.parametrize("source", ["snapshot", "outdated target"])
+def test_a_kit_has_what_a_colleague_revoked_before_its_export(env, directory, source):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    production, operator, copied = rehearsal.production, rehearsal.production.operator, rehearsal.copy
+    operator.covey("certs", "distribute-cas")
+    bob, dave = production.add_operator("bob", "--full"), production.add_operator("dave")
+    for name in ("shop", "bank"):
+        operator.covey("certs", "issue", name)
+    until(lambda: is_published(production, rehearsal.target), "the record does not reach the target")
+    outdated = shutil.copytree(rehearsal.target, production.directory / "outdated")
+    discarded = production.n4.intermediate("client").issue(production.directory / "root", "/CN=root")
+    bob.covey("operator", "revoke", "dave")
+    bob.covey("certs", "revoke", "shop")
+    bob.covey("host", "evict", "n4", "--yes")
+    operator.covey("kit", "export")
+    operator.ctl("snapshot", "save", rehearsal.machine.directory / "saved.db", host=production.n1)
+    for host in production.hosts:
+        host.kill()
+
+    shutil.rmtree(rehearsal.machine.state)
+    import_kit(production, rehearsal.machine)
+    rehearsal.machine.edit("    n4: {%s, role: spare}\n" % copied.n4.inventory_entry, "")
+    copied.hosts.remove(copied.n4)
+    if source == "snapshot":
+        rehearsal.machine.covey("host", "enroll", *copied.remote_shell)
+        for host in copied.hosts:
+            host.start()
+        rehearsal.machine.covey("restore", "saved.db", "--successor", "--yes")
+    else:
+        shutil.rmtree(rehearsal.target)
+        outdated.rename(rehearsal.target)
+        rehearsal.restore("--successor")
+
+    shop, bank = (Credentials.at(operator.directory / name / "client") for name in ("shop", "bank"))
+    assert [copied.n1.accepts("client", client) for client in (shop, discarded, bank)] == [False, False, True]
+    assert [copied.n1.accepts("agent", key_of(machine)) for machine in (dave, bob)] == [False, True]
+    assert access(rehearsal.machine)["operator", "dave"]["state"] == "revoked"
+
+
 def test_a_recovery_on_a_host_that_was_down_keeps_the_revocations_that_it_missed(env, directory):
     cluster = backed_up(env, directory)
     dave, bob = cluster.add_operator("dave", "--full"), cluster.add_operator("bob")
@@ -530,7 +569,8 @@ def test_a_recovery_on_a_host_that_was_down_keeps_the_revocations_that_it_missed
     cluster.n3.start()
 
     plan = re.search(r"recover apply (\S+)", dave.covey("recover", "plan", "--ignore-backups").output)[1]
-    assert "LOST: any revocations" in dave.covey("recover", "apply", plan, code=3)
+    declined = dave.covey("recover", "apply", plan, code=3)
+    assert "LOST: any revocations" in declined and "rotate-ca agent --compromised" in declined
     dave.covey("recover", "apply", plan, "-i", "key.txt", "--yes")
     assert not cluster.n3.accepts("agent", key_of(bob))
 

@@ -9,8 +9,8 @@ import Protobuf
 import Rules
 
 extension AgentPB.StoreCAArchiveRequest: StepRequest {
-    /// The archive holds a few small files and two indexes of issued certificates, which are compacted at 256 KiB.
-    package var validationError: String? { (1...1 << 20).contains(encrypted.count) ? nil : "the archive is empty or too large" }
+    /// The archive holds a few small files, two indexes of certificates, and the cluster record.
+    package var validationError: String? { (1...3 << 20).contains(encrypted.count) ? nil : "the archive is empty or too large" }
 }
 
 struct StoreEncryptedCAsStep: SynchronousStep {

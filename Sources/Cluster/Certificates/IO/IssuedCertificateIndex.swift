@@ -49,6 +49,12 @@ package struct IssuedCertificateIndex: Sendable {
         }
     }
 
+    /// Copies a record's lists to the indexes in the directory `pki`, because hosts are enrolled before they have a record.
+    package static func addCertificates(of record: ClusterRecord, to pki: String, now: Int64) throws(PKIError) {
+        try Self(pki + "/issued").add(record.issued.filter(\.isSound), now: now)
+        try Self(pki + "/revoked").add(record.revoked.filter(\.isSound), now: now)
+    }
+
     /// A crash may leave an incomplete last line, which was never acknowledged.
     private static func withoutTornLine(_ bytes: [UInt8]) -> ArraySlice<UInt8> {
         let start = bytes.lastIndex(of: 0x0a).map { $0 + 1 } ?? 0

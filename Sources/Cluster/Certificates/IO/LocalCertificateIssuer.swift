@@ -94,6 +94,8 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 
     package func isInherited() throws(OperationError) -> Bool { try cas.directory.isInherited() }
 
+    package func recordOfKit() throws(OperationError) -> ClusterRecord? { try cas.directory.recordOfKit()?.content }
+
     package func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole] {
         var retired: [CARole] = []
         do {

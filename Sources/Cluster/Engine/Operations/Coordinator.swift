@@ -267,6 +267,7 @@ package struct Coordinator: Sendable {
         let backupCAs = try environment.certificates?.backupCAs() ?? []
         let evicted = try environment.certificates?.evictedHosts() ?? []
         let isInherited = try environment.certificates?.isInherited() ?? false
+        let ofKit = view.record == nil ? try environment.certificates?.recordOfKit() : nil
         let takeover: OperationLock.Request.Takeover = resuming.map { .operation($0.id) } ?? (proposal.isEmergency ? .always : .never)
         let request = OperationLock.Request(
             takeover: takeover, requiresAllHosts: proposal.requiresAllHosts, startsEra: !proposal.acceptors.isEmpty || substitutes != nil)
@@ -275,6 +276,7 @@ package struct Coordinator: Sendable {
             if head == nil {
                 record.caHistory = backupCAs
                 record.evicted = evicted
+                if let ofKit { record.inheritTrust(from: ofKit, now: now) }
             }
             var operation = AgentPB.Operation(id: id, kind: kind, state: "open", began: now, acceptors: proposal.acceptors)
             if resuming != nil, let open = record.openOperation { operation = open } else { record.target = record.inventory }

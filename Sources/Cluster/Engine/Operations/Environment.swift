@@ -164,6 +164,8 @@ package protocol CertificateIssuer: Sendable {
     func evictedHosts() throws(OperationError) -> [String]
     /// Whether this machine was set up from a recovery kit or a backup.
     func isInherited() throws(OperationError) -> Bool
+    /// The cluster's record as of the recovery kit from which this machine was set up.
+    func recordOfKit() throws(OperationError) -> ClusterRecord?
     /// Installs the record's CAs if this machine can decrypt them. Then retires those that it lists as replaced, and returns their roles.
     func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole]
     /// Every unexpired certificate that this machine has issued.

@@ -111,6 +111,16 @@ extension StateDirectory {
         return Set(names + (try knownRecord()?.evicted ?? [])).sorted()
     }
 
+    /// A file among the CAs that a recovery kit brings along: the last record that the exporting machine had seen.
+    package static let kitRecordFile = "record"
+
+    package func recordOfKit() throws(OperationError) -> VerifiedRecord? {
+        let path = "\(pki)/\(Self.kitRecordFile)"
+        do { return try disk.readIfExists(path).map { try VerifiedRecord(stored: AgentPB.SignedRecord(decoding: $0)) } } catch {
+            throw OperationError(.refused, text: "cannot read \(path): \(error).\nImport the recovery kit again, in an empty directory")
+        }
+    }
+
     package func addEvictedHosts(_ names: [String]) throws {
         let lines = Set(try evictedHosts() + names).sorted().map { $0 + "\n" }
         try disk.write(Array(lines.joined().utf8), to: "\(pki)/\(Self.evictedHostsFile)", mode: 0o600)

@@ -44,9 +44,10 @@ package enum Loss: Sendable, Hashable {
     /// The inventory file resembles an earlier one. A revert cannot be distinguished from an old branch in the same checkout.
     case recentChanges
 
+    package static let adviceForLostRevocations = "If anybody or any host has left, " + stepsAfterLostRevocations
     /// A routine rotation alone would pass the new CAs on to a full operator who has left.
-    package static let adviceForLostRevocations =
-        "If anybody or any host has left, run afterwards, in this order: "
+    package static let stepsAfterLostRevocations =
+        "run afterwards, in this order: "
         + [Remedy.rotateCA(role: "agent", isCompromised: true), .rotateCA(role: "peer"), .rotateCA(role: "client")].map(\.description)
         .joined(separator: "; ")
 

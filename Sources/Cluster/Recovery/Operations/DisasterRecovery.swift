@@ -58,7 +58,9 @@ package struct DisasterRecovery: EmergencyProcedure {
             return Proposal(impact: Impact(losses: roles.map(Loss.replaceCA) + (isServing && !hasSeenPlan ? [.presentData] : [])))
         }
         try coordinator.checkFileIsCurrent()
-        try coordinator.retireReplacedCAs(newerStoredRecord(view))
+        let ofKit = view.record == nil ? try coordinator.environment.certificates?.recordOfKit() : nil
+        let stored = newerStoredRecord(view, ofKit: ofKit)
+        try coordinator.retireReplacedCAs(stored)
         let hosts = participants(coordinator.inventory, view)
         guard hosts.contains(spec.host) else {
             throw OperationError(
@@ -80,28 +82,20 @@ package struct DisasterRecovery: EmergencyProcedure {
         if !spec.ended.isEmpty, spec.ended != view.ledger?.token, view.record?.content.hasEnded(spec.ended) != true {
             proposal.impact.losses.append(.endTimeline(token: spec.ended))
         }
-        showChangeOfInventory(coordinator, view)
+        showChangeOfInventory(coordinator, view, stored: stored)
         if view.members.values.contains(where: { !RevisionBump.isPlausible($0.facts?.revision ?? 0) }) {
             coordinator.console.show("  - A member reports a forged revision. The new ones are LOWER, so restart all clients afterwards.\n")
         }
-        if let stored = newerStoredRecord(view) {
+        if let stored {
             if let name = hosts.first(where: stored.evicted.contains) { throw OperationError(.evicted(name), file: coordinator.file) }
             proposal.change = { [now = coordinator.environment.runtime.now] in $0.inheritTrust(from: stored, now: now) }
-        } else if view.record == nil, !isClone {
-            coordinator.console.show(
-                "  - No host has the cluster record, so grants, revocations, rotations and settings since the recovery kit or backup was\n"
-                    + "    written may be LOST. \(Loss.adviceForLostRevocations)\n"
-            )
-        } else if let storedRecord, storedRecord.origin == view.record?.origin {
+        } else if let storedRecord, storedRecord.origin == (view.record?.content ?? ofKit)?.origin {
             // After a rollback of all hosts, their record can be the later one and still lack these.
             proposal.change = { [now = coordinator.environment.runtime.now] in $0.revoke(storedRecord.revoked, now: now) }
-        } else if view.mayLackRecords, !isClone {
-            let key =
-                coordinator.inventory.backup?.recipients.isEmpty == false && spec.quarantined.isEmpty
-                ? " (a backup key, -i FILE, restores them)" : ""
-            coordinator.console.show(
-                "  - LOST: any revocations and grants that neither these hosts nor this machine have seen\(key).\n"
-                    + "    Afterwards, check: \(Remedy.show(.operators).command(file: coordinator.file))\n")
+        }
+        if view.mayLackRecords, !isClone {
+            let hasReadTargets = stored != nil || storedRecord != nil && storedRecord?.origin == view.record?.origin
+            coordinator.console.show(lostRevocationsNotice(coordinator.inventory, view, hasReadTargets: hasReadTargets))
         }
         // The new timeline has its own record in the targets, so this is the last chance.
         if let summary = view.undoneAccessChanges.summary {
@@ -114,7 +108,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         for host in view.undoneAccessChanges.evictedHosts {
             coordinator.console.show("  - A rollback has undone the eviction of \(host). Afterwards, run: \(Remedy.evict(host: host))\n")
         }
-        try await showChangeOfRelease(coordinator, view)
+        try await showChangeOfRelease(coordinator, view, stored: stored, ofKit: ofKit)
         proposal.impact.losses += casToReplace(coordinator.inventory, view, coordinator.environment).map(Loss.replaceCA)
         proposal.acceptors = hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true || $0 == spec.host }
         (proposal.isEmergency, proposal.requiresAllHosts) = (true, true)
@@ -122,15 +116,32 @@ package struct DisasterRecovery: EmergencyProcedure {
     }
 
     /// Another chain's record says nothing about the cluster that the hosts know.
-    private func newerStoredRecord(_ view: ClusterView) -> ClusterRecord? {
+    private func newerStoredRecord(_ view: ClusterView, ofKit: ClusterRecord?) -> ClusterRecord? {
+        if let ofKit, storedRecord?.order(relativeTo: ofKit) == .older { return nil }
         guard let storedRecord, let known = view.record?.content, known.membership != nil || known.origin == storedRecord.origin else {
             return storedRecord
         }
         return known.origin == storedRecord.origin && storedRecord.order(relativeTo: known) == .newer ? storedRecord : nil
     }
 
-    private func showChangeOfInventory(_ coordinator: Coordinator, _ view: ClusterView) {
-        guard let last = newerStoredRecord(view) ?? view.record?.content, last.inventory.inventory.digest != coordinator.inventory.digest
+    /// No list can show a lost revocation, because its certificate may be unknown too.
+    private func lostRevocationsNotice(_ inventory: Inventory, _ view: ClusterView, hasReadTargets: Bool) -> String {
+        if hasReadTargets {
+            return "  - Revocations are kept, unless no backup target could be written when they were made. Only in that case,\n"
+                + "    \(Loss.stepsAfterLostRevocations)\n"
+        }
+        guard view.record != nil else {
+            return
+                "  - No host has the cluster record, so grants, revocations, rotations and settings since the recovery kit or backup was\n"
+                + "    written may be LOST. \(Loss.adviceForLostRevocations)\n"
+        }
+        let isKeyMissing = inventory.backup?.recipients.isEmpty == false && spec.quarantined.isEmpty
+        return "  - LOST: any revocations and grants that neither these hosts nor this machine have seen"
+            + (isKeyMissing ? " (the current backup key, -i FILE, restores them)" : "") + ".\n    \(Loss.adviceForLostRevocations)\n"
+    }
+
+    private func showChangeOfInventory(_ coordinator: Coordinator, _ view: ClusterView, stored: ClusterRecord?) {
+        guard let last = stored ?? view.record?.content, last.inventory.inventory.digest != coordinator.inventory.digest
         else { return }
         let pull = last == view.record?.content ? " To keep that one: \(Remedy.pull.command(file: coordinator.file))" : ""
         coordinator.console.show(
@@ -139,21 +150,24 @@ package struct DisasterRecovery: EmergencyProcedure {
     }
 
     /// A backup has no binary, so new hosts run the one that they were installed with.
-    private func showChangeOfRelease(_ coordinator: Coordinator, _ view: ClusterView) async throws(OperationError) {
-        guard let release = (newerStoredRecord(view) ?? view.record?.content)?.release(for: coordinator.inventory),
+    private func showChangeOfRelease(_ coordinator: Coordinator, _ view: ClusterView, stored: ClusterRecord?, ofKit: ClusterRecord?)
+        async throws(OperationError)
+    {
+        guard let release = (stored ?? view.record?.content ?? ofKit)?.release(for: coordinator.inventory),
             view.record == nil || view.hosts(with: release).isEmpty
         else { return }
         let host: AgentPB.DescribeResponse = try await coordinator.agents.call(spec.host, RPC.Agent.describe, AgentPB.DescribeRequest())
         let named = try coordinator.artifact(of: coordinator.inventory)?.manifest
         guard named?.sha256 ?? host.binaryDigest != release.sha256 else { return }
+        let former = release.directoryName + (stored == nil && ofKit != nil ? " when the recovery kit was written" : "")
         if let named, view.record == nil {
             throw OperationError(
                 .refused,
-                text: "RELEASE: the cluster ran \(release.directoryName), but spec.server.artifact is \(named.directoryName), which may "
+                text: "RELEASE: the cluster ran \(former), but spec.server.artifact is \(named.directoryName), which may "
                     + "have been rolled back.\nName the cluster's binary there, or delete that setting to run the one that the hosts have")
         }
         coordinator.console.show(
-            "  - The cluster ran \(release.directoryName), which these hosts do not have, so it gets ANOTHER RELEASE. To keep that one,\n"
+            "  - The cluster ran \(former). These hosts do not have that, so it gets ANOTHER RELEASE. To keep that one,\n"
                 + "    name its binary in spec.server.artifact, or switch to it afterwards: \(Remedy.upgradeToBinary)\n")
     }
 

@@ -285,9 +285,7 @@ struct BackupDownloader {
     /// A kit knows only the certificates and evictions of its time, and the enrollment must refuse an evicted name.
     private func restoreCertificateIndexes(withEvictions: Bool) throws {
         guard try PKIFileSystem.local.exists(directory.pki), let record else { return }
-        let now = ClusterCAs.wallSeconds
-        try IssuedCertificateIndex(directory.pki + "/issued").add(record.issued.filter(\.isSound), now: now)
-        try IssuedCertificateIndex(directory.pki + "/revoked").add(record.revoked.filter(\.isSound), now: now)
+        try IssuedCertificateIndex.addCertificates(of: record, to: directory.pki, now: ClusterCAs.wallSeconds)
         if withEvictions { try directory.addEvictedHosts(record.evicted) }
     }
 

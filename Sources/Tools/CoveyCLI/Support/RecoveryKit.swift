@@ -3,9 +3,11 @@
 //     ca/agent-ca.crt, ca/agent-ca.key, ...    the CAs that are trusted now; their certificates carry the cluster's UID
 //     ca/issued, ca/revoked                    the indexes of certificates
 //     ca/evicted                               the names of evicted hosts, whose backups must not be trusted
+//     ca/record                                the last cluster record, which a restore continues unless it finds a later one
 //     cluster.yaml                             the inventory; a backup has its own copy instead
 
 import Advice
+import AgentProtocol
 import BackupModel
 import Crypto
 import IO
@@ -13,6 +15,7 @@ import Inventory
 import Linux
 import Operations
 import Primitives
+import Protobuf
 import Rules
 
 struct RecoveryKit {
@@ -21,11 +24,16 @@ struct RecoveryKit {
     let fingerprint: String
     private let files: [OperatorBundleFile]
 
+    private static let recordPath = OperatorBundleFile.caDirectory + StateDirectory.kitRecordFile
+
     // MARK: Writing
 
     static func files(of directory: StateDirectory) throws -> [OperatorBundleFile] {
         let evicted = try directory.evictedHosts().map { $0 + "\n" }.joined()
         var files = [OperatorBundleFile(OperatorBundleFile.caDirectory + StateDirectory.evictedHostsFile, Array(evicted.utf8))]
+        if let record = try directory.knownRecord() ?? directory.recordOfKit() {
+            files.append(OperatorBundleFile(recordPath, record.signed.encoded()))
+        }
         for name in try FileSystem.names(in: directory.pki) where isIncluded(name) {
             files.append(
                 OperatorBundleFile(OperatorBundleFile.caDirectory + name, try PKIFileSystem.local.read("\(directory.pki)/\(name)")))
@@ -190,7 +198,18 @@ struct RecoveryKit {
             _ = try CertificateAuthority(
                 certificate: Certificate.load(staging + "/agent-ca.crt")[0],
                 key: PrivateKey.load(staging + "/agent-ca.key", mustBePrivate: true))
+            try installRecord(in: staging)
         }
         try PKIFileSystem.local.rename(staging, to: directory.pki)
+    }
+
+    private func installRecord(in pki: String) throws(PKIError) {
+        guard let bytes = files.first(where: { $0.name == Self.recordPath })?.bytes else { return }
+        let record: VerifiedRecord
+        do { record = try VerifiedRecord(stored: AgentPB.SignedRecord(decoding: bytes)) } catch {
+            throw .library(what: "the cluster record in the recovery kit", reason: "cannot be read: \(error)")
+        }
+        try PKIFileSystem.local.write(bytes, to: "\(pki)/\(StateDirectory.kitRecordFile)", mode: 0o600)
+        try IssuedCertificateIndex.addCertificates(of: record.content, to: pki, now: ClusterCAs.wallSeconds)
     }
 }
