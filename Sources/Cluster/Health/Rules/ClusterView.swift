@@ -75,10 +75,12 @@ package struct ClusterView: Sendable {
                 + "If the cluster's CAs were lost and replaced, take the cluster over: \(Remedy.enroll(host: nil, .reclaiming))")
     }
 
+    /// Any record that was decided has then reached one of the hosts that responded.
+    package var hasRecordsOfMajority: Bool { record?.acceptors.isMajority { records[$0] != nil } == true }
+
     /// Whether a record may have been decided that none of these hosts has. Only failing backups show that all hosts were rolled back.
     package var mayLackRecords: Bool {
-        record?.acceptors.isMajority { records[$0] != nil } != true
-            || agents.values.contains { $0.has(.backupTarget) || $0.has(.backup) || $0.has(.backups) }
+        !hasRecordsOfMajority || agents.values.contains { $0.has(.backupTarget) || $0.has(.backup) || $0.has(.backups) }
     }
 
     /// Throws if the host's agent is enrolled at another address.

@@ -37,7 +37,7 @@ extension Coordinator {
     /// bootstrap or a recovery, whose own operation lists them.
     package func listEnrolledAgents(_ certificates: [AgentPB.IssuedCertificate]) async throws(OperationError) {
         let view = await reader.observe(.hosts, policy: .probe)
-        guard let record = view.record?.content, record.acceptors.isMajority({ view.records[$0] != nil }) else { return }
+        guard let record = view.record?.content, view.hasRecordsOfMajority else { return }
         let own = certificates.filter { certificate in
             inventory.hosts.contains { $0.name == certificate.owner && !record.hosts.lists($0.name, elsewhereThan: $0.address) }
         }

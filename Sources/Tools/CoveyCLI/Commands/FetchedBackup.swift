@@ -100,7 +100,7 @@ struct BackupDownloader {
         if source.mayLackNewerCAs.isSet { try checkNothingIsNewer(than: first.chain, in: catalog) }
         let isVerified = hasOperatorIdentity
         // Unless most hosts have the record, and this machine is checked against it, only the targets know who has access.
-        let hostsHaveRecord = view.map { view in view.record?.acceptors.isMajority { view.records[$0] != nil } == true } == true
+        let hostsHaveRecord = view?.hasRecordsOfMajority == true
         let reliesOnTargets = try !hostsHaveRecord || command.flag("successor") || directory.knownRecord() == nil
         let isWaived = command.flag("accept-unverified")
         if stored == nil, let other = source.otherDirectory {

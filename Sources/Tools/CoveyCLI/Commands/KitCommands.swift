@@ -63,15 +63,15 @@ extension ClusterCommand {
         }
         guard ClusterCAs.areOnThisMachine(directory) else { throw OperatorCertificateGrant.missingCAKeysFailure }
         return run { command, session throws(OperationError) in
-            // This updates the known record, because another operator may have evicted a host.
-            if case let view = await session.reader.observe(.hosts), view.agents.isEmpty {
-                if view.isCallerRejected {
+            // This updates the known record, which the kit contains.
+            if case let view = await session.reader.observe(.hosts), !view.hasRecordsOfMajority {
+                if view.agents.isEmpty, view.isCallerRejected {
                     throw OperationError(
                         .refused,
                         text: "no agent accepts this machine, so a kit from here would not work: "
                             + ClusterCAs.outdatedAdvice(command.directory.root))
                 }
-                session.console.log("! no agent is reachable, so the kit lists only the evictions that this machine has seen")
+                session.console.log("! too few hosts have reported the cluster record, so the kit may lack recent grants and revocations")
             }
             try session.coordinator.retireReplacedCAs(session.reader.record?.content)
             // The kit contains the file, which must not be one for a copy.

@@ -55,7 +55,7 @@ struct SharedClientCA {
         let view = try await session.observe(other, stored)
         certificates += (view.record?.issued ?? []) + (view.record?.revoked ?? [])
         // A decommissioned cluster issues nothing.
-        guard let record = view.record, record.membership != nil, !record.acceptors.isMajority({ view.records[$0] != nil }) else { return }
+        guard view.record?.membership != nil, !view.hasRecordsOfMajority else { return }
         throw OperationError(text: "most of its voters' hosts are unreachable, or do not accept this machine")
     }
 }

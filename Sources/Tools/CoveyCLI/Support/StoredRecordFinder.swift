@@ -152,9 +152,8 @@ struct StoredRecordFinder {
         guard let signatures else { return try VerifiedRecord(stored: signed) }
         let record = try RecordVerifier(uid: try uid ?? command.uid, scheme: signatures, known: earlier).verify(signed)
         guard let view, let known = view.record else { return record }
-        let isCurrent = known.acceptors.isMajority { view.records[$0] != nil }
         let verifier = RecordVerifier(uid: known.uid, scheme: signatures, known: known)
-        guard verifier.mayBeOfFormerOperator(published: record, isKnownCurrent: isCurrent) else { return record }
+        guard verifier.mayBeOfFormerOperator(published: record, isKnownCurrent: view.hasRecordsOfMajority) else { return record }
         if record.content.order(relativeTo: known.content) == .older { return nil }
         throw OperationError(text: "it is signed with a revoked or expired key, and the hosts do not have it. A host may have forged it")
     }
