@@ -2012,6 +2012,13 @@ def upgrade_to_unreliable_release(env, cluster, failure="exit 1"):
     return binary, flag
 
 
+def wait_for_advice_on_crashes(operator, command):
+    def is_advised():
+        return re.search("cause of the crashes.*" + command, operator.covey("status", code=range(11, 15)).output)
+
+    until(is_advised, "the status does not suspect the release")
+
+
 @pytest.mark.parametrize("is_finalized", [False, True])
 def test_a_release_that_has_taken_the_cluster_down_is_replaced_as_the_status_advises(env, directory, is_finalized):
     cluster = Deployment(env, directory).bootstrap()
@@ -2024,7 +2031,7 @@ def test_a_release_that_has_taken_the_cluster_down_is_replaced_as_the_status_adv
         os.kill(host.server_pid(), signal.SIGKILL)
 
     command = ["upgrade", "--binary", "FILE"] if is_finalized else ["release", "rollback"]
-    until(lambda: " ".join(command) in operator.covey("status", code=range(11, 15)), "the status does not suspect the release")
+    wait_for_advice_on_crashes(operator, " ".join(command))
     command = [env.covey if word == "FILE" else word for word in command]
     assert "STOPS the quorum" in operator.covey(*command, code=3)
     operator.covey(*command, "--yes")
@@ -2040,7 +2047,7 @@ def test_a_fix_that_does_not_end_an_outage_keeps_the_rollback_target(env, direct
     flag.touch()
     for host in cluster.voters:
         os.kill(host.server_pid(), signal.SIGKILL)
-    until(lambda: "release rollback" in operator.covey("status", code=range(11, 15)), "the status does not suspect the release")
+    wait_for_advice_on_crashes(operator, "release rollback")
     binary.write_text(binary.read_text() + "\n")
     operator.covey("upgrade", "--binary", binary, "--yes", code=4)
     operator.covey("op", "abort", "--yes", code=1)
@@ -2055,7 +2062,7 @@ def test_a_rollback_ends_an_outage_without_a_host_that_is_down(env, directory):
     flag.touch()
     cluster.n1.kill()
     os.kill(cluster.n2.server_pid(), signal.SIGKILL)
-    until(lambda: "release rollback" in operator.covey("status", code=range(11, 15)), "the status does not suspect the release")
+    wait_for_advice_on_crashes(operator, "release rollback")
     operator.covey("release", "rollback", "--yes")
     operator.ctl("put", "served", "again", host=cluster.n2)
 
@@ -2091,7 +2098,7 @@ def test_a_rebuild_or_restore_obeys_a_rollback_that_members_cannot_follow(env, d
     upgrade_to_unreliable_release(env, cluster)[1].touch()
     for host in cluster.voters:
         os.kill(host.server_pid(), signal.SIGKILL)
-    until(lambda: "release rollback" in operator.covey("status", code=range(11, 15)), "the status does not suspect the release")
+    wait_for_advice_on_crashes(operator, "release rollback")
     for host in cluster.voters[:1 if loss == "one member's data" else 3]:
         if loss == "a second failure":
             for path in host.data.rglob("*"):
@@ -2108,6 +2115,33 @@ def test_a_rebuild_or_restore_obeys_a_rollback_that_members_cannot_follow(env, d
     operator.covey(*(["member", "rebuild", "n1"] if loss == "one member's data" else ["restore", "saved.db"]), "--yes")
     assert {host.release() for host in cluster.voters} == {old}
     operator.expect_keys()
+
+
+def test_a_change_of_release_that_a_hook_forbids_changes_nothing(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator = cluster.operator
+    upgrade_to_unreliable_release(env, cluster)
+    new, allowing = cluster.n1.release(), operator.file.read_text()
+    operator.file.write_text(allowing + "  hooks: {beforeStep: [/bin/false]}\n")
+    assert "Nothing was changed" in operator.covey("release", "rollback", "--soak", "0s", code=1)
+    assert "Nothing was changed" in operator.covey("upgrade", "--binary", env.covey, "--yes", code=1)
+    operator.file.write_text(allowing)
+    operator.covey("restart", "--soak", "0s")
+    assert {host.release() for host in cluster.voters} == {new}
+    operator.covey("release", "rollback", "--soak", "0s")
+
+
+def test_an_aborted_rollback_to_a_release_that_does_not_start_keeps_the_working_one(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator, working = cluster.operator, cluster.n1.release()
+    flag = upgrade_to_unreliable_release(env, cluster)[1]
+    operator.covey("upgrade", "--binary", env.covey, "--canary", "0s", "--soak", "0s", "--yes")
+    flag.touch()
+    operator.covey("release", "rollback", "--soak", "0s", code=4)
+    operator.covey("op", "abort", "--yes")
+    operator.wait_until_healthy()
+    operator.covey("member", "replace", "n1", "n4", "--yes")
+    assert {host.release() for host in cluster.hosts} == {working}
 
 
 def test_a_release_that_fails_its_canary_in_an_apply_reaches_no_new_member(env, directory):

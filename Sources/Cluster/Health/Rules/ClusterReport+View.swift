@@ -34,6 +34,7 @@ extension ClusterReport {
             if PlantedDefect.ignoreMissingVoters.isPlanted { evidence.votersInEffect = 0 }
         #endif
         evidence.hasOpenOperation = view.record?.openOperation != nil
+        evidence.settledRelease = view.settledRelease
         evidence.evicted = view.record?.evicted ?? []
         evidence.unreachableAgents = Set(view.unreachable.keys)
         // Certificates are judged by the hosts' median clock, so that one wrong clock, even this machine's, raises no false alarm.

@@ -174,6 +174,7 @@ package struct ClusterReport: Sendable, Equatable {
         package var units: [String: String] = [:]
         /// By host, for releases that Covey installed: the release that is running, and the one used at the next start.
         package var releases: [String: Releases] = [:]
+        package var settledRelease: String?
         /// Each member's p99 fsync latency in nanoseconds, by host.
         package var syncTimes: [String: UInt64] = [:]
         /// The file system with each member's data, by host.
@@ -280,6 +281,10 @@ package struct ClusterReport: Sendable, Equatable {
         if binaries.count > 1 {
             let list = binaries.map { "\($0.value.map(\.key).joined(separator: ", ")) \($0.key)" }.joined(separator: "; ")
             drift.append("members run different releases (\(list)): finish with \(Remedy.upgrade), or revert with \(Remedy.rollBack)")
+        } else if let runs = binaries.first?.key, let recorded = evidence.settledRelease, runs != recorded {
+            drift.append(
+                "the members run \(runs), but the cluster's release is \(recorded): switch to that with \(Remedy.rollBack), or keep "
+                    + "theirs with \(Remedy.upgradeToBinary)")
         }
         assessUnreachableAgents(evidence.unreachableAgents)
         for problem in evidence.problems.sorted(by: { $0.level > $1.level }) { add(problem) }

@@ -83,7 +83,7 @@ package final class ApplyProcedure: Procedure {
             let obstacle = options.isDryRun ? nil : coordinator.obstacle(view)
             if let obstacle, view.record?.openOperation != nil { throw obstacle }
 
-            showWhatTheClusterRemembers(coordinator)
+            showWhatTheClusterRemembers(coordinator, view)
             let plan = try await procedure.planOnceStarted(coordinator, target, &view)
             let changes = plan.kind == .nothing ? [] : view.record?.content.changes(by: target.inventory) ?? []
             let saved = SavedPlan(plan, file: coordinator.source.inventory, changes: changes, view.record?.content)
@@ -171,7 +171,14 @@ package final class ApplyProcedure: Procedure {
             "Note: from now on, the file decides the roles of \(names.joined(separator: ", ")). Commit them wherever you keep it.\n")
     }
 
-    private static func showWhatTheClusterRemembers(_ coordinator: Coordinator) {
+    private static func showWhatTheClusterRemembers(_ coordinator: Coordinator, _ view: ClusterView) {
+        if let release = view.settledRelease, let members = view.ledger?.members.map(\.name),
+            case let others = members.filter({ !["", release].contains(view.agents[$0]?.runningRelease ?? "") }), !others.isEmpty
+        {
+            coordinator.console.show(
+                "Note: the cluster's release is \(release). A restart switches \(others.joined(separator: ", ")) to it. See: "
+                    + "\(Remedy.show(.status))\n")
+        }
         let deviations = AgentPB.InventoryDeviations(of: coordinator.inventory, from: coordinator.source.inventory)
         if let record = coordinator.reader.record, let release = record.content.release(for: coordinator.inventory),
             record.inventory.inventory.artifact.file != nil, coordinator.inventory.artifact.file == nil

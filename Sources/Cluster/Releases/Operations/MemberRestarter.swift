@@ -58,7 +58,7 @@ package struct MemberRestarter: Sendable {
     package func roll(_ names: Set<String>, into target: Target) async throws(OperationError) {
         let view = await operation.observe()
         if let releases = target.releases, view.needsJointRestart, operation.record.allows(.outage) {
-            let rest = names.subtracting(try await revive(names, with: releases, isRollback: target.isRollback, view))
+            let rest = names.subtracting(try await revive(names, with: releases, view))
             if rest.isEmpty { return }
             return try await roll(rest, into: target, await operation.observe())
         }
@@ -67,7 +67,7 @@ package struct MemberRestarter: Sendable {
 
     /// Restarts those that do not serve all at once, because none can until a quorum is back. Returns their names.
     /// The rollback target is kept, in case this does not help.
-    private func revive(_ names: Set<String>, with releases: [String: String], isRollback: Bool, _ view: ClusterView)
+    private func revive(_ names: Set<String>, with releases: [String: String], _ view: ClusterView)
         async throws(OperationError)
         -> [String]
     {
@@ -77,13 +77,14 @@ package struct MemberRestarter: Sendable {
         let withoutData = unhealthy.filter { view.agents[$0] != nil && view.dataOwner(on: $0) != .currentMember }
         let started = down.filter { !withoutData.contains($0) }
         try await checkUpgradePath(down, releases, view)
-        if isRollback { try await self.releases.recordRollback(to: Set(releases.values)) }
         try await operation.run([
             Phase("restart \(down.joined(separator: ", "))", "together, because they were not serving") {
                 for name in down {
                     try await operation.pass("activate \(name)")
                     try await self.releases.activate(releases[name], on: name)
                 }
+                // No release is known to work, and members whose data the current one has damaged never rejoin.
+                if view.hasNoServingMember { try await self.releases.recordRollback(to: Set(releases.values)) }
                 let before = await started.concurrentMap { await operation.unit(of: $0)?.mainProcess ?? 0 }
                 try await HostSteps(operation).control(started, [.restart])
                 for name in withoutData {
@@ -110,9 +111,7 @@ package struct MemberRestarter: Sendable {
         case .previous(let installed): staged = installed
         }
         if let staged { try await checkUpgradePath(order, staged, view) }
-        if let names = staged.map({ Set($0.values) }) {
-            try await target.isRollback ? releases.recordRollback(to: names) : releases.recordAttempt(toRun: names)
-        }
+        let attempted = Set(target.isRollback ? [] : staged.map { Array($0.values) } ?? [])
         var phases: [Phase] = []
         for name in order {
             let (release, activates) = (staged?[name], staged != nil)
@@ -121,10 +120,13 @@ package struct MemberRestarter: Sendable {
             let what = (name == view.leader ? "leader, after transferring leadership" : "follower") + (release.map { ", \($0)" } ?? "")
             phases.append(
                 Phase("restart \(name)", what) {
+                    try await releases.recordAttempt(toRun: attempted)
+                    if let release, let rollback { operation.console.log(name, "changes from \(rollback.release) to \(release)") }
                     do throws(OperationError) { try await restart(name, activating: activates ? .some(release) : nil) } catch {
                         guard error.isMemberBroken, let rollback else { throw error }
                         try await rollBack(name, rollback, error.text)
                     }
+                    if let release, target.isRollback { try await releases.recordRollback(to: [release]) }
                     try await operation.pass("restart \(name)")
                     if let rollback { try await observeCanary(name, for: duration, rollback) }
                 })

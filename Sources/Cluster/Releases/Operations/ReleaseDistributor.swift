@@ -83,7 +83,7 @@ package struct ReleaseDistributor: Sendable {
         try await operation.commit { $0.setRelease(release, under: inventory, isRollback: isRollback) }
     }
 
-    /// Precedes the restarts, so that a member that is rebuilt or restored because they fail does not get the rejected release.
+    /// Does nothing for another release than the previous one. If the rollback stops later, no new member gets the rejected release.
     func recordRollback(to names: Set<String>) async throws(OperationError) {
         guard let previous = operation.record.previousRelease, names == [previous.directoryName] else { return }
         try await operation.commit { $0.setRelease(previous, under: $0.inventory.inventory, isRollback: true) }

@@ -166,6 +166,21 @@ package struct RollbackProcedure: Procedure {
         return [copying, .unlisted { try await Self.rollBack(former, operation) }]
     }
 
+    package var completionOfAbort: Remedy { .show(.status) }
+
+    /// Until a member has served with the earlier release, the cluster keeps its own, and the members that were switched get it back.
+    package func abort(_ operation: OpenOperation) async throws(OperationError) {
+        guard let target = ArtifactManifest(options.release), let kept = operation.record.release, kept != target else { return }
+        let (switched, view) = (operation.hosts(past: "activate"), await operation.observe(.hosts))
+        let withData = switched.filter { view.dataOwner(on: $0) == .currentMember }
+        for host in switched where !withData.contains(host) {
+            try await ReleaseDistributor(operation).activate(kept.directoryName, on: host)
+        }
+        guard !withData.isEmpty else { return }
+        let releases = Dictionary(withData.map { ($0, kept.directoryName) }) { first, _ in first }
+        try await MemberRestarter(operation).roll(Set(withData), into: .previous(releases))
+    }
+
     /// Afterwards these members have no previous release.
     static func rollBack(_ former: [String: String], _ operation: OpenOperation) async throws(OperationError) {
         let agents = await operation.observe(.hosts).agents

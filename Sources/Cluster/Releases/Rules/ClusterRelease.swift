@@ -49,6 +49,12 @@ extension ClusterView {
         return used.allSatisfy(known.contains) ? record.previousRelease : record.release
     }
 
+    /// The name of the release that all members should run. Nil during an operation, which may be changing it.
+    package var settledRelease: String? {
+        guard let record = record?.content, record.openOperation == nil else { return nil }
+        return record.release(for: record.inventory.inventory)?.directoryName
+    }
+
     package var unhealthyVoters: [String] { (ledger?.voters ?? []).map(\.name).filter { members[$0]?.isHealthy != true } }
 
     /// Whether another release cannot be rolled out one member at a time, as when the current one crashes on all of them.
@@ -75,15 +81,17 @@ extension ClusterView {
 
     var suspectedRelease: Symptom? {
         guard record?.openOperation == nil else { return nil }
-        let hasMissedRollback = record?.release != nil && rollbackTarget == record?.release
         guard let first = crashingVoters.first else {
             guard hasNoServingMember, rollbackTarget != nil, let first = unresponsiveVoters.first else { return nil }
             let text = "if the servers on \(unresponsiveVoters.joined(separator: ", ")) stay unresponsive because of the release"
             return Symptom(.advice, on: first, .healthy, text, [.rollBack])
         }
-        guard crashingVoters.count > 1 || hasMissedRollback || hasNoServingMember && rollbackTarget != nil else { return nil }
+        // A rollback does nothing for a member that has followed it already.
+        let canRollBack = rollbackTarget.map { target in crashingVoters.contains { agents[$0]?.activeRelease != target.directoryName } }
+        let isUnfinished = rollbackTarget != nil && rollbackTarget == record?.release
+        guard crashingVoters.count > 1 || isUnfinished || hasNoServingMember && rollbackTarget != nil else { return nil }
         let text = "if the release is the cause of the crashes on \(crashingVoters.joined(separator: ", "))"
-        return Symptom(.advice, on: first, .healthy, text, [rollbackTarget == nil ? .upgradeToBinary : .rollBack])
+        return Symptom(.advice, on: first, .healthy, text, [canRollBack == true ? .rollBack : .upgradeToBinary])
     }
 
     package func hosts(with release: ArtifactManifest) -> [String] {
