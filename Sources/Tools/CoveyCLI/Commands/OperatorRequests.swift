@@ -152,7 +152,11 @@ extension ClusterCommand {
             try PKIFileSystem.local.rename(directory.pki, to: aside)
             TerminalOutput.error("The CAs that this machine had are now in \(aside).\n")
         }
-        try kit?.install(in: directory, of: pinned.inventory)
+        if let kit {
+            try kit.install(in: directory, of: pinned.inventory)
+            // The kit's record is older than this grant.
+            try IssuedCertificateIndex(directory.pki + "/issued").add(try grant.entries(), now: ClusterCAs.wallSeconds)
+        }
         TerminalOutput.error(
             "You are now \(OperatorCertificateGrant.commonName(grant.name)) of \(inventory.name). To begin: \(Remedy.show(.status))\n")
     }
