@@ -555,6 +555,47 @@ def test_a_kit_has_what_a_colleague_revoked_before_its_export(env, directory, so
     assert access(rehearsal.machine)["operator", "dave"]["state"] == "revoked"
 
 
+def test_a_kit_from_an_old_checkout_does_not_bring_a_retired_backup_key_back(env, directory):
+    rehearsal = Rehearsal(env, directory, voters=1)
+    production, machine = rehearsal.production, rehearsal.machine
+    bob = production.add_operator("bob", "--full")
+    bob.edit(AGE_RECIPIENT, OTHER_RECIPIENT)
+    bob.covey("apply", "--yes")
+    production.operator.covey("kit", "export", "--to", AGE_RECIPIENT)
+    production.operator.ctl("snapshot", "save", machine.directory / "saved.db", host=production.n1)
+    for host in production.hosts:
+        host.kill()
+    other = Machine(env.covey, directory + "/other")
+    import_kit(production, other)
+    assert OTHER_RECIPIENT in other.file.read_text() and AGE_RECIPIENT not in other.file.read_text()
+
+    shutil.rmtree(machine.state)
+    import_kit(production, machine)
+    machine.covey("host", "enroll", *rehearsal.copy.remote_shell)
+    for host in rehearsal.copy.hosts:
+        host.start()
+    for command in (["restore", "saved.db"], ["apply"]):
+        assert "would undo changes of spec.backup" in machine.covey(*command, "--successor", "--yes", code=3)
+    machine.edit(AGE_RECIPIENT, OTHER_RECIPIENT)
+    machine.covey("restore", "saved.db", "--successor", "--yes")
+    shutil.copy(machine.file, bob.file)
+    assert "cluster.fork" not in {finding["code"] for finding in bob.status()["findings"]}
+
+
+def test_a_full_operator_whose_first_command_is_a_restore_is_listed(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    bob = cluster.add_operator("bob", "--full")
+    cluster.operator.ctl("snapshot", "save", bob.directory / "saved.db", host=cluster.n1)
+    for host in cluster.hosts:
+        host.kill()
+        shutil.rmtree(host.root)
+    bob.covey("host", "enroll", *cluster.remote_shell)
+    for host in cluster.hosts:
+        host.start()
+    bob.covey("restore", "saved.db", "--successor", "--yes")
+    assert access(bob)["operator", "bob"]["state"] == "active"
+
+
 def test_a_recovery_on_a_host_that_was_down_keeps_the_revocations_that_it_missed(env, directory):
     cluster = backed_up(env, directory)
     dave, bob = cluster.add_operator("dave", "--full"), cluster.add_operator("bob")
@@ -838,12 +879,13 @@ def test_a_successor_without_the_record_says_how_to_shut_out_those_who_have_left
     eve = production.add_operator("eve", "--full")
     credentials = eve.client_credentials().copy(production.directory / "eve-client")
     production.operator.ctl("snapshot", "save", machine.directory / "saved.db", host=production.n1)
-    for host in production.hosts:
-        host.kill()
     machine.configure(backup=None)
     machine.covey("host", "enroll", *rehearsal.copy.remote_shell)
     for host in rehearsal.copy.hosts:
         host.start()
+    assert "is not dead" in machine.covey(*command, "--successor", "--yes", code=3)
+    for host in production.hosts:
+        host.kill()
 
     advice = re.search(r"in this order: (.*)", machine.covey(*command, "--successor", "--yes").output)[1]
     for rotation in advice.split("; "):

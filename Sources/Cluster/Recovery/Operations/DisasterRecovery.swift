@@ -82,7 +82,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         if !spec.ended.isEmpty, spec.ended != view.ledger?.token, view.record?.content.hasEnded(spec.ended) != true {
             proposal.impact.losses.append(.endTimeline(token: spec.ended))
         }
-        showChangeOfInventory(coordinator, view, stored: stored)
+        showChangeOfInventory(coordinator, view, stored: stored ?? ofKit)
         if view.members.values.contains(where: { !RevisionBump.isPlausible($0.facts?.revision ?? 0) }) {
             coordinator.console.show("  - A member reports a forged revision. The new ones are LOWER, so restart all clients afterwards.\n")
         }

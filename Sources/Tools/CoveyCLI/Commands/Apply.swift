@@ -80,6 +80,10 @@ extension ClusterCommand {
         options.isDryRun = isDryRun || self.isDryRun
         if let path = try planFile("plan") { options.approved = try SavedPlan(reading: path) }
         if let path = try planFile("save-plan") { options.save = { plan throws(OperationError) in try plan.write(to: path) } }
+        if flag("successor"), session.reader.record == nil {
+            try RestoreIdentity(self, [], stored: nil).checkMayContinue(try uid, watchingTargets: false)
+            try OutdatedKitCheck.checkInventory(self, stored: nil)
+        }
         let timeline = session.reader.record?.activeMembership?.token
         switch try await ApplyProcedure.run(session.coordinator, options) {
         case .upToDate: return 0

@@ -126,7 +126,7 @@ struct BackupDownloader {
             }
             let check = OutdatedKitCheck(command: command, record: record)
             if !command.values.isSet("timeline") { try check.checkCAs(otherwise: "--timeline \(first.chain.base.name.timeline.short)") }
-            try check.checkInventory()
+            try OutdatedKitCheck.checkInventory(command, stored: record)
         }
         let file = try directory.unnamedFile()
         // The hosts are enrolled during the download, unless that may yet show that this machine's CAs are compromised.

@@ -74,7 +74,7 @@ extension ClusterCommand {
                 session.console.log("! too few hosts have reported the cluster record, so the kit may lack recent grants and revocations")
             }
             try session.coordinator.retireReplacedCAs(session.reader.record?.content)
-            // The kit contains the file, which must not be one for a copy.
+            // The kit may contain the file, which must not be one for a copy.
             _ = try command.directory.memberHosts(command.file)
             if let notice = try command.directory.exclusionNotice() { throw OperationError(.refused, text: notice) }
             if let key = recipients.first(where: { session.reader.record?.exposedRecipients.contains($0.description) == true }) {

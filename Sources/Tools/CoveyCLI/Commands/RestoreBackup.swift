@@ -178,6 +178,8 @@ private struct RestoreBackupCommand {
         }
         try checkIdentity(view)
         try checkTimeline(view)
+        let stored = try await storedRecord(view)
+        if view.record == nil, fetched?.record == nil { try OutdatedKitCheck.checkInventory(command, stored: stored) }
         let seen = await RecoveryPlanner(session.coordinator).lastRevision(view)
         let highest = [seen, fetched?.highestRevision].compactMap(\.self).filter(RevisionBump.isPlausible).max() ?? 0
         let bump = try RecoveryPlanner.bump(restored: backup.revision, seen: highest, view)
@@ -205,8 +207,11 @@ private struct RestoreBackupCommand {
             path: fetched == nil ? path : "", sha256: backup.sha256, bytes: backup.bytes, fetchArguments: fetched?.arguments ?? "")
         spec.apiServers = apiServers
         (spec.parent, spec.branchRevision) = (fetched?.timeline.id ?? 0, backup.revision)
-        if view.record == nil { spec.ended = fetched?.token ?? "" }
-        let recovery = DisasterRecovery(spec, fetchedTo: fetched?.file.path, storedRecord: try await storedRecord(view))
+        if view.record == nil {
+            let ofKit = try command.directory.recordOfKit()?.content
+            spec.ended = fetched?.token ?? (stored ?? ofKit)?.activeMembership?.token ?? ""
+        }
+        let recovery = DisasterRecovery(spec, fetchedTo: fetched?.file.path, storedRecord: stored)
         try await session.coordinator.run(recovery, view: view)
         command.registerContext()
         session.console.log(

@@ -31,7 +31,15 @@ struct OutdatedKitCheck {
         }
     }
 
-    func checkInventory() throws {
+    /// For hosts without a record. `stored` is the newest one in the targets, which may have been down or abandoned since.
+    static func checkInventory(_ command: ClusterCommand, stored: ClusterRecord?) throws(OperationError) {
+        let ofKit = try command.directory.recordOfKit()?.content
+        let isKitNewer = ofKit.map { stored?.order(relativeTo: $0) ?? .older == .older } == true
+        guard let record = isKitNewer ? ofKit : stored else { return }
+        do { try Self(command: command, record: record).checkInventory() } catch { throw OperationError(error) }
+    }
+
+    private func checkInventory() throws {
         let path = command.file.path
         let reverted = record.settings(revertedBy: command.inventory).filter { Self.guardedSections.contains(where: $0.hasPrefix) }
         guard !reverted.isEmpty, !path.hasSuffix(Self.suffix) else { return }

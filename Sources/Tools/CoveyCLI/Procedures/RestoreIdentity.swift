@@ -14,7 +14,7 @@ import Rules
 
 struct RestoreIdentity {
     private let command: ClusterCommand
-    /// What this machine, the backup and the targets know about the cluster.
+    /// What this machine, its kit, the backup and the targets know about the cluster.
     private let formerInventories: [Inventory]
     /// Those that nothing is known to have replaced. An old backup or checkout lists hosts that the cluster has left since.
     private let latestInventories: [Inventory]
@@ -27,7 +27,8 @@ struct RestoreIdentity {
         // An inventory that this release cannot parse names no hosts, so all hosts count as other ones.
         let ofBackup = files.filter { $0.name == OperatorBundleFile.inventory }
             .compactMap { try? InventoryDocument(parsing: String(decoding: $0.bytes, as: UTF8.self)).inventory }
-        formerInventories = ofBackup + records.map(\.inventory.inventory)
+        let ofKit = try command.directory.recordOfKit().map { [$0.inventory.inventory] } ?? []
+        formerInventories = ofKit + ofBackup + records.map(\.inventory.inventory)
         let latest = records.filter { record in !records.contains { record.order(relativeTo: $0) == .older } }
         // That option skips the records that this machine cannot decrypt, so it may not know the hosts at all.
         let mayBeOutdated = known == nil && command.flag("accept-unverified")
@@ -114,7 +115,7 @@ struct RestoreIdentity {
 
     /// Whether the host's agent claims to belong to the cluster. This machine may lack the CA to verify that.
     private func hasAgent(of uid: String, _ host: Inventory.Host) -> Bool {
-        guard !command.values.list("exclude").contains(host.name) else { return false }
+        if command.values.option("exclude") != nil, command.values.list("exclude").contains(host.name) { return false }
         let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 3_000_000_000, usesHTTP2: true, verifies: false)
         // Silence proves nothing, which is why only the operator can declare a cluster dead.
         return (try? probe.handshake(host.address, host.instance.agentPort, name: host.name, confirmed: false))?.clusterUID == uid

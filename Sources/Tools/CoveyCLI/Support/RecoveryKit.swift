@@ -4,7 +4,7 @@
 //     ca/issued, ca/revoked                    the indexes of certificates
 //     ca/evicted                               the names of evicted hosts, whose backups must not be trusted
 //     ca/record                                the last cluster record, which a restore continues unless it finds a later one
-//     cluster.yaml                             the inventory; a backup has its own copy instead
+//     cluster.yaml                             the inventory in effect; a backup has its own copy instead
 
 import Advice
 import AgentProtocol
@@ -103,7 +103,7 @@ struct RecoveryKit {
                 let identity = AgeIdentity.generate()
                 (export.identity, export.recipients) = (identity, [identity.recipient])
             }
-            let inventory = OperatorBundleFile(OperatorBundleFile.inventory, Array(command.file.document.text.utf8))
+            let inventory = OperatorBundleFile(OperatorBundleFile.inventory, Array(try inventoryInEffect(command).text.utf8))
             let content = encrypted(try files(of: command.directory) + [inventory], to: export.recipients)
             if exists { export.previousPath = try keepPreviousKit(usualStem(command)) }
             try PKIFileSystem.local.write(content, to: export.path, mode: 0o600)
@@ -112,6 +112,14 @@ struct RecoveryKit {
             }
             return export
         } catch { throw OperationError(error) }
+    }
+
+    /// This machine's file may be an old checkout.
+    private static func inventoryInEffect(_ command: ClusterCommand) throws -> InventoryDocument {
+        guard let inEffect = try command.directory.knownRecord()?.inventory, inEffect.inventory.digest != command.inventory.digest else {
+            return command.file.document
+        }
+        return try inEffect.withoutLocalSettings.with(command.inventory.ssh).withUID(command.uid)
     }
 
     /// It is named after the state directory, because another cluster may have the same name.
