@@ -114,12 +114,13 @@ struct RecoveryKit {
         } catch { throw OperationError(error) }
     }
 
-    /// This machine's file may be an old checkout.
+    /// This machine's file may be an old checkout. Without reachable hosts, it may also be newer than the known record.
     private static func inventoryInEffect(_ command: ClusterCommand) throws -> InventoryDocument {
-        guard let inEffect = try command.directory.knownRecord()?.inventory, inEffect.inventory.digest != command.inventory.digest else {
-            return command.file.document
-        }
-        return try inEffect.withoutLocalSettings.with(command.inventory.ssh).withUID(command.uid)
+        guard let record = try command.directory.knownRecord()?.content,
+            record.isUndone(by: command.source.inventory, resolved: command.inventory)
+        else { return command.file.document }
+        TerminalOutput.error("! \(command.file.path) is outdated, so the kit has the inventory in effect.\n")
+        return try record.inventory.withoutLocalSettings.with(command.inventory.ssh).withUID(command.uid)
     }
 
     /// It is named after the state directory, because another cluster may have the same name.
