@@ -63,17 +63,18 @@ extension Subcommand {
         let view = await session.reader.observe(.full)
         let ledger = try session.membership(view)
         let members = ledger.members
-        let running = members.compactMap { view.agents[$0.name]?.runningRelease }
-        // An unfinished rollback has changed the record, but perhaps no running member.
-        let binaries = Set(running + [view.settledRelease].compactMap(\.self))
+        let binaries = Set(members.compactMap { view.agents[$0.name]?.runningRelease })
         if let member = members.first(where: { view.members[$0.name]?.isHealthy != true }) {
             throw OperationError(.refused, text: "all members must be healthy, but \(member.name) is not. See: \(Remedy.show(.status))")
         }
         guard binaries.count == 1 else {
             throw OperationError(
                 .refused,
-                text: "all members must run the same release, but the cluster has "
+                text: "all members must run the same release, but they run "
                     + "\(binaries.sorted().joined(separator: ", ")). See: \(Remedy.show(.status))")
+        }
+        if let release = view.settledRelease, view.rollbackTarget?.directoryName == release {
+            throw OperationError(.refused, text: "not all members run the cluster's release, \(release). See: \(Remedy.show(.status))")
         }
         var formats: [String: StorageFormat] = [:]
         for member in members { formats[member.name] = await session.agents.storageFormat(of: member.name) }
