@@ -2050,7 +2050,7 @@ def unreliable_release(env, cluster, failure="exit 1"):
 
 def upgrade_to_unreliable_release(env, cluster, failure="exit 1"):
     binary, flag = unreliable_release(env, cluster, failure)
-    cluster.operator.covey("upgrade", "--binary", binary, "--canary", "0s", "--soak", "0s")
+    cluster.operator.covey("upgrade", "--binary", binary, "--canary", "0s", "--soak", "0s", "--yes")
     return binary, flag
 
 
@@ -2132,9 +2132,9 @@ def test_a_release_that_hangs_is_replaced_without_a_host_that_is_down(env, direc
     operator.ctl("put", "served", "again", host=cluster.n2)
 
 
-@pytest.mark.parametrize("loss", ["one member's data", "all data", "a second failure"])
-def test_a_rebuild_or_restore_obeys_a_rollback_that_members_cannot_follow(env, directory, loss):
-    cluster = Deployment(env, directory).bootstrap()
+@pytest.mark.parametrize("voters, loss", [(3, "one member's data"), (3, "all data"), (3, "damage"), (1, "damage")])
+def test_a_rebuild_or_restore_obeys_a_rollback_that_members_cannot_follow(env, directory, voters, loss):
+    cluster = Deployment(env, directory, voters=voters).bootstrap()
     operator, old = cluster.operator, cluster.n1.release()
     operator.ctl("snapshot", "save", "saved.db", host=cluster.n1)
     upgrade_to_unreliable_release(env, cluster)[1].touch()
@@ -2142,14 +2142,14 @@ def test_a_rebuild_or_restore_obeys_a_rollback_that_members_cannot_follow(env, d
         os.kill(host.server_pid(), signal.SIGKILL)
     wait_for_advice_on_crashes(operator, "release rollback")
     for host in cluster.voters[:1 if loss == "one member's data" else 3]:
-        if loss == "a second failure":
+        if loss == "damage":
             for path in host.data.rglob("*"):
                 if path.is_file() and path.parent.name != "wal":
                     path.write_bytes(b"damaged" * 4096)
         else:
             shutil.rmtree(host.data)
 
-    if loss == "a second failure":
+    if loss == "damage":
         operator.covey("release", "rollback", "--yes", code=4)
         operator.covey("op", "abort", "--yes")
     else:
@@ -2173,14 +2173,22 @@ def test_a_change_of_release_that_a_hook_forbids_changes_nothing(env, directory)
     operator.covey("release", "rollback", "--soak", "0s")
 
 
-def test_an_aborted_rollback_to_a_release_that_does_not_start_keeps_the_working_one(env, directory):
+@pytest.mark.parametrize("misses_abort", [False, True])
+def test_an_aborted_rollback_to_a_release_that_does_not_start_keeps_the_working_one(env, directory, misses_abort):
     cluster = Deployment(env, directory).bootstrap()
     operator, working = cluster.operator, cluster.n1.release()
     flag = upgrade_to_unreliable_release(env, cluster)[1]
     operator.covey("upgrade", "--binary", env.covey, "--canary", "0s", "--soak", "0s", "--yes")
     flag.touch()
     operator.covey("release", "rollback", "--soak", "0s", code=4)
-    operator.covey("op", "abort", "--yes")
+    switched = next(host for host in cluster.voters if host.release() != working)
+    if misses_abort:
+        switched.kill()
+    operator.covey("op", "abort", "--yes", code=int(misses_abort))
+    if misses_abort:
+        switched.start()
+        until(lambda: "covey restart " + switched.name in operator.covey("status", code=range(11, 15)), "the release is not named")
+        operator.covey("restart", switched.name, "--soak", "0s", "--yes")
     operator.wait_until_healthy()
     operator.covey("member", "replace", "n1", "n4", "--yes")
     assert {host.release() for host in cluster.hosts} == {working}

@@ -121,6 +121,7 @@ package struct MemberRestarter: Sendable {
             phases.append(
                 Phase("restart \(name)", what) {
                     try await releases.recordAttempt(toRun: attempted)
+                    if let release, target.isRollback, view.hasNoServingMember { try await releases.recordRollback(to: [release]) }
                     if let release, let rollback { operation.console.log(name, "changes from \(rollback.release) to \(release)") }
                     do throws(OperationError) { try await restart(name, activating: activates ? .some(release) : nil) } catch {
                         guard error.isMemberBroken, let rollback else { throw error }

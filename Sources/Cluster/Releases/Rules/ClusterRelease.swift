@@ -86,6 +86,10 @@ extension ClusterView {
             let text = "if the servers on \(unresponsiveVoters.joined(separator: ", ")) stay unresponsive because of the release"
             return Symptom(.advice, on: first, .healthy, text, [.rollBack])
         }
+        if crashingVoters.count == 1, let previous = record?.previousRelease?.directoryName, agents[first]?.activeRelease == previous {
+            let text = "an aborted rollback has left \(first) on \(previous). To give it the cluster's release"
+            return Symptom(.advice, on: first, .healthy, text, [.restart(host: first)])
+        }
         // A rollback does nothing for a member that has followed it already.
         let canRollBack = rollbackTarget.map { target in crashingVoters.contains { agents[$0]?.activeRelease != target.directoryName } }
         let isUnfinished = rollbackTarget != nil && rollbackTarget == record?.release
