@@ -1106,8 +1106,11 @@ def test_a_revocation_in_a_copy_does_not_reach_the_original_through_a_state_dire
     laptop = Machine(env.covey, directory + "/laptop")
     import_kit(production, laptop)
     Deployment(env, directory + "/staging", laptop, production.n1.record().uid, voters=1).enroll()
+    production.n1.kill()
     assert "full access to it" in laptop.covey("apply", "--successor", "--yes")
     laptop.covey("certs", "revoke", "shop")
+    production.n1.start()
+    production.operator.wait_until_healthy(["n1"])
 
     shutil.copy(production.operator.file, laptop.file)
     for command in (["apply", "--yes"], ["op", "pause", "--reason", "test"]):
