@@ -171,7 +171,8 @@ package struct RollbackProcedure: Procedure {
     /// Until a member has served with the earlier release, the cluster keeps its own, and the members that were switched get it back.
     package func abort(_ operation: OpenOperation) async throws(OperationError) {
         guard let target = ArtifactManifest(options.release), let kept = operation.record.release, kept != target else { return }
-        let (switched, view) = (operation.hosts(past: "activate"), await operation.observe(.hosts))
+        let switched = operation.hosts(past: "activate")
+        let view = await operation.observe(.hosts)
         let withData = switched.filter { view.dataOwner(on: $0) == .currentMember }
         for host in switched where !withData.contains(host) {
             try await ReleaseDistributor(operation).activate(kept.directoryName, on: host)
