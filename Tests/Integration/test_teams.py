@@ -1562,6 +1562,19 @@ def ca_keys(machine):
     return {(machine.state / ("main/pki/%s-ca.key" % role)).read_bytes() for role in ("agent", "peer", "client")}
 
 
+def test_a_colleague_finishes_a_rotation_for_a_compromise_that_only_some_hosts_have_seen(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    carol = cluster.add_operator("carol", "--full")
+    cluster.n2.start(crash_at="trust/intent")
+    rotation = cluster.operator.start("certs", "rotate-ca", "agent", "--compromised", "--yes")
+    cluster.n2.agent.wait(-signal.SIGKILL)
+    rotation.kill()
+    assert (cluster.n1.identity / "ca.crt").read_text().count("BEGIN CERTIFICATE") == 2
+    cluster.n2.start()
+    carol.covey("op", "resume", "--yes")
+    carol.wait_until_healthy(["n1", "n2", "n3"])
+
+
 def test_a_rotation_that_a_colleague_has_finished_does_not_begin_again(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     operator, bob = cluster.operator, cluster.add_operator("bob", "--full")

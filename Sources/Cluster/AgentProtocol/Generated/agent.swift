@@ -4224,14 +4224,16 @@ package enum AgentPB {
         package var trusts: AgentPB.CANames? = nil
         package var accepts: AgentPB.CANames? = nil
         package var issuers: [String] = []
+        package var trustedFingerprints: [String] = []
 
         package init() {}
         package init(
-            trusts: AgentPB.CANames? = nil, accepts: AgentPB.CANames? = nil, issuers: [String] = []
+            trusts: AgentPB.CANames? = nil, accepts: AgentPB.CANames? = nil, issuers: [String] = [], trustedFingerprints: [String] = []
         ) {
             self.trusts = trusts
             self.accepts = accepts
             self.issuers = issuers
+            self.trustedFingerprints = trustedFingerprints
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -4240,12 +4242,14 @@ package enum AgentPB {
                 case 1: try reader.read(&trusts)
                 case 2: try reader.read(&accepts)
                 case 3: try reader.read(&issuers)
+                case 4: try reader.read(&trustedFingerprints)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(4, trustedFingerprints)
             writer.field(3, issuers)
             writer.field(2, accepts)
             writer.field(1, trusts)
@@ -4257,6 +4261,7 @@ package enum AgentPB {
                 FieldDescriptor(1, "trusts", .message({ AgentPB.CANames.descriptor }), .explicit),
                 FieldDescriptor(2, "accepts", .message({ AgentPB.CANames.descriptor }), .explicit),
                 FieldDescriptor(3, "issuers", .string, .repeated),
+                FieldDescriptor(4, "trusted_fingerprints", .string, .repeated),
             ])
     }
 

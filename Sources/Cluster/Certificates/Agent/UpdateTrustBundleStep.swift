@@ -187,8 +187,9 @@ extension Machine {
         for file in files {
             if let leaf = try certificates(file)?.first { issuers.insert(DistinguishedName.common(leaf.issuer)) }
         }
+        let trusted = try certificates(trustFile(role))
         return AgentPB.TrustedCAs(
-            trusts: try certificates(trustFile(role)).map { .init(names: $0.map(\.commonName)) },
-            accepts: try acceptedCAs(role).map { .init(names: $0.sorted()) }, issuers: issuers.sorted())
+            trusts: trusted.map { .init(names: $0.map(\.commonName)) }, accepts: try acceptedCAs(role).map { .init(names: $0.sorted()) },
+            issuers: issuers.sorted(), trustedFingerprints: (trusted ?? []).map { Hexadecimal.encode($0.fingerprint) })
     }
 }

@@ -242,7 +242,7 @@ private struct CARotationSteps: Sendable {
             try await share()
             if let role = CARole(rawValue: role.rawValue) { try await CertificateProvisioner(operation).recordRotation(role) }
             if role == .agent, store.previous != nil { try await recordBackupCAs(store) }
-            let hosts = try await trustedCAs()
+            let hosts = try await trustedCAs(store)
             let mayBegin = store.names.current == rotation.from || issuer.cas.localCA(role) == nil
             guard CARotation.stage(store.names, hosts) ?? .trust <= last else { return }
             var step = CARotation.next(store.names, hosts, mayBegin: mayBegin)
@@ -336,13 +336,15 @@ private struct CARotationSteps: Sendable {
 
     // MARK: Hosts
 
-    private func trustedCAs() async throws(OperationError) -> [String: CARotation.Host] {
+    private func trustedCAs(_ store: CAStore) async throws(OperationError) -> [String: CARotation.Host] {
         let names = role == .agent ? operation.agents.hosts : members
         let reports = try await names.concurrently { name -> CARotation.Host in
             let request = AgentPB.GetTrustedCAsRequest(role: role.rawValue)
             let cas: AgentPB.TrustedCAs = try await operation.agents.call(name, RPC.Agent.getTrustedCAs, request)
+            // The agents of earlier releases report only names.
+            let known = cas.trustedFingerprints.map(store.name(of:))
             return CARotation.Host(
-                trusts: cas.trusts.map { Set($0.names) }, accepts: cas.accepts.map { Set($0.names) }, issuers: Set(cas.issuers))
+                trusts: cas.trusts.map { Set(known.isEmpty ? $0.names : known) }, accepts: cas.accepts.map { Set($0.names) }, issuers: Set(cas.issuers))
         }
         return Dictionary(zip(names, reports)) { first, _ in first }
     }
