@@ -555,6 +555,18 @@ def test_a_kit_has_what_a_colleague_revoked_before_its_export(env, directory, so
     assert access(rehearsal.machine)["operator", "dave"]["state"] == "revoked"
 
 
+def test_a_backup_from_an_old_checkout_keeps_the_cas_for_a_colleagues_new_key(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    bob = cluster.add_operator("bob", "--full")
+    bob.edit(AGE_RECIPIENT, AGE_RECIPIENT + ", " + OTHER_RECIPIENT)
+    bob.covey("apply", "--yes")
+    bob.covey("backup", "now")
+    archive = cluster.n1.configuration / "ca-keys.tar.age"
+    for_both_keys = archive.read_bytes()
+    assert "the CAs in the backups stay as they are" in cluster.operator.covey("backup", "now")
+    assert archive.read_bytes() == for_both_keys
+
+
 def test_a_kit_from_an_old_checkout_does_not_bring_a_retired_backup_key_back(env, directory):
     rehearsal = Rehearsal(env, directory, voters=1)
     production, machine = rehearsal.production, rehearsal.machine

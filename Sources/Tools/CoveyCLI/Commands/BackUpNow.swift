@@ -86,6 +86,12 @@ extension RecoveryKit {
                 ProgressLog(command.inventory).log("! the CAs in the backups stay as they are, because \(notice)")
                 return nil
             }
+            let inEffect = try command.directory.knownRecord()?.content.inventory.inventory.backup?.caRecipients ?? []
+            guard Set(inEffect).isSubset(of: command.inventory.backup?.caRecipients ?? []) else {
+                ProgressLog(command.inventory).log(
+                    "! the CAs in the backups stay as they are, because \(command.file.path) lacks a backup key that is in effect")
+                return nil
+            }
             return encrypted(try files(of: command.directory), to: recipients)
         } catch { throw OperationError(text: "\(error)") }
     }
