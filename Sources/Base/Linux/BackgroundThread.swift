@@ -26,6 +26,18 @@ package final class BackgroundThread: Sendable {
     /// Lets the thread free its resources when it ends. Call this once, instead of `join`.
     package func detach() { pthread_detach(handle) }
 
+    /// Starts a thread that is never joined, and that takes no signals, so the process may set up their handling later.
+    package static func detach(name: String, _ body: @escaping @Sendable () -> Void) {
+        var all = sigset_t()
+        var before = sigset_t()
+        unsafe sigfillset(&all)
+        // A fault must still reach the crash handler.
+        for number in [SIGSEGV, SIGBUS, SIGILL, SIGTRAP, SIGFPE, SIGABRT] { unsafe sigdelset(&all, number) }
+        unsafe pthread_sigmask(SIG_BLOCK, &all, &before)
+        defer { unsafe pthread_sigmask(SIG_SETMASK, &before, nil) }
+        BackgroundThread(name: name, body).detach()
+    }
+
     /// Lowers the scheduling priority of the calling thread (nice 10), for work that is not urgent.
     package static func lowerPriority() {
         // On Linux this applies to the thread, not to the process. If it fails, the thread keeps its priority.

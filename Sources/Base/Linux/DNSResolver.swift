@@ -24,6 +24,7 @@ package final class DNSResolver {
 
     /// `done` is called immediately for a literal address, and in a later loop iteration for a name that needs a lookup.
     package func resolve(host: String, port: String, _ done: @escaping (LookupResult) -> Void) {
+        if let router = ConnectionRouting.router(for: host), let port = Int(port) { return connect(host, port, through: router, done) }
         if let address = SocketAddress.literal(host: host, port: port) { return done(.success([address])) }
         let name = Name(host: host, port: port)
         if let waiting = pending[name] {
@@ -37,6 +38,16 @@ package final class DNSResolver {
                 return .success(try SocketAddress.resolve(host: host, port: port))
             } catch { return .failure(error) }
         }) { [weak self] response in self?.resolved(name, response) }
+    }
+
+    /// Each attempt has its own thread, so that a host which is down delays no other.
+    private func connect(_ host: String, _ port: Int, through router: any ConnectionRouter, _ done: @escaping (LookupResult) -> Void) {
+        let mailbox = loop.mailbox
+        let box = EventLoopBound(done)
+        BackgroundThread.detach(name: "connect") {
+            let prepared = PreparedConnection { () throws(SystemError) in try router.connect(host, port, timeout: 3_000_000_000) }
+            mailbox.post { box.value(.success([SocketAddress(prepared, host: host, port: port)])) }
+        }
     }
 
     private func resolved(_ name: Name, _ response: LookupResult) {

@@ -30,15 +30,16 @@ package enum Socket {
         return descriptor
     }
 
-    /// Starts a non-blocking connect. When the socket becomes writable, `pendingError` returns the result. `from` is the local address to
-    /// bind if it has the same address family; otherwise the kernel chooses one.
-    package static func connect(_ address: SocketAddress, from own: SocketAddress? = nil) throws(SystemError) -> Int32 {
+    /// Starts a non-blocking connect. When the socket becomes writable, `pendingError` returns the result.
+    package static func connect(_ address: SocketAddress, from source: SourceAddress? = nil) throws(SystemError) -> Int32 {
+        if let prepared = address.prepared { return try prepared.take() }
         let descriptor = try make(address)
         if !address.isUnix { prepare(descriptor) }
-        if let own, own.family == address.family {
+        if let own = source?.address(toward: address) {
             // Leaves the choice of the port to `connect`, so that the same port can serve connections to different members.
             set(descriptor, Int32(IPPROTO_IP), IP_BIND_ADDRESS_NO_PORT, 1)
-            guard unsafe own.withSockaddr({ unsafe covey_bind(descriptor, $0, $1) }) == 0 else {
+            // Behind NAT, the host does not have the address that it advertises.
+            guard unsafe own.withSockaddr({ unsafe covey_bind(descriptor, $0, $1) }) == 0 || errno == EADDRNOTAVAIL else {
                 let error = SystemError("connect from \(own.host)", address.description)
                 close(descriptor)
                 throw error
@@ -87,6 +88,12 @@ package enum Socket {
         defer { close(descriptor) }
         return unsafe address.withSockaddr { unsafe covey_bind(descriptor, $0, $1) } == 0
     }
+
+    /// False if the kernel was started without it.
+    static let hasIPv6: Bool = {
+        let descriptor = socket(AF_INET6, Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
+        return descriptor >= 0 && close(descriptor) == 0
+    }()
 
     private static func make(_ address: SocketAddress) throws(SystemError) -> Int32 {
         let kind = Int32(SOCK_STREAM.rawValue) | Int32(SOCK_NONBLOCK.rawValue) | Int32(SOCK_CLOEXEC.rawValue)

@@ -8,6 +8,8 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
     /// The address in the kernel's format.
     fileprivate var storage: [UInt8]
     package var description: String
+    /// Set if a `ConnectionRouter` has already tried to connect. Such an address can only be passed to `Socket.connect`.
+    private(set) var prepared: PreparedConnection?
 
     package var family: Int32 { Int32(storage[0]) | Int32(storage[1]) << 8 }
     package var isUnix: Bool { family == AF_UNIX }
@@ -27,6 +29,13 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
         -> [SocketAddress]
     {
         try resolve(host: host, port: port, flags: passive ? AI_PASSIVE : 0)
+    }
+
+    /// The addresses to listen on. As in Go, each wildcard address stands for all addresses of both families.
+    package static func listening(host: String, port: String) throws(SystemError) -> [SocketAddress] {
+        let isWildcard = ["", "0.0.0.0", "::"].contains(host)
+        let found = try resolve(host: !isWildcard ? host : Socket.hasIPv6 ? "::" : "0.0.0.0", port: port, passive: true)
+        return found.enumerated().filter { !found[..<$0.offset].contains($0.element) }.map(\.element)
     }
 
     /// Parses a literal IP address; nil for a host name. Never blocks.
@@ -59,7 +68,17 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
     fileprivate init(kernel bytes: UnsafeRawBufferPointer) {
         storage = unsafe Array(bytes)
         description = ""
+        // A socket that listens on both families shows IPv4 addresses as ::ffff:a.b.c.d.
+        if storage.count >= 24, family == AF_INET6, storage[8..<20].elementsEqual([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff]) {
+            storage = [UInt8(AF_INET), 0] + Array(storage[2..<4]) + Array(storage[20..<24]) + [UInt8](repeating: 0, count: 8)
+        }
         description = describe()
+    }
+
+    init(_ prepared: PreparedConnection, host: String, port: Int) {
+        self.prepared = prepared
+        storage = [UInt8(AF_UNSPEC), 0, UInt8(truncatingIfNeeded: port >> 8), UInt8(truncatingIfNeeded: port)]
+        description = host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)"
     }
 
     private init(storage: [UInt8], description: String) {

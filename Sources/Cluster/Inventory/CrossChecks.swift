@@ -30,24 +30,26 @@ extension Inventory {
     private func hostAddresses() -> [InventoryProblem] {
         var found: [InventoryProblem] = []
         var first: [String: String] = [:]
-        for host in hosts {
-            let path = "spec.hosts.\(host.name).address"
-            if AddressText.isWildcard(host.address) {
+        let addresses = hosts.map { ($0, "address", $0.address) } + hosts.compactMap { host in
+            host.separatePeerAddress.map { (host, "peerAddress", $0) }
+        }
+        for (host, key, address) in addresses {
+            let path = "spec.hosts.\(host.name).\(key)"
+            if AddressText.isWildcard(address) {
                 found.append(
                     problem(
-                        path, "\(host.address) is a wildcard address that other hosts cannot connect to",
+                        path, "\(address) is a wildcard address that other hosts cannot connect to",
                         "use the host's own address, and spec.network.listen for the listen address"))
-            } else if supervisor == .systemd && hosts.count > 1 && AddressText.isLoopback(host.address) {
+            } else if supervisor == .systemd && hosts.count > 1 && AddressText.isLoopback(address) {
                 found.append(
                     problem(
-                        path, "\(host.address) cannot be reached from other hosts",
-                        "for a cluster on one machine set spec.supervisor: processes"))
+                        path, "\(address) cannot be reached from other hosts", "for a cluster on one machine set spec.supervisor: processes"))
             }
-            let key = host.address.lowercased()
-            if let other = first[key], supervisor == .systemd {
-                found.append(problem(path, "\(host.address) is also the address of \(other)", "each host needs a unique address"))
+            let owner = first[address.lowercased()] ?? host.name
+            if owner != host.name, supervisor == .systemd {
+                found.append(problem(path, "\(address) is also the address of \(owner)", "each host needs a unique address"))
             }
-            first[key] = first[key] ?? host.name
+            first[address.lowercased()] = owner
         }
         return found
     }

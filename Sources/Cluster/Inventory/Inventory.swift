@@ -30,6 +30,9 @@ package struct Inventory: Sendable, Equatable {
 
         package var name: String
         package var address: String
+        /// Nil unless peers use another network than clients.
+        package var separatePeerAddress: String?
+        package var peerAddress: String { separatePeerAddress ?? address }
         package var zone: String?
         package var role: Role
         package var clientPort: Int
@@ -59,9 +62,12 @@ package struct Inventory: Sendable, Equatable {
         package var clientsUseTLS = true
         package var peersUseTLS = true
 
-        package var clientURL: String { url(clientsUseTLS, clientPort) }
-        package var peerURL: String { url(peersUseTLS, peerPort) }
-        private func url(_ isTLS: Bool, _ port: Int) -> String { "\(isTLS ? "https" : "http")://\(AddressText.inURL(address)):\(port)" }
+        package var clientURL: String { Self.url(clientsUseTLS, address, clientPort) }
+        package var peerURL: String { Self.url(peersUseTLS, peerAddress, peerPort) }
+
+        static func url(_ isTLS: Bool, _ address: String, _ port: Int) -> String {
+            "\(isTLS ? "https" : "http")://\(AddressText.inURL(address)):\(port)"
+        }
 
         /// Describes a host that is no longer in the inventory, from a ledger or a member list.
         package init(name: String, address: String, clientPort: Int, peerPort: Int) {
@@ -193,6 +199,24 @@ package struct Inventory: Sendable, Equatable {
 
     package var hasAdoptedUnits: Bool { hosts.contains { adoptedUnit(of: $0.name) != nil } }
 
+    package func clientListenAddresses(of host: Host) -> [String] { listenAddresses(host.clientListen, advertising: host.address) }
+    package func peerListenAddresses(of host: Host) -> [String] { listenAddresses(host.peerListen, advertising: host.peerAddress) }
+
+    /// Where the host would listen if it were behind NAT; nil if no setting says so.
+    package func natListenAddress(of host: Host) -> String? {
+        guard !host.clientListen.isEmpty else { return listenAddress }
+        return host.clientListen.contains(host.address) ? nil : host.clientListen.first { !AddressText.isLoopback($0) }
+    }
+
+    /// Where the host's member listens for clients and peers.
+    package func listeners(of host: Host) -> [(address: String, port: Int)] {
+        clientListenAddresses(of: host).map { ($0, host.clientPort) } + peerListenAddresses(of: host).map { ($0, host.peerPort) }
+    }
+
+    private func listenAddresses(_ own: [String], advertising address: String) -> [String] {
+        own.isEmpty ? [listenAddress ?? AddressText.listening(for: address)] : own
+    }
+
     package var voters: [Host] { hosts.filter { $0.role == .voter } }
     package var quorum: Int { voters.count / 2 + 1 }
     /// How many voters may fail.
@@ -297,6 +321,10 @@ extension Inventory {
 }
 
 extension Inventory.Host {
+    package static func advice(onForeignAddress address: String) -> String {
+        "\(address) is not an address of this host. Correct it, or if the host is behind NAT, set spec.network.listen: 0.0.0.0"
+    }
+
     fileprivate init(_ member: ResolvedSetting.Member, _ spec: ResolvedSetting) {
         func port(_ name: String) -> Int {
             if let own = member.value.integerIfAny(name) { return Int(own) }
@@ -306,6 +334,7 @@ extension Inventory.Host {
         instance = AgentInstance(spec)
         name = member.name
         address = member.value.text("address")
+        separatePeerAddress = member.value.textIfAny("peerAddress")
         zone = member.value.textIfAny("zone")
         role = member.value.choice("role")
         clientPort = port("client")

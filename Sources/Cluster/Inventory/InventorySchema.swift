@@ -120,7 +120,10 @@ package enum InventorySchema {
     private static let host: [SettingDefinition] = [
         SettingDefinition(
             "address", .text(.address), required: true, becomes: "advertised URLs, certificate names",
-            "Where clients and peers reach this host."),
+            "The IP address or DNS name at which clients, operators and other hosts reach this host."),
+        SettingDefinition(
+            "peerAddress", .text(.address), follows: "the host's address", becomes: "--initial-advertise-peer-urls",
+            "Where the other members reach this one, if they use a separate network."),
         SettingDefinition("zone", .text(.name), "The host's failure domain, such as a rack or an availability zone."),
         SettingDefinition("role", .choice(["voter", "spare"]), default: "voter", "A voting member, or a spare host that can replace one."),
         SettingDefinition("client", .integer(ports), follows: "spec.network.client", "Port for clients on this host."),
@@ -157,8 +160,8 @@ package enum InventorySchema {
             "metrics", .integer(ports), default: "2381", becomes: "--listen-metrics-urls",
             "Port for /metrics and /health without TLS, on the loopback address only."),
         SettingDefinition(
-            "listen", .text(.address), follows: "the host's address", becomes: "the address in the --listen-*-urls",
-            "Address to listen on when it is not the host's own, for example 0.0.0.0 behind NAT."),
+            "listen", .text(.address), follows: "the host's IP address, or all addresses if it has a name",
+            becomes: "the address in the --listen-*-urls", "The address to listen on. Hosts behind NAT need 0.0.0.0, which includes IPv6."),
     ]
 
     private static let storage: [SettingDefinition] = [

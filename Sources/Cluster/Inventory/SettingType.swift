@@ -133,6 +133,15 @@ package enum AddressText {
     /// A server can listen on this address to accept connections on every address, but nobody can connect to it.
     package static func isWildcard(_ text: String) -> Bool { text == "0.0.0.0" || text == "::" }
 
+    /// Where a host listens by default. A name means something only to those who connect, so its host listens on all addresses, and
+    /// relies on TLS and the firewall.
+    package static func listening(for advertised: String) -> String {
+        isIP(advertised) ? advertised : advertised == "localhost" ? "127.0.0.1" : "0.0.0.0"
+    }
+
+    /// Where a host connects to its own listener.
+    package static func reaching(_ listener: String) -> String { isWildcard(listener) ? "127.0.0.1" : listener }
+
     static func isIPv4(_ text: String) -> Bool {
         let parts = text.split(separator: ".", omittingEmptySubsequences: false)
         return parts.count == 4

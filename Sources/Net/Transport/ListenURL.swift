@@ -33,11 +33,7 @@ package struct ListenURL: Sendable, Equatable {
             guard let address = SocketAddress.unix(host) else { throw SystemError("socket path", host, code: ENAMETOOLONG) }
             return [address]
         }
-        var seen: [SocketAddress] = []
-        for address in try SocketAddress.resolve(host: host, port: port, passive: true) where !seen.contains(address) {
-            seen.append(address)
-        }
-        return seen
+        return try SocketAddress.listening(host: host, port: port)
     }
 }
 

@@ -41,7 +41,7 @@ package final class PeerTransport {
         /// Accept other members' certificates without comparing them with the address from which they connect.
         package var skipsAddressCheck = false
         /// The source address for connections to other members; nil lets the kernel choose.
-        package var ownAddress: SocketAddress?
+        package var ownAddress: SourceAddress?
         /// Whether large entries and snapshots are compressed, to and from members that support it.
         package var compressesEntries = true
         package var metrics: NetworkMetrics?

@@ -41,7 +41,7 @@ final class TestMember: PeerTransportDelegate {
         settings.snapshotDirectory = directory
         settings.storePath = directory + "/store"
         settings.checksDatabases = checksDatabases
-        settings.ownAddress = ownAddress.flatMap { SocketAddress.literal(host: $0, port: "0") }
+        settings.ownAddress = ownAddress.map(SourceAddress.init)
         // The port is known only after listening; a free one is found first.
         self.port = port == 0 ? freePort() : port
         settings.peerURLs = [url]

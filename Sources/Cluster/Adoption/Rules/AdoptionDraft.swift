@@ -40,16 +40,20 @@ package struct AdoptionDraft: Sendable, Equatable {
             }
         }
         /// The host part of the peer URL.
-        package var address: String { peerURLs.first.flatMap(url)?.host ?? "" }
+        var peerAddress: String { peerURLs.first.flatMap(url)?.host ?? "" }
+        package var address: String { client?.host ?? peerAddress }
         /// Where to inspect the member's host; nil if the member list gives an invalid name, address or port.
         package var destination: (name: ValidatedName, address: ValidatedAddress, peerPort: UInt16)? {
-            guard let name = ValidatedName(name), let address = ValidatedAddress(address),
+            guard let name = ValidatedName(name), let address = ValidatedAddress(address), ValidatedAddress(peerAddress) != nil,
                 let port = peerURLs.first.flatMap(url).flatMap(portNumber)
             else { return nil }
             return (name, address, port)
         }
-        /// The member's client URL that has the same host as its peer URL.
-        fileprivate var client: MemberURL? { clientURLs.compactMap(url).first { $0.host == address } }
+        /// The member's client URL that has the same host as its peer URL, or else one on another network.
+        fileprivate var client: MemberURL? {
+            let urls = clientURLs.compactMap(url)
+            return urls.first { $0.host == peerAddress } ?? urls.first { !AddressText.isLoopback($0.host) && !AddressText.isWildcard($0.host) }
+        }
     }
 
     /// The generated inventory, as YAML.
@@ -107,9 +111,11 @@ package struct AdoptionDraft: Sendable, Equatable {
                 continue
             }
             var entries = host.address == listed.address ? [] : ["address: \(host.address)"]
+            if host.peerAddress != listed.separatePeerAddress ?? host.address { entries.append("peerAddress: \(host.peerAddress)") }
             for (wanted, given) in zip(host.listenLists, listed.listenLists) {
                 let isMetrics = wanted.key == "metricsListen"
-                let effective = isMetrics || !given.addresses.isEmpty ? given.addresses : [existing.listenAddress ?? listed.address]
+                let advertised = wanted.key == "peerListen" ? listed.peerAddress : listed.address
+                let effective = isMetrics || !given.addresses.isEmpty ? given.addresses : [existing.listenAddress ?? advertised]
                 guard !Set(wanted.addresses).isSubset(of: effective) else { continue }
                 entries.append("\(wanted.key): [\(wanted.addresses.map(QuotedScalar.text).joined(separator: ", "))]")
             }
@@ -201,8 +207,8 @@ package struct AdoptionDraft: Sendable, Equatable {
         }
         if let peer = peers.first, member.client == nil {
             refusals.append(
-                "\(member.name) advertises \(peer.host) to peers but \(clients.map(\.host).joined(separator: ", ")) to clients; Covey "
-                    + "needs one address for both, so also advertise the peer address to clients (--advertise-client-urls)"
+                "\(member.name) advertises \(peer.host) to peers but \(clients.map(\.host).joined(separator: ", ")) to clients, which "
+                    + "other hosts cannot connect to; also advertise the peer address to clients (--advertise-client-urls)"
             )
         }
     }
@@ -371,7 +377,7 @@ package struct AdoptionDraft: Sendable, Equatable {
             }
             if !addresses.contains(address) { addresses.append(address) }
         }
-        guard !addresses.isEmpty, addresses != [kind == "metrics" ? "127.0.0.1" : member.address] else { return [] }
+        guard !addresses.isEmpty, addresses != [kind == "metrics" ? "127.0.0.1" : advertised?.host] else { return [] }
         return ["\(kind)Listen: [\(addresses.map(QuotedScalar.text).joined(separator: ", "))]"]
     }
 
@@ -381,6 +387,10 @@ package struct AdoptionDraft: Sendable, Equatable {
             let address: ValidatedAddress = validated(member.address, "the address of \(name)")
         else { return "" }
         var entries = ["address: \(address.yaml)"]
+        if member.peerAddress != member.address {
+            guard let peers: ValidatedAddress = validated(member.peerAddress, "the peer address of \(name)") else { return "" }
+            entries.append("peerAddress: \(peers.yaml)")
+        }
         let metrics = (member.settings["listen-metrics-urls"] ?? "").split(separator: ",").compactMap { url(String($0)) }
         let urls: [(String, MemberURL?, UInt16)] = [
             ("client", member.client, 2379), ("peer", member.peerURLs.first.flatMap(url), 2380),

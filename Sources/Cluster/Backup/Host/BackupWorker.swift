@@ -104,6 +104,7 @@ package struct BackupWorker: Sendable {
             throw ConfigurationError(
                 description: "\(directories[cluster].hostNameFile) does not contain this host's name; restart the agent")
         }
+        inventory.routeToOwnPorts(of: host)
         let paths = directories[cluster]
         var settings = BackupRunner.Settings(
             cluster: cluster, uid: String(decoding: try FileSystem.read(paths.uidFile), as: UTF8.self),

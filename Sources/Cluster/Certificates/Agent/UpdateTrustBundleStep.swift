@@ -136,8 +136,8 @@ extension Machine {
             guard unit.active == "active", let inventory = renderedInventory,
                 let me = inventory.hosts.first(where: { $0.name == host.name })
             else { return nil }
-            probe = .of(role, paths.tls)
-            (address, port, name) = (inventory.localAddress(me, role), role == .client ? me.clientPort : me.peerPort, me.address)
+            probe = .of(role, paths.tls, from: me)
+            (address, port, name) = (inventory.localAddress(me, role), me.port(role), me.address(role))
         }
         do throws(HandshakeProbe.Failure) {
             return Set(try environment.network.handshake(probe, address, port, name: name).acceptedCAs.map(DistinguishedName.common))

@@ -18,14 +18,14 @@ package enum CertificateKind: String, Sendable, CaseIterable {
 
     package func names(_ host: Inventory.Host, _ inventory: Inventory) -> [String] {
         // An adopted member already has certificates, which only need to be valid for the address that others use.
-        if host.unit != nil && ca.settings(inventory).externalDirectory != nil { return self == .client ? [] : [host.address] }
+        if host.unit != nil && ca.settings(inventory).externalDirectory != nil { return self == .client ? [] : [host.address(ca)] }
         var names: [String]
         switch self {
         case .server:
             names = [host.address, host.name, "localhost", "127.0.0.1", "::1"] + (inventory.extraNames[host.name] ?? [])
         case .peer:
             // Members check the source address of peer connections. If all hosts share one machine, that is 127.0.0.1.
-            names = [host.address, host.name] + (AddressText.isLoopback(host.address) ? ["127.0.0.1"] : [])
+            names = [host.peerAddress, host.name] + (AddressText.isLoopback(host.peerAddress) ? ["127.0.0.1"] : [])
         case .client: names = []
         }
         var seen: Set<String> = []

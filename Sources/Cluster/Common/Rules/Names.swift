@@ -13,6 +13,8 @@ package struct HostRecord: Sendable, Equatable {
     /// The name and the UID of the one cluster that the host belongs to.
     package var cluster: String
     package var uid: String
+    /// Nil unless the host is behind NAT, and so does not have `address`.
+    package var listenAddress: String?
 
     package init(name: String, address: String, port: Int, cluster: String, uid: String) {
         self.name = name
@@ -29,13 +31,15 @@ package struct HostRecord: Sendable, Equatable {
             return nil
         }
         self.init(name: name, address: address, port: Int(port), cluster: cluster, uid: uid)
+        listenAddress = json["listen"]?.string
     }
 
     package var json: JSONValue {
-        .object([
+        let members: [JSONValue.Member] = [
             .init("name", .string(name)), .init("address", .string(address)), .init("port", .number(port)),
             .init("cluster", .string(cluster)), .init("uid", .string(uid)),
-        ])
+        ]
+        return .object(members + (listenAddress.map { [.init("listen", .string($0))] } ?? []))
     }
 }
 

@@ -107,10 +107,8 @@ final class AgentDaemon {
     }
 
     private func serve() throws -> Int32 {
-        let addresses = try SocketAddress.resolve(host: host.address, port: String(host.port), passive: true)
-        guard let address = addresses.first else {
-            throw AgentError(.failed, "\(host.address) is not an address of this host")
-        }
+        if let local = host.listenAddress { ConnectionRouting.use(OwnAddressRouter(host.address, to: AddressText.reaching(local))) }
+        let address = try listenAddress(port: host.port)
         do throws(SystemError) {
             listener = try Listener(
                 address, loop: controlLoop, freeDescriptor: { [service] in HTTPServer.evictConnections(in: [service.server], for: $0) }
@@ -122,9 +120,9 @@ final class AgentDaemon {
             guard error.code == EADDRNOTAVAIL else { throw error }
             throw AgentError(
                 .failed,
-                "this host was enrolled as \(host.name) at \(host.address), which is not one of its addresses. Was "
-                    + "\(paths.identity) copied from that host? To give this host its own identity, run on the operator's "
-                    + "machine: \(Remedy.enroll(host: "HOST"))")
+                "this host was enrolled as \(host.name) at \(host.address), which is not one of its addresses. If it is a copy of that "
+                    + "host, has moved or is behind NAT, correct the inventory, and run on the operator's machine: "
+                    + "\(Remedy.enroll(host: "HOST"))")
         }
         try serveMetrics(host)
         if let notice = try page?.listen(settings.page) { TerminalOutput.error("covey agent: \(notice)\n") }
@@ -144,14 +142,20 @@ final class AgentDaemon {
         return 0
     }
 
+    private func listenAddress(port: Int) throws -> SocketAddress {
+        let place = host.listenAddress ?? AddressText.listening(for: host.address)
+        guard let address = try SocketAddress.listening(host: place, port: String(port)).first else {
+            throw AgentError(.failed, "\(place) is not a valid address")
+        }
+        return address
+    }
+
     /// Served without TLS, as exporters do. The page contains no secrets, and requests can only read.
     private func serveMetrics(_ host: HostRecord) throws {
         guard settings.metrics != "off" else { return }
-        let usual = "\(AddressText.inURL(host.address)):\(paths.agent.instance.metricsPort)"
-        let wanted = settings.metrics.isEmpty ? usual : settings.metrics
-        guard let address = try SocketAddress.listening(at: wanted) else {
-            throw AgentError(.failed, "--metrics \(wanted): expected HOST:PORT or off")
-        }
+        let given = settings.metrics
+        guard let address = try given.isEmpty ? listenAddress(port: paths.agent.instance.metricsPort) : SocketAddress.listening(at: given)
+        else { throw AgentError(.failed, "--metrics \(given): expected HOST:PORT or off") }
         let endpoint = MetricsEndpoint(loop, metricsServer, metrics, webhookReceipts, recordFile: paths.recordCopy)
         metricsServer.router.http = { request, call, _ in endpoint.handle(call, method: request.method, target: request.target) }
         metricsListener = try Listener(
@@ -175,7 +179,7 @@ final class AgentDaemon {
         let statusLine = StatusLine(metrics, notifier)
         let observer = agent.healthObserver(ClusterProbe(isRoutine: true), inheriting: lastFindings())
         var controllers: [any Controller] = [
-            ClusterMonitor(loop, actor, observer, paths, address: host.address, metrics, statusLine, page),
+            ClusterMonitor(loop, actor, observer, paths, metrics, statusLine, page),
             StatusReporter(agent: actor, statusLine: statusLine, http: MemberHTTPClient(lazilyOn: loop, .none)),
             WebhookNotifier(loop, actor, metrics, webhookReceipts, host: host.name, root: paths.root),
         ]

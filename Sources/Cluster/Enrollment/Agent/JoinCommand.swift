@@ -7,6 +7,7 @@ import Crypto
 import Glibc
 import Host
 import IO
+import Inventory
 import JSON
 import Linux
 import Primitives
@@ -44,8 +45,9 @@ struct JoinCommand {
         // `install` repeats this check. Here it refuses before anything is created on either machine.
         let isReclaimed = try check(host, release: input["release"]?.string ?? "", reclaim: input["reclaim"]?.bool == true)
         if !isReclaimed { try TrustAnchorPin(directories).check(pin: input["pin"]?.string ?? "", release: input["release"]?.string ?? "") }
+        let located = try Self.locate(host)
         let pem = try prepare(host.name)
-        try savePendingHost(host)
+        try savePendingHost(located)
         var response = [JSONValue.Member("request", .string(pem))]
         if let old = try EnrolledHost(directories), old.machine.host.uid == host.uid {
             // A record that cannot be read confirms nothing.
@@ -89,7 +91,7 @@ struct JoinCommand {
         guard old.cluster == host.cluster else {
             throw Refusal(description: "cluster \(old.uid) is named \(old.cluster), not \(host.cluster). Clusters cannot be renamed")
         }
-        guard old.name == host.name || isForeignAddress(old.address) else {
+        guard old.name == host.name || Self.isCopy(old) else {
             throw Refusal(
                 description:
                     "this host is already enrolled as \(old.name), not \(host.name). Hosts cannot be renamed: "
@@ -115,10 +117,24 @@ struct JoinCommand {
         return String(decoding: csr.pem, as: UTF8.self)
     }
 
-    /// An identity with another host's IP address was copied from that host, and may be replaced. A DNS name is assumed to be this host's.
-    private func isForeignAddress(_ address: String) -> Bool {
-        SocketAddress.literal(host: address, port: "0") != nil && !Socket.isLocalAddress(address)
+    /// Nil for a name that resolves only to a loopback address here, or to nothing.
+    private static func hasAddress(_ address: String) -> Bool? {
+        guard !AddressText.isIP(address) else { return Socket.isLocalAddress(address) }
+        let found = SourceAddress.addresses(of: address).filter { !$0.isHostLocal }
+        return found.isEmpty ? nil : found.contains { Socket.isLocalAddress($0.host) }
     }
+
+    /// Keeps the listen address only if this host is behind NAT.
+    static func locate(_ host: HostRecord) throws -> HostRecord {
+        var host = host
+        let hasAddress = hasAddress(host.address)
+        if hasAddress == true { host.listenAddress = nil }
+        guard hasAddress == false, host.listenAddress == nil, AddressText.isIP(host.address) else { return host }
+        throw Refusal(description: Inventory.Host.advice(onForeignAddress: host.address))
+    }
+
+    /// An identity with another host's address was copied from that host, and may be replaced.
+    private static func isCopy(_ host: HostRecord) -> Bool { host.listenAddress == nil && hasAddress(host.address) == false }
 
     private func install(_ input: JSONValue) throws -> JSONValue {
         guard let certificate = input["certificate"]?.string, let ca = input["ca"]?.string,

@@ -49,7 +49,7 @@ struct TokenJoinCommand: Sendable {
             guard let json = try? JSONValue(parsing: response.record), let record = HostRecord(json), record.name == host else {
                 return "the operator's machine returned no valid record for this host"
             }
-            try command.savePendingHost(record)
+            try command.savePendingHost(JoinCommand.locate(record))
             let started = try command.installCertificate(
                 certificate: response.certificate, ca: response.ca, pin: CAFingerprint.of(ca), trust: response.trust ?? .init(),
                 release: release)

@@ -21,7 +21,10 @@ struct ClusterMonitor: Controller {
     /// For the metrics pages of members with and without TLS.
     private let secure: MemberHTTPClient
     private let plain: MemberHTTPClient
-    private let peer: MemberHTTPClient
+    private let loop: EventLoopBound<EventLoop>
+    private let peerCredentials: TLSCredentials
+    /// It connects from where the member does. An empty address stands for the kernel's choice.
+    private var peer: (address: String, client: MemberHTTPClient)
     private var observer: HealthObserver
     private var slowLeader = SlowLeaderDetector()
     private var ports = [PortMonitor(.client), PortMonitor(.peer)]
@@ -35,7 +38,7 @@ struct ClusterMonitor: Controller {
     private static let diskSampleInterval: UInt64 = 10_000_000_000
 
     init(
-        _ loop: EventLoop, _ agent: HostActor, _ observer: HealthObserver, _ paths: ClusterPaths, address: String,
+        _ loop: EventLoop, _ agent: HostActor, _ observer: HealthObserver, _ paths: ClusterPaths,
         _ metrics: AgentMetrics, _ statusLine: StatusLine, _ page: AgentStatusPage?
     ) {
         self.agent = agent
@@ -48,10 +51,11 @@ struct ClusterMonitor: Controller {
             trustedCA: paths.client + "/ca.crt", certificate: paths.client + "/client.crt", key: paths.client + "/client.key")
         secure = MemberHTTPClient(lazilyOn: loop, credentials)
         plain = MemberHTTPClient(lazilyOn: loop, .none)
-        let peerCredentials = TLSCredentials(
+        self.loop = EventLoopBound(loop)
+        peerCredentials = TLSCredentials(
             trustedCA: "\(paths.tls)/\(CertificateFiles.peerCA)", certificate: "\(paths.tls)/\(CertificateFiles.peer)",
             key: "\(paths.tls)/\(CertificateFiles.peerKey)")
-        peer = MemberHTTPClient(lazilyOn: loop, peerCredentials, from: SocketAddress.literal(host: address, port: "0"))
+        peer = ("", MemberHTTPClient(lazilyOn: loop, peerCredentials))
     }
 
     private var isConfirmingPorts: Bool { ports.contains(where: \.isConfirming) }
@@ -71,7 +75,7 @@ struct ClusterMonitor: Controller {
             await probePorts(round, http)
             await updatePage(round, http)
             // The next round must make new connections, with certificates that may have been renewed.
-            for client in [secure, plain, peer] { await client.resetConnections() }
+            for client in [secure, plain, peer.client] { await client.resetConnections() }
             await record(round.report, round.host, round.inventory)
         } catch { agent.environment.events.warn("the cluster cannot be observed: \(error)") }
         // A round that has waited for a silent host has already taken that long.
@@ -110,8 +114,14 @@ struct ClusterMonitor: Controller {
     }
 
     private mutating func probePorts(_ round: HealthObserver.Round, _ http: MemberHTTPClient) async {
+        // etcd lets the kernel choose its source address.
+        let source = round.inventory.engine.binary == nil ? round.inventory.hosts.first { $0.name == round.host }?.peerAddress : nil
+        if peer.address != source ?? "" {
+            let address = await runBlocking { source.map(SourceAddress.init) }
+            peer = (source ?? "", MemberHTTPClient(lazilyOn: loop.value, peerCredentials, from: address))
+        }
         for (index, monitor) in ports.enumerated() where monitor.isDue(at: Clock.monotonic(), round.view) {
-            let failed = await monitor.targets(of: round.host, in: round.report).concurrentMap { [plain, peer] host in
+            let failed = await monitor.targets(of: round.host, in: round.report).concurrentMap { [plain, peer = peer.client] host in
                 let client = monitor.role == .client ? http : host.peersUseTLS ? peer : plain
                 return await Self.isOpen(monitor.role, of: host, client) ? nil : host.name
             }
@@ -122,9 +132,10 @@ struct ClusterMonitor: Controller {
 
     /// A whole request is made, because servers log a connection that ends before its handshake.
     private static func isOpen(_ role: CARole, of host: Inventory.Host, _ http: MemberHTTPClient) async -> Bool {
-        switch await http.send(host.address, host.port(role), "/version") {
+        switch await http.send(host.address(role), host.port(role), "/version") {
         case .success: true
-        case .failure(.connect), .failure(.refused), .failure(.timeout): false
+        // A peer port closes a connection from an address that is not in the certificate.
+        case .failure(.connect), .failure(.refused), .failure(.timeout), .failure(.closed): false
         // An adopted member may use other peer certificates than those that the agent has.
         case .failure: role == .peer
         }

@@ -27,7 +27,7 @@ package struct AgentProbeLimits {
     }
 
     package func check(_ targets: [AgentPB.ProbeTarget], by caller: Principal) throws(AgentError) {
-        let addresses = Set(inventories.flatMap(\.hosts).map(\.address))
+        let addresses = Set(inventories.flatMap(\.hosts).flatMap { [$0.address, $0.peerAddress] })
         guard !caller.isOperator, let outsider = targets.first(where: { !addresses.contains($0.address) }) else { return }
         throw machine.denied("\(outsider.address.reported) is not in any inventory on this host")
     }

@@ -1,8 +1,8 @@
 // Detects another process on a port of a server that is not running. A new member on this host could not start either.
 
 import Glibc
+import Inventory
 import Linux
-import Operations
 import Rules
 
 enum PortCheck: HostHealthCheck {
@@ -13,8 +13,8 @@ enum PortCheck: HostHealthCheck {
         else { return nil }
         // After a move, the next server will listen at the new address.
         host.address = machine.host.address
-        for (role, port) in [(CARole.client, host.clientPort), (.peer, host.peerPort)] {
-            do throws(SystemError) { try machine.environment.network.checkCanListen(inventory.localAddress(host, role), port) } catch {
+        for (address, port) in inventory.listeners(of: host) {
+            do throws(SystemError) { try machine.environment.network.checkCanListen(address, port) } catch {
                 // The server itself may have been started in the meantime.
                 guard error.code == EADDRINUSE, (try? machine.unit().mainProcess) == 0 else { continue }
                 return HealthFinding(

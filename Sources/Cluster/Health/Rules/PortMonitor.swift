@@ -58,7 +58,7 @@ package struct PortMonitor: Sendable {
         if let source = sources.first, sources.count == 1, blocked.count > 1, reachable == 1 {
             let text =
                 "new connections from \(source) to the \(role.rawValue) ports of all other members fail. No other host reports that, "
-                + "so check the firewall and the MTU of \(source) first"
+                + "so check the firewall\(role == .peer ? ", the source address" : "") and the MTU of \(source) first"
             return [Symptom(.portBlocked, on: source, .degraded, text, remedies)]
         }
         if reachable == 0, role == .peer {
@@ -99,5 +99,6 @@ extension AgentPB.ObserveResponse {
 }
 
 extension Inventory.Host {
+    package func address(_ role: CARole) -> String { role == .client ? address : peerAddress }
     package func port(_ role: CARole) -> Int { role == .client ? clientPort : peerPort }
 }

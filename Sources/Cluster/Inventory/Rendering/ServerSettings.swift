@@ -18,6 +18,8 @@ package struct MemberIdentity: Sendable, Equatable {
     /// data.
     package var clusterID = ""
     package var memberID = ""
+    /// The source addresses of its peers' connections are then unknown.
+    package var isBehindNAT = false
 
     package init(
         state: State, token: String, members: [(name: String, peerURL: String)], clusterID: String = "", memberID: String = ""
@@ -131,8 +133,7 @@ package struct ServerSettings: Sendable, Equatable {
         names: EtcdFlagNaming = .experimental
     ) {
         func listenURLs(_ addresses: [String], _ usesTLS: Bool, _ port: Int) -> String {
-            (addresses.isEmpty ? [inventory.listenAddress ?? listenable(host.address)] : addresses)
-                .map { "\(usesTLS ? "https" : "http")://\(AddressText.inURL($0)):\(port)" }.joined(separator: ",")
+            addresses.map { Inventory.Host.url(usesTLS, $0, port) }.joined(separator: ",")
         }
         set("name", host.name)
         set("data-dir", directories.data)
@@ -140,9 +141,9 @@ package struct ServerSettings: Sendable, Equatable {
         if let file = directories.ackWatermarkFile { set("ack-watermark-file", file) }
         if !identity.clusterID.isEmpty { set("expected-cluster-id", identity.clusterID) }
         if !identity.memberID.isEmpty { set("expected-member-id", identity.memberID) }
-        set("listen-client-urls", listenURLs(host.clientListen, host.clientsUseTLS, host.clientPort))
+        set("listen-client-urls", listenURLs(inventory.clientListenAddresses(of: host), host.clientsUseTLS, host.clientPort))
         set("advertise-client-urls", host.clientURL)
-        set("listen-peer-urls", listenURLs(host.peerListen, host.peersUseTLS, host.peerPort))
+        set("listen-peer-urls", listenURLs(inventory.peerListenAddresses(of: host), host.peersUseTLS, host.peerPort))
         set("initial-advertise-peer-urls", host.peerURL)
         // The agent needs 127.0.0.1, which cannot be bound beside a wildcard address.
         let coversLoopback = host.metricsListen.contains { ["0.0.0.0", "::", "127.0.0.1"].contains($0) }
@@ -153,6 +154,7 @@ package struct ServerSettings: Sendable, Equatable {
         set("strict-reconfig-check", true)
         tuning(inventory)
         security(inventory, directories.tls)
+        if identity.isBehindNAT, host.peersUseTLS, host.peerAddress == host.address { set("peer-skip-client-san-verification", true) }
         if let directory = directories.revocations {
             if host.clientsUseTLS { set("client-crl-file", "\(directory)/\(CertificateFiles.revokedClients)") }
             if host.peersUseTLS { set("peer-crl-file", "\(directory)/\(CertificateFiles.revokedPeers)") }
@@ -284,6 +286,8 @@ package struct ServerSettings: Sendable, Equatable {
         // names. etcd 3.4, 3.5 and 3.7 read the list at each incoming handshake; they neither cut open connections nor check outgoing ones.
         table["client-crl-file"] = isForEtcd ? ("ClientTLSInfo", "CRLFile") : ("client-transport-security", "client-crl-file")
         table["peer-crl-file"] = isForEtcd ? ("PeerTLSInfo", "CRLFile") : ("peer-transport-security", "crl-file")
+        table["peer-skip-client-san-verification"] =
+            isForEtcd ? ("PeerTLSInfo", "SkipClientSANVerify") : ("peer-transport-security", "skip-client-san-verification")
         return table
     }
 
@@ -300,10 +304,4 @@ package struct ServerSettings: Sendable, Equatable {
 
     /// Always adds quotes, because YAML would misread values such as `off` or `a: b`.
     static func quoted(_ text: String) -> String { QuotedScalar.text(text) }
-}
-
-/// The listen address for a host. For a DNS name, which only the connecting side resolves, the member listens on all addresses and relies
-/// on TLS and the firewall.
-private func listenable(_ address: String) -> String {
-    AddressText.isIP(address) ? address : address == "localhost" ? "127.0.0.1" : "0.0.0.0"
 }

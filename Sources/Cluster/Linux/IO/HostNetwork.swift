@@ -64,17 +64,10 @@ package struct LinuxNetwork: HostNetwork {
     }
 
     package func routeProblem(to address: String, _ port: Int) -> String? {
-        do throws(SystemError) {
-            guard let target = try SocketAddress.resolve(host: address, port: String(port)).first else { return "no such host" }
-            let descriptor = try Socket.connect(target)
-            defer { close(descriptor) }
-            var pollEntry = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
-            guard unsafe poll(&pollEntry, 1, Int32(Self.connectSeconds * 1_000)) == 1 else {
-                return "no response within \(Self.connectSeconds) s"
-            }
-            let code = Socket.pendingError(descriptor)
-            return code == 0 || code == ECONNREFUSED ? nil : SystemError("connect", address, code: code).reason
-        } catch { return error.code == ECONNREFUSED ? nil : error.reason }
+        do throws(SystemError) { close(try Socket.open(address, port, timeout: UInt64(Self.connectSeconds) * 1_000_000_000)) } catch {
+            return error.code == ECONNREFUSED ? nil : error.code == ETIMEDOUT ? "no response within \(Self.connectSeconds) s" : error.reason
+        }
+        return nil
     }
 
     package func resolutionNote(_ address: String) -> String {
@@ -89,10 +82,7 @@ package struct LinuxNetwork: HostNetwork {
     }
 
     package func checkCanListen(_ address: String, _ port: Int) throws(SystemError) {
-        guard let place = try SocketAddress.resolve(host: address, port: String(port), passive: true).first else {
-            throw SystemError("resolve", address, code: EINVAL, detail: "it is not a valid address")
-        }
-        close(try Socket.listen(place))
+        for place in try SocketAddress.listening(host: address, port: String(port)) { close(try Socket.listen(place)) }
     }
 
     package func httpStatus(_ origin: HTTPOrigin, _ path: String, trustedCA: String) -> Result<Int, HTTPClientError> {

@@ -15,9 +15,11 @@ package struct MemberFiles {
 
     /// Only the recorded membership decides whether a member creates a new cluster, never the responses of other members.
     package func identity(_ ledger: Ledger) -> MemberIdentity {
-        MemberIdentity(
+        var identity = MemberIdentity(
             state: ledger.state == .pending ? .new : .existing, token: ledger.token, members: ledger.members.map { ($0.name, $0.peerURL) },
             clusterID: ledger.clusterID, memberID: ledger.members.first { $0.name == machine.name }?.id ?? "")
+        identity.isBehindNAT = machine.host.listenAddress != nil
+        return identity
     }
 
     /// The files from which this host's server is started; empty for a host that is not a member. `forNextStart`: they are about to be

@@ -22,7 +22,7 @@ package final class MemberHTTPClient: @unchecked Sendable {
     private let loop: EventLoop
     private let mailbox: EventLoopMailbox
     private let credentials: TLSCredentials
-    private let source: SocketAddress?
+    private let source: SourceAddress?
     private var client: HTTP1Client?
 
     /// Fails when the certificates cannot be read.
@@ -33,7 +33,7 @@ package final class MemberHTTPClient: @unchecked Sendable {
 
     /// Loads the certificates at the first request, because they may not exist yet. A peer port compares `source`, the local address,
     /// with the certificate.
-    package init(lazilyOn loop: EventLoop, _ credentials: TLSCredentials, from source: SocketAddress? = nil) {
+    package init(lazilyOn loop: EventLoop, _ credentials: TLSCredentials, from source: SourceAddress? = nil) {
         self.source = source
         self.loop = loop
         self.credentials = credentials

@@ -111,17 +111,8 @@ package final class GRPCChannel: Sendable {
 
     /// Whether a TCP connection can be opened, which distinguishes a busy or hung server from an unreachable one.
     package func acceptsConnections() async -> Bool {
-        await withCheckedContinuation { continuation in
-            BackgroundThread(name: "connect") { [address, port] in
-                let isOpen = bestEffort { () throws -> Bool in
-                    guard let target = try SocketAddress.resolve(host: address, port: String(port)).first else { return false }
-                    let descriptor = try Socket.connect(target)
-                    defer { Glibc.close(descriptor) }
-                    var entry = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
-                    return unsafe poll(&entry, 1, 200) == 1 && Socket.pendingError(descriptor) == 0
-                }
-                continuation.resume(returning: isOpen ?? false)
-            }.detach()
+        await runBlocking { [address, port] in
+            bestEffort { Glibc.close(try Socket.open(address, port, timeout: 400_000_000)) } != nil
         }
     }
 

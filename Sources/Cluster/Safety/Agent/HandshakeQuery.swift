@@ -17,13 +17,17 @@ enum HandshakeQuery: AgentQuery {
         guard request.targets.count <= ConnectivityProber.targetsMax else {
             throw AgentError(.invalidRequest, "the request may name at most \(ConnectivityProber.targetsMax) endpoints")
         }
-        let paths = try await agent.run { host throws(AgentError) in
+        let (paths, inventory, name) = try await agent.run { host throws(AgentError) in
             try AgentProbeLimits(host.machine).check(request.targets, by: caller.principal)
-            return host.machine.paths
+            return (host.machine.paths, host.machine.inventory, host.machine.name)
         }
+        let own = inventory?.hosts.first { $0.name == name }
         let handshakes = await request.targets.concurrentMap { [environment = agent.environment] target in
+            // etcd lets the kernel choose its source address, so the probe must, too.
+            let source = inventory?.engine.binary == nil || target.host == name ? own : nil
             let probe: HandshakeProbe? =
-                target.role == ConnectivityProber.agentRole ? .ofAgent(paths) : CARole(rawValue: target.role).map { .of($0, paths.tls) }
+                target.role == ConnectivityProber.agentRole
+                ? .ofAgent(paths) : CARole(rawValue: target.role).map { .of($0, paths.tls, from: source) }
             return await environment.runtime.offload { environment.network.reach(target, with: probe) }
         }
         return AgentPB.ProbeTLSResponse(handshakes: handshakes)

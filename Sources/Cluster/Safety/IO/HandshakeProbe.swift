@@ -3,7 +3,6 @@
 
 import Crypto
 import Glibc
-import Inventory
 import Linux
 import Primitives
 import TLS
@@ -18,6 +17,8 @@ package struct HandshakeProbe: Sendable {
     package var usesHTTP2 = false
     /// False to accept any certificate, in order to inspect it.
     package var verifies = true
+    /// The name or address to connect from; nil lets the kernel choose.
+    package var source: String?
 
     package init(
         trustedCA: String, certificate: String, key: String, limit: UInt64 = 3_000_000_000, usesHTTP2: Bool = false, verifies: Bool = true
@@ -82,22 +83,13 @@ package struct HandshakeProbe: Sendable {
         let context: TLSContext
         do throws(TLSError) { context = try TLSContext(configuration) } catch { throw Failure(description: "\(error)") }
         let descriptor: Int32
-        do throws(SystemError) {
-            guard let address = try SocketAddress.resolve(host: host, port: String(port)).first else {
-                throw SystemError("resolve", host, code: ENOENT)
-            }
-            descriptor = try Socket.connect(address)
-        } catch {
-            let isUnresolved = error.code == EADDRNOTAVAIL && !AddressText.isIP(host)
-            throw Failure(description: isUnresolved ? "no such host" : error.reason, isRefused: error.code == ECONNREFUSED)
+        let source = source.map(SourceAddress.init)
+        let began = Clock.monotonic()
+        do throws(SystemError) { descriptor = try Socket.open(host, port, timeout: timeout, from: source) } catch {
+            throw Failure(description: error.reason, isRefused: error.code == ECONNREFUSED, isTimeout: error.code == ETIMEDOUT)
         }
         defer { close(descriptor) }
-        var wire = ProbeSocket(descriptor: descriptor, end: Clock.monotonic() + timeout)
-        try wire.wait(POLLOUT)
-        let problem = Socket.pendingError(descriptor)
-        guard problem == 0 else {
-            throw Failure(description: SystemError("connect", host, code: problem).reason, isRefused: problem == ECONNREFUSED)
-        }
+        var wire = ProbeSocket(descriptor: descriptor, end: began + timeout)
         let session = context.makeClientSession(host: name)
         session.start(cipher: &wire.cipher)
         while !session.isEstablished { try wire.exchange(session) }

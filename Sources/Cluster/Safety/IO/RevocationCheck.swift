@@ -112,7 +112,8 @@ struct RevocationCheck: Sendable {
         let probe = HandshakeProbe(trustedCA: credentials.trustedCA, certificate: credentials.certificate, key: credentials.key)
         return await runBlocking {
             do throws(HandshakeProbe.Failure) {
-                _ = try probe.handshakeWithRetries(host.address, kind == .peer ? host.peerPort : host.clientPort, name: host.address)
+                let role = kind == .peer ? CARole.peer : .client
+                _ = try probe.handshakeWithRetries(host.address(role), host.port(role), name: host.address(role))
                 return .accepted
             } catch { return error.isRefused ? .portClosed : error.isTimeout ? .noResponse : .rejected(error.description) }
         }

@@ -32,8 +32,8 @@ package struct ConnectivityProber: Sendable {
     package func ports(of host: Inventory.Host, locally: Bool = false) -> [AgentPB.ProbeTarget] {
         CARole.inUse(inventory).map { role in
             AgentPB.ProbeTarget(
-                host: host.name, address: locally ? inventory.localAddress(host, role) : host.address,
-                port: UInt64(role == .client ? host.clientPort : host.peerPort), role: role.rawValue, name: host.address)
+                host: host.name, address: locally ? inventory.localAddress(host, role) : host.address(role),
+                port: UInt64(host.port(role)), role: role.rawValue, name: host.address(role))
         }
     }
 
@@ -61,9 +61,15 @@ package struct ConnectivityProber: Sendable {
     /// Connects from every host to the others' agents, and to the ports that their members use or will use.
     package func probePorts(_ hosts: [Inventory.Host]) async -> [Result] {
         await probe(among: hosts) { host in
-            [(host.instance.agentPort, Self.agentRole), (host.clientPort, Self.portRole), (host.peerPort, Self.portRole)].map {
-                AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64($0), role: $1)
-            }
+            [AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64(host.instance.agentPort), role: Self.agentRole)]
+                + Self.routes(to: host)
+        }
+    }
+
+    /// The ports of the host's member, on which nothing needs to listen.
+    package static func routes(to host: Inventory.Host) -> [AgentPB.ProbeTarget] {
+        [CARole.client, .peer].map {
+            AgentPB.ProbeTarget(host: host.name, address: host.address($0), port: UInt64(host.port($0)), role: portRole)
         }
     }
 
@@ -96,9 +102,11 @@ extension Inventory {
     /// The address at which a host reaches its own member.
     package func localAddress(_ host: Host, _ role: CARole = .client) -> String {
         let own = role == .client ? host.clientListen : host.peerListen
-        guard !own.contains(host.address), let listenAddress = own.first ?? listenAddress else { return host.address }
+        let advertised = host.address(role)
+        guard !own.contains(advertised), let listenAddress = own.first ?? listenAddress else { return advertised }
         guard AddressText.isWildcard(listenAddress) else { return listenAddress }
-        return listenAddress == "::" ? "::1" : "127.0.0.1"
+        // A connection to the peer port comes from the advertised address, and so needs its family.
+        return (role == .peer && AddressText.isIP(advertised) ? advertised : listenAddress).contains(":") ? "::1" : "127.0.0.1"
     }
 
     /// Refuses to stop a member whose service also runs other workloads, such as a static pod of the kubelet.

@@ -159,7 +159,7 @@ package final class HTTP1Client {
         package var idleTimeout: UInt64 = 4_000_000_000
         package var idlePerOrigin = 8
         /// The source address for outgoing connections. If nil, the kernel chooses one.
-        package var ownAddress: SocketAddress?
+        package var ownAddress: SourceAddress?
         package var parser = HTTPLimits()
 
         package init() {}

@@ -1,22 +1,17 @@
-// The SetMemberLocalAddr feature gate. Members only accept a connection from an address listed in its certificate. A host with several
-// addresses normally connects from the one that the kernel prefers; with this feature gate, it connects from its advertised address.
+// Members accept a connection only from an address in its certificate, so a member connects from the one that it advertises. etcd does
+// that only with the feature gate SetMemberLocalAddr, and not for a name. Switching the gate off lets the kernel choose.
 
 import Linux
-import Telemetry
 
 enum PeerSourceAddress {
-    /// The source address for outgoing peer connections; nil lets the kernel choose. As in etcd, URLs with host names are ignored.
-    static func choose(_ configuration: ServerConfiguration, _ logger: Logger) -> SocketAddress? {
-        guard configuration.gates["SetMemberLocalAddr"] else { return nil }
-        let urls = configuration.advertisePeerURLs
-        let own = urls.lazy.compactMap { SocketAddress.literal(host: $0.host, port: "0") }.first { !$0.isHostLocal }
-        if let own {
-            logger.info("setting member local address", ["LocalAddr": .text(own.host)])
-        } else {
-            logger.warn(
-                "unable to set a member local address due to lack of suitable local addresses",
-                ["advertise-peer-urls": .texts(urls.map(\.description))])
+    static func choose(_ configuration: ServerConfiguration) -> SourceAddress? {
+        let gate = "SetMemberLocalAddr"
+        guard configuration.gates[gate] || !configuration.gates.isExplicitlySet(gate) else { return nil }
+        let hosts = configuration.advertisePeerURLs.filter { !$0.isUnix }.map(\.host).filter { host in
+            host != "localhost" && SocketAddress.literal(host: host, port: "0")?.isHostLocal != true
         }
-        return own
+        // Of several networks, only the kernel knows the one that leads to a peer.
+        guard Set(hosts).count == 1 || configuration.gates[gate] else { return nil }
+        return hosts.first.map(SourceAddress.init)
     }
 }

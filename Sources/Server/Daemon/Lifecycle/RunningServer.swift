@@ -59,7 +59,7 @@ final class RunningServer {
     private var backgroundTasks: [AnyObject] = []
     private var isStopping = false
     private var isServing = false
-    private lazy var dialAddress = PeerSourceAddress.choose(configuration, logger)
+    private lazy var dialAddress = PeerSourceAddress.choose(configuration)
     private(set) var exitCode: Int32 = 0
     private(set) var endedBySignal: Int32?
 

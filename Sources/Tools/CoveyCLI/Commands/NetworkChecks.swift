@@ -15,9 +15,9 @@ struct NetworkChecks {
     static func run(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
         let hosts = (view.record?.hosts ?? session.inventory.hosts).filter { !session.agents.excluded.contains($0.name) }
         let targets = hosts.flatMap { host in
-            let ports = [view.instance.agentPort, host.clientPort, host.peerPort].map { ($0, ConnectivityProber.portRole) }
-            let agent = view.agents[host.name] == nil ? [(view.instance.agentPort, ConnectivityProber.agentRole)] : []
-            return (ports + agent).map { AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64($0.0), role: $0.1) }
+            let roles = [ConnectivityProber.portRole] + (view.agents[host.name] == nil ? [ConnectivityProber.agentRole] : [])
+            return roles.map { AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64(view.instance.agentPort), role: $0) }
+                + ConnectivityProber.routes(to: host)
         }
         let (prober, names) = (ConnectivityProber(session.agents, session.inventory), hosts.map(\.name).sorted())
         let probes = await names.filter { view.agents[$0] != nil }.concurrentMap { name in

@@ -336,5 +336,7 @@ extension HostRecord {
             throw OperationError(.refused, text: "the inventory of \(inventory.name) has no metadata.uid")
         }
         self.init(name: host.name, address: host.address, port: inventory.instance.agentPort, cluster: inventory.name, uid: uid)
+        // The host keeps it only if it is behind NAT.
+        listenAddress = inventory.natListenAddress(of: host)
     }
 }

@@ -28,9 +28,9 @@ struct HTTPFetch {
         let address = endpoint.firstRange(of: "://").map { String(endpoint[$0.upperBound...]) } ?? endpoint
         guard let (host, port) = HostPort.split(address) else { return nil }
         // The caller reports the failure.
-        guard let resolved = try? SocketAddress.resolve(host: host, port: port).first,
-            let descriptor = try? Socket.connect(resolved)
-        else { return nil }
+        guard let port = Int(port), let descriptor = try? Socket.open(host, port, timeout: UInt64(timeoutMilliseconds) * 1_000_000) else {
+            return nil
+        }
         defer { close(descriptor) }
         var session: TLSSession?
         if isSecure {
@@ -47,7 +47,6 @@ struct HTTPFetch {
     }
 
     private func exchange(_ request: Bytes) -> Bytes? {
-        guard waits(for: POLLOUT), Socket.pendingError(descriptor) == 0 else { return nil }
         var outgoing: Bytes = []
         if let tls {
             tls.start(cipher: &outgoing)
