@@ -29,7 +29,7 @@ package enum PipedProcess {
         _ words: [String], input: [UInt8], within nanoseconds: UInt64? = nil, inputFile: Int32? = nil, errorFile: Int32? = nil,
         outputLimit: Int = .max
     ) throws(SystemError) -> Result {
-        guard let program = words.first, input.count <= inputMax else {
+        guard !words.isEmpty, input.count <= inputMax else {
             throw SystemError("exec", words.first ?? "", code: EINVAL)
         }
         let end = nanoseconds.map { Clock.monotonic() + $0 }
@@ -38,7 +38,7 @@ package enum PipedProcess {
         guard unsafe covey_pipe(&down) == 0, unsafe covey_pipe(&up) == 0 else { throw SystemError("pipe") }
         let process: pid_t
         do throws(SystemError) {
-            process = try start(words, program, input: inputFile ?? down[0], output: up[1], errors: errorFile, isGroup: end != nil)
+            process = try start(words, input: inputFile ?? down[0], output: up[1], errors: errorFile, isGroup: end != nil)
         } catch {
             for end in down + up { close(end) }
             throw error
@@ -53,17 +53,19 @@ package enum PipedProcess {
         let (output, isLate) = end.map { readOutput(up[0], of: process, until: $0) } ?? (readOutput(up[0], limit: outputLimit), false)
         if isLate { stop(process) }
         if output.count > outputLimit { kill(process, SIGKILL) }
+        return Result(outcome: wait(for: process), output: output, timedOut: isLate)
+    }
+
+    package static func wait(for process: pid_t) -> ChildProcess.Outcome {
         var status: Int32 = 0
         while unsafe waitpid(process, &status, 0) < 0, errno == EINTR {}
         let signal = status & 0x7f
-        return Result(
-            outcome: signal == 0 ? .exited(status >> 8 & 0xff) : .killed(signal: signal), output: output, timedOut: isLate)
+        return signal == 0 ? .exited(status >> 8 & 0xff) : .killed(signal: signal)
     }
 
     /// `isGroup` gives the process its own process group, so that it can be killed together with its children.
-    private static func start(
-        _ words: [String], _ program: String, input: Int32, output: Int32, errors: Int32?, isGroup: Bool
-    ) throws(SystemError) -> pid_t {
+    package static func start(_ words: [String], input: Int32, output: Int32, errors: Int32?, isGroup: Bool) throws(SystemError) -> pid_t {
+        let program = words.first ?? ""
         var actions = unsafe posix_spawn_file_actions_t()
         unsafe posix_spawn_file_actions_init(&actions)
         defer { unsafe posix_spawn_file_actions_destroy(&actions) }

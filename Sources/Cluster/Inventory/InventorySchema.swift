@@ -56,7 +56,7 @@ package enum InventorySchema {
         SettingDefinition("maintenance", .record(maintenance), "Maintenance windows and tasks."),
         SettingDefinition("policy", .record(policy), "Safety limits and automatic actions."),
         SettingDefinition(
-            "ssh", .record(ssh), "How this machine reaches the hosts to install Covey. What is not set here comes from ~/.ssh/config."),
+            "ssh", .record(ssh), "How this machine reaches the hosts over SSH. What is not set here comes from ~/.ssh/config."),
         SettingDefinition(
             "hooks", .record(hooks),
             "Commands to run before and after each step of an operation, on the machine that started it."),
@@ -413,12 +413,15 @@ package enum InventorySchema {
     ]
 
     private static let ssh: [SettingDefinition] = [
-        SettingDefinition("user", .text(SSHSettings.userRule), "The user to log in as: root, or one who may use sudo without a password."),
+        SettingDefinition("user", .text(SSHSettings.userRule), "The user to log in as: root, or one who may use sudo."),
         SettingDefinition("port", .integer(ports), "The port of the hosts' SSH servers."),
         SettingDefinition(
             "key", .text(SSHSettings.keyRule), follows: "the SSH agent's keys, and the default ones",
             "The private key, also for the jump host. A relative path starts at the inventory's directory."),
         SettingDefinition("jump", .text(SSHSettings.jumpRule), "The jump host through which SSH connects, as `USER@HOST:PORT`."),
+        SettingDefinition(
+            "addresses", .table(key: .name, .text(SSHSettings.destinationRule), count: 0...64), follows: "each host's address",
+            "By host name, another address for SSH, or an alias from ~/.ssh/config."),
     ]
 
     private static let hooks: [SettingDefinition] = [

@@ -6,15 +6,19 @@ package struct SSHSettings: Sendable, Equatable {
     package var key: String?
     /// `[USER@]HOST[:PORT]`
     package var jump: String?
+    /// By the host's name, where ssh connects if not to its address.
+    package var addresses: [String: String] = [:]
 
     package init() {}
 
     init(_ spec: ResolvedSetting) {
         (user, port) = (spec.textIfAny("ssh.user"), spec.integerIfAny("ssh.port"))
         (key, jump) = (spec.textIfAny("ssh.key"), spec.textIfAny("ssh.jump"))
+        addresses = Dictionary(uniqueKeysWithValues: (spec.find("ssh.addresses")?.members ?? []).map { ($0.name, $0.value.shown) })
     }
 
     static let userRule = rule("user name", allowing: "._-@")
+    static let destinationRule = rule("address or alias", allowing: "._-:")
     static let keyRule = rule("path", allowing: "._-@/~+")
     static let jumpRule = rule("jump host", allowing: "._-@:")
 

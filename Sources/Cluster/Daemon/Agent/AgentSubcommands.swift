@@ -151,8 +151,12 @@ package enum AgentSubcommands {
         return withAgent(typed) { TrustAnchorPin($0).release() }
     }
 
-    /// The internal commands that `covey host enroll` and `covey adopt` run over ssh. Nil for any other command line.
+    /// The internal commands that an operator's machine runs over ssh. Nil for any other command line.
     package static func runInternalCommand(_ line: [String]) -> Int32? {
+        if line == ["agent", "relay"] {
+            StreamMultiplexer.relay()
+            return 0
+        }
         // The option comes first, so that a release without instances refuses the command instead of ignoring the option.
         let instance = AgentInstance.all.first { $0.arguments == Array(line.dropFirst().prefix(1)) } ?? .first
         let words = line.filter { !instance.arguments.contains($0) }

@@ -35,7 +35,7 @@ extension Subcommand {
                 Option("cacert", .text, "CA bundle that verifies the members' server certificates."),
                 Option("cert", .text, "Client certificate. If authentication is enabled, it must be root's."),
                 Option("key", .text, "Private key of the client certificate."),
-                Option("ssh-user", .text, "The SSH user: root, or one who may use sudo without a password."),
+                Option("ssh-user", .text, "The SSH user: root, or one who may use sudo."),
                 Option("ssh-port", .text, "The SSH port."), Option("ssh-key", .text, "The SSH private key."),
                 Option("ssh-jump", .text, "The SSH jump host, as USER@HOST:PORT."),
                 Option(
@@ -84,7 +84,7 @@ private struct AdoptCommand {
         guard ValidatedName(name) != nil else { throw OperationError(.usage, text: "\"\(name)\" is not a valid name for a cluster") }
         let (settings, sshLine) = try sshSettings(existing)
         let ssh = SSHTransport(settings, inventoryPath: path, remoteShell: values.text("remote-shell"))
-        let members = try members(ssh)
+        let members = try members(ssh, existing)
         let isInspected = members.allSatisfy { $0.process != nil }
         var draft = AdoptionDraft(name, members, ssh: sshLine)
         if let existing { draft.compare(with: existing, at: path) }
@@ -126,7 +126,13 @@ private struct AdoptCommand {
         return (settings, sample.sshLine)
     }
 
-    private func members(_ ssh: SSHTransport) throws -> [AdoptionDraft.Member] {
+    private func members(_ ssh: SSHTransport, _ existing: Inventory?) throws -> [AdoptionDraft.Member] {
+        let hosts = endpoints.compactMap { try? URLList.parseOne($0.contains("://") ? $0 : "https://" + $0) }.filter { !$0.isUnix }.map { url in
+            let listed = existing?.hosts.first { $0.address == url.host }
+            return listed ?? Inventory.Host(name: "endpoint", address: url.host, clientPort: 0, peerPort: 0)
+        }
+        SSHRouter.shared.add(hosts, of: nil, ssh)
+        SSHRouter.shared.prepare()
         let responses = BlockingQueue<Result<[ClusterMember], ClientError>>()
         var configuration = ClientConfiguration(endpoints: endpoints, timeout: .seconds(10))
         configuration.tls = credentials.tls

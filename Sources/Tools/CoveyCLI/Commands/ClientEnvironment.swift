@@ -81,6 +81,7 @@ package struct ClientEnvironment {
         let hasTLS = ["cacert", "cert", "key"].contains { value(of: "--" + $0) ?? ProcessEnvironment["ETCDCTL_" + $0.uppercased()] != nil }
         guard let given else {
             guard let found = try find() else { return words }
+            SSHRouter.shared.prepare()
             // An identity of the user's own still needs the cluster's CA.
             for (key, text) in found.variables.dropFirst() where !hasTLS || ["ETCDCTL_ENDPOINTS", "ETCDCTL_CACERT"].contains(key) {
                 if value(of: "--" + key.dropFirst("ETCDCTL_".count).lowercased()) == nil { unsafe setenv(key, text, 0) }
@@ -95,10 +96,11 @@ package struct ClientEnvironment {
                 text: "COVEY_CONTEXT selects \(name), but ETCDCTL_ENDPOINTS names other servers. Unset one, or add --context \(name)")
         }
         // These endpoints may have nothing to do with the cluster, so its problems matter only if it was named.
-        guard !hasTLS, let found = context == nil ? bestEffort(find) ?? nil : try find(),
+        guard let found = context == nil || hasTLS ? bestEffort(find) ?? nil : try find(),
             Set(given.split(separator: ",")).isSubset(of: found.endpoints.split(separator: ","))
         else { return words }
-        for (key, text) in found.certificates { unsafe setenv(key, text, 0) }
+        SSHRouter.shared.prepare()
+        for (key, text) in found.certificates where !hasTLS { unsafe setenv(key, text, 0) }
         return words
     }
 }

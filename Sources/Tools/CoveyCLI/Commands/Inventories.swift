@@ -38,7 +38,7 @@ extension Subcommand {
             description: "Without addresses, it describes a cluster for `covey up`. With -o json, it is printed as JSON.",
             options: [
                 Option("name", .text, default: "main", "The cluster's name."),
-                Option("user", .text, "The SSH user: root, or one who may use sudo without a password."),
+                Option("user", .text, "The SSH user: root, or one who may use sudo."),
                 Option("port", .text, "The SSH port."), Option("key", .text, "The SSH private key."),
                 Option("jump", .text, "The SSH jump host, as USER@HOST:PORT."),
             ])

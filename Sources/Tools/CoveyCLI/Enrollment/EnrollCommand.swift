@@ -157,10 +157,13 @@ struct EnrollCommand: Sendable {
             guard release.isEmpty || wanted.count == 1 else {
                 throw OperationError(.usage, text: "--release applies to exactly one host; specify it")
             }
+            file.addRoutes(directory)
+            SSHRouter.shared.prepare()
             try checkNotEnrolledElsewhere(wanted)
             try checkCAIsCurrent()
             // The hosts are contacted first, so that no CA is created for a cluster that already has one.
             if token == nil { try HostInstaller(ssh: ssh, binaries: binaries, events: events).install(on: wanted) }
+            SSHRouter.shared.retry()
             let responses = token == nil ? try wanted.mapOnThreads(request).values() : []
             try checkNoExistingCA()
             try willCreate()
@@ -175,6 +178,7 @@ struct EnrollCommand: Sendable {
             _ = try Array(zip(wanted, responses)).mapOnThreads { host, response in
                 if let certificate = try install(host, response, caSet, trust) { try waitForAgent(on: host, presenting: certificate) }
             }.values()
+            SSHRouter.shared.prepare()
             return 0
         } catch { throw OperationError(error) }
     }

@@ -26,6 +26,7 @@ extension ClusterCommand {
         let candidates = inventory.hosts.filter { host in
             record?.membership?.member(named: host.name) == nil && (isNeeded(host) || !wasEnrolled(host))
         }
+        if !candidates.isEmpty { SSHRouter.shared.prepare() }
         let missing = zip(candidates, try candidates.mapOnThreads { $0.hasAgent() }.values()).filter { !$0.1 }.map(\.0)
         // The file may still list a host that has been replaced or evicted since this machine last looked.
         if !missing.isEmpty, !isRecordFresh, let reader = try ClusterObserver(file, directory).reader() {

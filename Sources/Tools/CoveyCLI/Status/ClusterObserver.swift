@@ -43,6 +43,7 @@ struct ClusterObserver: Sendable {
     init(_ file: InventoryFile, _ directory: StateDirectory, credentials given: TLSCredentials = .none) {
         self.file = file
         self.directory = directory
+        file.addRoutes(directory)
         let beside = file.path.lastIndex(of: "/").map { String(file.path[..<$0]) } ?? "."
         var usual = directory.client
         if FileSystem.isAccessible(ClusterCAs.operatorDirectory(directory) + "/agent.crt") {
@@ -84,6 +85,7 @@ struct ClusterObserver: Sendable {
                 text: "this machine has no certificate for cluster \(inventory.name) in \(directory.root).\n\(ClusterCAs.noAccessAdvice)")
         case .host, .outside: break
         }
+        SSHRouter.shared.prepare()
     }
 
     /// An operator observes through the agents, and has no client certificate until a lost client CA has been replaced.
@@ -95,6 +97,7 @@ struct ClusterObserver: Sendable {
     func reader(storesRecords: Bool = true) throws(OperationError) -> ClusterReader? {
         guard case .operator = vantagePoint else { return nil }
         let (uid, own) = (try directory.uid(of: file), CallerIdentity.toAgents(directory))
+        SSHRouter.shared.prepare()
         try renewOperator()
         do {
             let environment = Environment(

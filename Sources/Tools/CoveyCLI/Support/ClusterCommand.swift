@@ -28,6 +28,7 @@ struct ClusterCommand: Sendable {
         source = file.document
         directory = try StateDirectory(values.text("state-dir"), of: file.inventory)
         self.file = try directory.resolving(file)
+        self.file.addRoutes(directory)
     }
 
     var inventory: Inventory { file.inventory }

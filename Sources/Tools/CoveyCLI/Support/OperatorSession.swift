@@ -132,6 +132,7 @@ struct OperatorSession: Sendable {
 extension ClusterCommand {
     /// Opens a session, and runs the event loop until `act` returns an exit code.
     func run(_ act: @escaping Subcommand.ClusterHandler) -> Int32 {
+        SSHRouter.shared.prepare()
         do {
             let (loop, interruption, log) = (try EventLoop(), InterruptHandler(), ProgressLog(inventory))
             let signals = try interruption.watch(loop, log)

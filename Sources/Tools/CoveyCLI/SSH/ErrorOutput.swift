@@ -9,7 +9,7 @@ final class ErrorOutput: Sendable {
     /// The descriptor for the command's stderr.
     let writeEnd: Int32
     private let readEnd: Int32
-    private let reader: BackgroundThread
+    private let hasEnded = BlockingQueue<Void>()
     private let tail = Tail()
 
     private final class Tail: Sendable { let bytes = Mutex<[UInt8]>([]) }
@@ -25,7 +25,10 @@ final class ErrorOutput: Sendable {
             throw SystemError("socketpair")
         }
         (readEnd, writeEnd) = (ends[0], ends[1])
-        reader = BackgroundThread(name: "errors") { [readEnd, tail] in Self.collect(from: readEnd, into: tail, host) }
+        BackgroundThread.detach(name: "errors") { [readEnd, tail, hasEnded] in
+            Self.collect(from: readEnd, into: tail, host)
+            hasEnded.close()
+        }
     }
 
     private static func collect(from descriptor: Int32, into tail: Tail, _ host: String?) {
@@ -45,7 +48,7 @@ final class ErrorOutput: Sendable {
     /// Returns the last lines. Must be called exactly once, after the command has ended.
     func finish() -> [Substring] {
         shutdown(readEnd, Int32(SHUT_RD))
-        reader.join()
+        _ = hasEnded.takeAll()
         close(readEnd)
         close(writeEnd)
         return String(decoding: tail.bytes.withLock { $0 }, as: UTF8.self).split(whereSeparator: \.isNewline)
