@@ -69,6 +69,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     case findListeners(host: String)
     case synchronizeClock(host: String)
     case checkDisk(host: String)
+    case mountDisks(host: String)
     case readKernelLog(host: String)
     /// `instance` has the arguments that select the agent.
     case onAgent(AgentCommand, instance: [String] = [])
@@ -112,7 +113,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     /// Whether it repairs a host. Such causes are removed before a command is tried again.
     package var isOnHost: Bool {
         switch self {
-        case .startAgent, .restartServer, .reloadUnits, .findListeners, .synchronizeClock, .checkDisk, .readKernelLog: true
+        case .startAgent, .restartServer, .reloadUnits, .findListeners, .synchronizeClock, .checkDisk, .mountDisks, .readKernelLog: true
         default: false
         }
     }
@@ -185,6 +186,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .findListeners(let host): return "ss -ltnp (on \(host))"
         case .synchronizeClock(let host): return "timedatectl set-ntp true (on \(host))"
         case .checkDisk(let host): return "df -h /var/lib/covey /var/lib/covey-agent /etc/covey (on \(host))"
+        case .mountDisks(let host): return "mount -a (on \(host))"
         case .readKernelLog(let host): return "journalctl -k -n 100 (on \(host))"
         case .onAgent(let command, let instance): return (["covey agent"] + command.words + instance).joined(separator: " ")
         }

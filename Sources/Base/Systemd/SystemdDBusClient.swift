@@ -159,6 +159,12 @@ package final class InhibitorLock {
         return try activeState(at: path)
     }
 
+    /// Whether the service has had a process since the host has booted.
+    package func hasBeenStarted(_ unit: String) throws(DBusError) -> Bool {
+        guard let path = try loadedPath(of: unit) else { return false }
+        return try number(path, "org.freedesktop.systemd1.Service", "ExecMainPID", "u") != 0
+    }
+
     /// False for a unit that is not in use.
     package func isDisabled(_ unit: String) throws(DBusError) -> Bool {
         guard let path = try loadedPath(of: unit) else { return false }

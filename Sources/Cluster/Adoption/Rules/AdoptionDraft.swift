@@ -377,7 +377,7 @@ package struct AdoptionDraft: Sendable, Equatable {
             }
             if !addresses.contains(address) { addresses.append(address) }
         }
-        guard !addresses.isEmpty, addresses != [kind == "metrics" ? "127.0.0.1" : advertised?.host] else { return [] }
+        guard !addresses.isEmpty, addresses != [kind == "metrics" ? "127.0.0.1" : advertised?.host ?? ""] else { return [] }
         return ["\(kind)Listen: [\(addresses.map(QuotedScalar.text).joined(separator: ", "))]"]
     }
 

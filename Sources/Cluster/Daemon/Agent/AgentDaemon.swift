@@ -186,6 +186,7 @@ final class AgentDaemon {
         if supervisor == "processes" {
             controllers.append(HostController(agent: actor, interval: .milliseconds(200)) { $0.machine.backend.tick() })
         }
+        if supervisor == "systemd" { controllers.append(MountWaiter(actor)) }
         // The heartbeat comes from the host's actor, so that an agent that hangs there is restarted. A lost one is followed by another.
         if let interval = notifier.watchdogInterval {
             controllers.append(HostController(agent: actor, interval: .nanoseconds(interval / 2)) { _ in try? notifier.watchdog() })

@@ -80,6 +80,7 @@ package final class LinuxHostSystem: HostSystem {
             switch action {
             case .start, .restart:
                 try release.verifyActiveBinary()
+                try DataMounts(machine).remember()
                 try Quarantine(machine).moveOrphanedLog()
                 if try backend.needsReload(cluster) { try backend.reload() }
                 // Starting a server that already runs does not change its release.

@@ -94,6 +94,14 @@ package final class ManagedHost {
         return verified != nil
     }
 
+    /// For when the mounts of the data have arrived.
+    package func startWaitingServer() {
+        do throws(AgentError) {
+            guard let record = try machine.record(), try memberGuard.startEnabledServer(record) else { return }
+            machine.emit(.maintenance("the data is mounted, so the server is started", isFailure: false))
+        } catch { machine.emit(.startRefused(error.message)) }
+    }
+
     private func stopRetiredServer() {
         // A failure is retried by `enforceRecord`.
         guard let record = machine.knownRecord, machine.fileErrors.reporting(else: false, { try memberGuard.stopRetiredServer(record) })

@@ -18,6 +18,10 @@ package protocol ServiceBackend: AnyObject {
     func needsReload(_ cluster: String) throws(SupervisorError) -> Bool
     /// What Covey has installed for the supervisor and is gone: unit files, or the server's user.
     func missingParts() throws(SystemError) -> [String]
+    /// Those of the host, outside the agent's sandbox. Nil if the supervisor cannot make a server depend on them.
+    func mountPoints() throws(SystemError) -> [String]?
+    /// Whether the server has been started since the host has booted.
+    func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool
     /// The unit's files have changed.
     func reload() throws(SupervisorError)
     /// Returns before the server has started; `state` reports the progress.
@@ -54,6 +58,8 @@ package protocol ServiceBackend: AnyObject {
 
 extension ServiceBackend {
     package func missingParts() throws(SystemError) -> [String] { [] }
+    package func mountPoints() throws(SystemError) -> [String]? { nil }
+    package func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool { true }
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String] { [] }

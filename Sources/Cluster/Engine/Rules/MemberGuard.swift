@@ -59,6 +59,17 @@ package struct MemberGuard {
         }
     }
 
+    /// Starts a server that should have started with its host. Returns whether it did.
+    package func startEnabledServer(_ record: ClusterRecord) throws(AgentError) -> Bool {
+        let unit = try system.unit()
+        guard unit.isEnabled, !unit.isMasked, ["inactive", "failed"].contains(unit.active), system.memberData().state == .present else {
+            return false
+        }
+        try checkMayStart(record)
+        try system.control(.start)
+        return true
+    }
+
     /// Stops and masks a server that the record has retired, and returns whether it did. Nothing follows from a record that merely lacks
     /// the member, and the data is kept.
     package func stopRetiredServer(_ record: ClusterRecord) throws(AgentError) -> Bool {

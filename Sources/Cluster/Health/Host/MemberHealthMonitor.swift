@@ -48,9 +48,13 @@ package final class MemberHealthMonitor {
         if unit.mainProcess == 0 { exitMessage = unit.lastError }
         let now = machine.runtime.monotonic
         withBackupsSince = unit.active == "active" && inventory?.backup != nil ? withBackupsSince ?? now : nil
+        let unmounted = machine.fileErrors.reporting(else: nil) { try DataMounts(machine).problem(inventory) }
+            .map { HealthFinding(problem: .missingMount, evidence: $0).check }
         guard let ledger = machine.knownRecord?.membership, ledger.state == .active,
             ledger.members.contains(where: { $0.name == machine.name && $0.wasStarted })
-        else { return installationFindings() + [AgentIdentityCheck.evaluate(machine)?.check].compactMap(\.self) }
+        else { return findingsOfSpare(unmounted) + [AgentIdentityCheck.evaluate(machine)?.check].compactMap(\.self) }
+        // The other checks would describe the directory below the mount.
+        if let unmounted { return [unmounted] }
         let data = machine.paths.data(inventory)
         let log = inventory?.walDirectory.map { machine.paths.root + $0 } ?? data + "/member/wal"
         let member = HealthCheckContext(
@@ -73,10 +77,9 @@ package final class MemberHealthMonitor {
     }
 
     /// A host without a member endangers nothing, but it cannot get one.
-    private func installationFindings() -> [AgentPB.Check] {
-        guard var check = machine.fileErrors.reporting(else: nil, { try InstallationCheck.evaluate(machine)?.check }) else { return [] }
-        check.verdict = .warn
-        return [check]
+    private func findingsOfSpare(_ unmounted: AgentPB.Check?) -> [AgentPB.Check] {
+        let installation = machine.fileErrors.reporting(else: nil) { try InstallationCheck.evaluate(machine)?.check }
+        return [unmounted, installation].compactMap(\.self).map { AgentPB.Check(name: $0.name, verdict: .warn, evidence: $0.evidence) }
     }
 
     /// A server's last message is read only when it does not run as it should, because this means reading the journal.

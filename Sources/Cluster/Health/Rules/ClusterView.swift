@@ -117,6 +117,7 @@ package struct ClusterView: Sendable {
 
     /// Refuses hosts that could not start a server. Overrides are only suspects, so they do not prevent a new member.
     package func checkCanStartServer(on hosts: [String]) throws(Refusal) {
+        try checkStartObstacles(on: hosts, among: [.missingMount])
         try checkStartObstacles(on: hosts.filter { agents[$0]?.has(.portInUse) == true })
         guard let host = hosts.first(where: { agents[$0]?.isInstallationIncomplete == true }) else { return }
         throw Refusal("HOSTS", "\(host) lacks a part of Covey's installation", "To restore it", .enroll(host: host))

@@ -33,7 +33,7 @@ package struct FindingCode: Sendable, Hashable {
     init(_ problem: HealthProblem) {
         switch problem {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .unitOverride, .portInUse, .installation,
-            .readOnlyDisk, .expiredCertificate, .descriptors:
+            .readOnlyDisk, .missingMount, .expiredCertificate, .descriptors:
             self.init(problem.rawValue, .hostFault)
         case .restarts: self.init(problem.rawValue, .serverState)
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .renewal, .caExpiry, .waiting:
@@ -44,7 +44,7 @@ package struct FindingCode: Sendable, Hashable {
     }
 
     static let ofBackups = [HealthProblem.backups, .backup, .backupTarget, .backupWorker].map(FindingCode.init)
-    static let ofFailingDisks: [FindingCode] = [.memberStalled, .slowDisk, .init(.readOnlyDisk)]
+    static let ofFailingDisks: [FindingCode] = [.memberStalled, .slowDisk, .init(.readOnlyDisk), .init(.missingMount)]
     /// Applications cannot write.
     static let outages: [FindingCode] = [.noSpace, .corruption, .closed, .allPortsBlocked]
 

@@ -8,6 +8,7 @@ import Protobuf
 package enum HealthProblem: String, Sendable, CaseIterable {
     case disk = "disk.full"
     case readOnlyDisk = "disk.read-only"
+    case missingMount = "disk.unmounted"
     case data = "data.gone"
     case damagedData = "data.damaged"
     case foreignData = "data.owner"
@@ -40,7 +41,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case backupsAreGood = "backup.verified"
 
     /// They keep a server from starting until an administrator repairs the host.
-    package static let startObstacles: [HealthProblem] = [.portInUse, .unitOverride]
+    package static let startObstacles: [HealthProblem] = [.missingMount, .portInUse, .unitOverride]
     package static let backupObstacles: [HealthProblem] = [.backupOverride, .backupWorker]
 
     /// A finding and a note both say this, and the status line shows it once.
@@ -56,7 +57,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .installation, .backups, .expiredCertificate:
             .fail
-        case .readOnlyDisk, .unitOverride, .portInUse, .descriptors: .fail
+        case .readOnlyDisk, .missingMount, .unitOverride, .portInUse, .descriptors: .fail
         case .backup, .backupTarget, .backupDamage, .backupRival, .growth, .healingBlocked, .caExpiry, .renewal: .warn
         case .backupKey, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: .warn
         case .backupsAreGood, .waiting: .pass
@@ -67,7 +68,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     package func blocksNothingToDo(isHealthy: Bool) -> Bool {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .installation, .unitOverride, .portInUse: true
-        case .readOnlyDisk: true
+        case .readOnlyDisk, .missingMount: true
         case .restarts, .descriptors: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
         case .renewal, .expiredCertificate, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: false
@@ -85,6 +86,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .unreadableFile: .checkDisk(host: host)
         case .readOnlyDisk: .readKernelLog(host: host)
+        case .missingMount: .mountDisks(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
         case .restarts, .backupsAreGood, .backupRival, .backupKey, .growth, .spaceExhausted, .healingBlocked, .caExpiry, .waiting: nil
         case .backups, .backup, .backupTarget, .backupDamage: .backUpNow
@@ -104,6 +106,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk: "one of its disks is full"
         case .readOnlyDisk: "one of its file systems is read-only"
+        case .missingMount: "the file system of its data is not mounted"
         case .data: "its data is gone"
         case .damagedData: "parts of its data are damaged"
         case .foreignData: "its data belongs to another member"

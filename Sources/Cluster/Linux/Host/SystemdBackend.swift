@@ -66,6 +66,13 @@ package final class SystemdBackend: ServiceBackend {
         try InstalledUnits.missing().map(\.path) + (SystemAccount.ids("covey") == nil ? ["the user covey"] : [])
     }
 
+    package func mountPoints() throws(SystemError) -> [String]? { try MountTable(reading: MountTable.ofHost).mounts.map(\.path) }
+
+    package func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool {
+        let unit = try unit(cluster)
+        return try withBus { bus throws(DBusError) in try bus.hasBeenStarted(unit) }
+    }
+
     package func reload() throws(SupervisorError) { try withBus { bus throws(DBusError) in try bus.reload() } }
 
     /// To stop the kubelet would stop more than a member.

@@ -84,7 +84,7 @@ extension ClusterView {
     func obstacle(toJoining host: String) -> String? {
         guard let agent = agents[host], let inventory = record?.inventory.inventory else { return "its agent is unreachable" }
         guard agent.recordProblem.isEmpty else { return agent.recordProblem }
-        if agent.problems.contains(where: { $0.name == HealthProblem.disk.rawValue }) { return HealthProblem.disk.text }
+        if let problem = [HealthProblem.disk, .missingMount].first(where: agent.has) { return problem.text }
         guard agent.data?.state == .absent || [.formerMember, .currentMember].contains(dataOwner(on: host)) else {
             return "it has data of an unknown member"
         }

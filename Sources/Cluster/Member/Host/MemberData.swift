@@ -28,6 +28,7 @@ package struct MemberData {
             {
                 return AgentPB.MemberData(state: .unknown, reason: conflict)
             }
+            if let problem = try DataMounts(machine).problem(inventory) { return AgentPB.MemberData(state: .unknown, reason: problem) }
             let directory = machine.paths.data(inventory)
             #if PLANTED_DEFECTS
                 if PlantedDefect.unreadableIsAbsent.isPlanted, !machine.disk.isAccessible(directory) {

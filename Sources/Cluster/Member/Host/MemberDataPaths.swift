@@ -35,6 +35,7 @@ package struct MemberDataPaths: Sendable {
     /// `quarantined` names a quarantine entry to read instead of the member's data.
     package init(_ machine: Machine, quarantined: String = "") throws(AgentError) {
         let (record, inventory, isUnit) = (try machine.record(), machine.inventory, machine.backend.name == "systemd")
+        try DataMounts(machine).require(inventory)
         (data, wal) = (machine.paths.data(inventory), machine.paths.separateLog(inventory))
         (target, formats) = (record?.target.inventory ?? inventory, DataFormatSupport(machine))
         ackWatermarkFile =

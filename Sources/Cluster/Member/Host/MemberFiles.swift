@@ -84,6 +84,7 @@ package struct MemberFiles {
 
     /// Directories that the unit does not create must exist and belong to the server before it starts.
     package func createDataDirectories(_ inventory: Inventory) throws(AgentError) {
+        guard try machine.perform({ try DataMounts(machine).problem(inventory) }) == nil else { return }
         if let log = machine.paths.separateLog(inventory), inventory.adoptedUnit(of: machine.name) == nil { try checkCanMove(log) }
         let data = machine.paths.data(inventory)
         let isOwn = !machine.paths.hasDefaultData(inventory) || machine.backend.name == "processes"

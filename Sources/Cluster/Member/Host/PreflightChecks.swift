@@ -26,7 +26,14 @@ package struct PreflightChecks {
         response.isClockSynchronized = isClockSynchronized
         guard !request.cluster.isEmpty else { return response }
         let parent = parentOfData(request)
-        var checks = [clock, swap, diskSpace(parent), fileSystem(parent)]
+        var checks = [clock, swap]
+        let data = machine.paths.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(machine.cluster)" : request.dataDirectory)
+        // Nothing below a missing mount is measured, or written to.
+        if let problem = try machine.perform({ try DataMounts(machine).problem(machine.inventory, data: data) }) {
+            response.checks = checks + [check(HealthProblem.missingMount.rawValue, .fail, problem)]
+            return response
+        }
+        checks += [diskSpace(parent), fileSystem(parent)]
         if let record = try machine.record(), record.membership != nil {
             let foreign = MemberData(machine).ownershipProblem(record)
             checks.append(
@@ -35,9 +42,8 @@ package struct PreflightChecks {
                 checks += request.ports.map { port(Int($0), request.address) }
             }
         } else {
-            let path = machine.paths.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(machine.cluster)" : request.dataDirectory)
-            let isInUse = isInUse(path)
-            checks.append(emptyDataCheck(path, isInUse: isInUse))
+            let isInUse = isInUse(data)
+            checks.append(emptyDataCheck(data, isInUse: isInUse))
             // A member that runs has them.
             if !isInUse { checks += request.ports.map { port(Int($0), request.address) } }
         }

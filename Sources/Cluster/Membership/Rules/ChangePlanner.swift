@@ -128,6 +128,7 @@ package struct ChangePlanner {
             throw refusal
         }
         try view.checkAddress(of: host)
+        try view.checkStartObstacles(on: [name], among: [.missingMount])
         guard agent.data?.state == .absent || agent.data?.state == .present, agent.unit != nil else {
             throw Refusal(
                 "DATA", "it is unknown whether \(name) has member data: \(agent.data?.reason ?? "it did not report any")",

@@ -1,0 +1,90 @@
+// Remembers which mounts hold a member's data, because the directory below a failed mount looks like lost data (ADR 54). The memory is a
+// drop-in of the server's unit, so systemd does not start the server without them either.
+
+import IO
+import Inventory
+import Linux
+import Rules
+
+package struct DataMounts {
+    static let dropInName = "40-mounts.conf"
+    private static let assertion = "AssertPathIsMountPoint="
+
+    private let machine: Machine
+
+    package init(_ machine: Machine) { self.machine = machine }
+
+    private var dropIn: String { "\(machine.paths.root)/etc/systemd/system/covey-server@\(machine.cluster).service.d/\(Self.dropInName)" }
+
+    /// Nil if no mount is missing. `data` replaces the inventory's data directory.
+    package func problem(_ inventory: Inventory?, data: String? = nil) throws(SystemError) -> String? {
+        guard let mounted = try machine.backend.mountPoints() else { return nil }
+        if let missing = try remembered().first(where: { !mounted.contains($0) }) {
+            return "\(missing) is not mounted. The data is on that file system, and is used again as soon as it is mounted. If it is "
+                + "gone for good, mount a new disk there, or delete \(machine.displayPath(dropIn))"
+        }
+        let directories = try directories(inventory, data: data)
+        guard try !machine.disk.exists(directories[0] + "/member") else { return nil }
+        let lines = try machine.disk.textOrEmpty(machine.paths.root + "/etc/fstab").split(separator: "\n")
+        let listed = lines.map { $0.split(whereSeparator: \.isWhitespace) }.filter { $0.count > 1 && !$0[0].hasPrefix("#") }.map { fields in
+            "/" + fields[1].split(separator: "/").joined(separator: "/")
+        }
+        for path in holding(directories, among: listed) where try !mounted.contains(resolved(path)) {
+            return "\(path) is not mounted, although /etc/fstab lists it, and the data belongs there"
+        }
+        return nil
+    }
+
+    package func require(_ inventory: Inventory?) throws(AgentError) {
+        guard let problem = try machine.perform({ try problem(inventory) }) else { return }
+        throw AgentError(.refused, "\(machine.name): \(problem)")
+    }
+
+    /// Forgets nothing while a mount is missing.
+    package func remember() throws(AgentError) {
+        try machine.perform {
+            guard let inventory = machine.inventory, let mounted = try machine.backend.mountPoints(), case let known = try remembered(),
+                known.allSatisfy(mounted.contains), case let current = holding(try directories(inventory), among: mounted), current != known
+            else { return }
+            let text = "# The mounts of the member's data. The agent writes this file.\n[Unit]\n" + current.map { "\(Self.assertion)\($0)\n" }.joined()
+            try machine.disk.makeDirectories(FileSystem.parent(of: dropIn), mode: 0o755)
+            try machine.disk.write(Array(text.utf8), to: dropIn, mode: 0o644)
+            try machine.backend.reload()
+        }
+    }
+
+    private func remembered() throws(SystemError) -> [String] {
+        try machine.disk.textOrEmpty(dropIn).split(separator: "\n").filter { $0.hasPrefix(Self.assertion) }.map {
+            String($0.dropFirst(Self.assertion.count))
+        }
+    }
+
+    /// The data directory comes first.
+    private func directories(_ inventory: Inventory?, data: String? = nil) throws(SystemError) -> [String] {
+        try [data ?? machine.paths.data(inventory), machine.paths.separateLog(inventory)].compactMap(\.self).map(resolved)
+    }
+
+    private func holding(_ directories: [String], among mountPoints: [String]) -> [String] {
+        Set(mountPoints).filter { point in point != "/" && directories.contains { MountTable.isPath($0, within: point) } }.sorted()
+    }
+
+    /// Follows the links of a path that may not exist.
+    private func resolved(_ path: String) throws(SystemError) -> String {
+        var rest = path.split(separator: "/")[...]
+        var done: [Substring] = []
+        var links = 0
+        while let name = rest.popFirst() {
+            if name == ".." { _ = done.popLast() }
+            if name == ".." || name == "." { continue }
+            let target = links < 40 ? try machine.disk.linkTarget("/" + (done + [name]).joined(separator: "/")) : ""
+            guard !target.isEmpty else {
+                done.append(name)
+                continue
+            }
+            links += 1
+            if target.hasPrefix("/") { done = [] }
+            rest = target.split(separator: "/")[...] + rest
+        }
+        return "/" + done.joined(separator: "/")
+    }
+}
