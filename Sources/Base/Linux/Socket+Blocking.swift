@@ -3,6 +3,9 @@
 import Glibc
 
 extension Socket {
+    /// The detail of the error for a name that cannot be resolved.
+    package static let unknownHost = "no such host"
+
     /// Returns a connected, non-blocking socket.
     package static func open(_ host: String, _ port: Int, timeout: UInt64, from source: SourceAddress? = nil) throws(SystemError) -> Int32 {
         if let router = ConnectionRouting.router(for: host) { return try router.connect(host, port, timeout: timeout) }
@@ -15,7 +18,7 @@ extension Socket {
         -> Int32
     {
         let end = Clock.monotonic() + timeout
-        var failure = SystemError("connect", hosts.last ?? "", code: EADDRNOTAVAIL, detail: "no such host")
+        var failure = SystemError("connect", hosts.last ?? "", code: EADDRNOTAVAIL, detail: unknownHost)
         for (position, host) in hosts.enumerated() {
             let addresses = (try? SocketAddress.resolve(host: host, port: String(port))) ?? []
             for (index, address) in addresses.enumerated() {

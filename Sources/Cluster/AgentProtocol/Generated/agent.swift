@@ -2516,11 +2516,12 @@ package enum AgentPB {
         package var dataDirectory: String = ""
         package var measureDisk: Bool = false
         package var binary: String = ""
+        package var portAddresses: [String] = []
 
         package init() {}
         package init(
             cluster: String = "", ports: [UInt64] = [], address: String = "", dataDirectory: String = "", measureDisk: Bool = false,
-            binary: String = ""
+            binary: String = "", portAddresses: [String] = []
         ) {
             self.cluster = cluster
             self.ports = ports
@@ -2528,6 +2529,7 @@ package enum AgentPB {
             self.dataDirectory = dataDirectory
             self.measureDisk = measureDisk
             self.binary = binary
+            self.portAddresses = portAddresses
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2539,12 +2541,14 @@ package enum AgentPB {
                 case 4: try reader.read(&dataDirectory)
                 case 5: try reader.read(&measureDisk)
                 case 6: try reader.read(&binary)
+                case 7: try reader.read(&portAddresses)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(7, portAddresses)
             writer.field(6, binary)
             writer.field(5, measureDisk)
             writer.field(4, dataDirectory)
@@ -2562,6 +2566,7 @@ package enum AgentPB {
                 FieldDescriptor(4, "data_directory", .string),
                 FieldDescriptor(5, "measure_disk", .bool),
                 FieldDescriptor(6, "binary", .string),
+                FieldDescriptor(7, "port_addresses", .string, .repeated),
             ])
     }
 
@@ -3565,17 +3570,41 @@ package enum AgentPB {
     }
 
     package struct Handshake: WireMessage {
+        package struct Cause: WireEnum {
+            package var rawValue: Int32
+            package init(rawValue: Int32) { self.rawValue = rawValue }
+            package static var other: Self { Self(rawValue: 0) }
+            package static var unknownName: Self { Self(rawValue: 1) }
+            package static var noRoute: Self { Self(rawValue: 2) }
+            package static var refused: Self { Self(rawValue: 3) }
+            package static var largePackets: Self { Self(rawValue: 4) }
+            package static let descriptor = EnumDescriptor(
+                "coveyagentpb.Handshake.Cause",
+                [
+                    (0, "OTHER"),
+                    (1, "UNKNOWN_NAME"),
+                    (2, "NO_ROUTE"),
+                    (3, "REFUSED"),
+                    (4, "LARGE_PACKETS"),
+                ])
+        }
+
         package var serial: String = ""
         package var notAfter: Int64 = 0
         package var failure: String = ""
+        package var cause: AgentPB.Handshake.Cause = AgentPB.Handshake.Cause(rawValue: 0)
+        package var roundTrip: UInt64 = 0
 
         package init() {}
         package init(
-            serial: String = "", notAfter: Int64 = 0, failure: String = ""
+            serial: String = "", notAfter: Int64 = 0, failure: String = "",
+            cause: AgentPB.Handshake.Cause = AgentPB.Handshake.Cause(rawValue: 0), roundTrip: UInt64 = 0
         ) {
             self.serial = serial
             self.notAfter = notAfter
             self.failure = failure
+            self.cause = cause
+            self.roundTrip = roundTrip
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -3584,12 +3613,16 @@ package enum AgentPB {
                 case 1: try reader.read(&serial)
                 case 2: try reader.read(&notAfter)
                 case 3: try reader.read(&failure)
+                case 4: try reader.read(&cause)
+                case 5: try reader.read(&roundTrip)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(5, roundTrip)
+            writer.field(4, cause)
             writer.field(3, failure)
             writer.field(2, notAfter)
             writer.field(1, serial)
@@ -3601,6 +3634,8 @@ package enum AgentPB {
                 FieldDescriptor(1, "serial", .string),
                 FieldDescriptor(2, "not_after", .int64),
                 FieldDescriptor(3, "failure", .string),
+                FieldDescriptor(4, "cause", .enumeration(AgentPB.Handshake.Cause.descriptor)),
+                FieldDescriptor(5, "round_trip", .uint64),
             ])
     }
 

@@ -46,9 +46,12 @@ extension HostNetwork {
         }
         guard let probe else { return AgentPB.Handshake(failure: "unknown port role \"\(target.role)\"") }
         do throws(HandshakeProbe.Failure) {
-            let shown = try handshake(probe, address, port, name: target.name.isEmpty ? address : target.name).certificate
-            return AgentPB.Handshake(serial: Hexadecimal.encode(shown.serial), notAfter: shown.notAfter)
-        } catch { return AgentPB.Handshake(failure: error.description + resolutionNote(address)) }
+            var probe = probe
+            probe.sendsLargePackets = target.role == ConnectivityProber.agentRole
+            let peer = try handshake(probe, address, port, name: target.name.isEmpty ? address : target.name)
+            return AgentPB.Handshake(
+                serial: Hexadecimal.encode(peer.certificate.serial), notAfter: peer.certificate.notAfter, roundTrip: peer.roundTrip)
+        } catch { return AgentPB.Handshake(failure: error.description + resolutionNote(address), cause: error.cause) }
     }
 }
 

@@ -18,7 +18,7 @@ package struct MaintenanceSteps: Sendable {
     package static func run(_ action: MaintenanceAction, _ coordinator: Coordinator, _ view: ClusterView) async throws(OperationError) {
         if case .replace(let hosts?) = action, let ledger = view.ledger {
             coordinator.agents.exclude(view.unreachable.keys)
-            if hosts.new != hosts.old { try await checkPorts(of: hosts.new, coordinator) }
+            if hosts.new != hosts.old { try await coordinator.checkCanStartMembers(on: [hosts.new], coordinator.inventory) }
             let dead = ledger.members.map(\.name).filter { view.members[$0]?.isHealthy != true }
             let context = SafetyCheckContext(
                 inventory: coordinator.inventory, ledger: ledger, joining: [hosts.new], leaving: dead,
@@ -57,18 +57,6 @@ package struct MaintenanceSteps: Sendable {
     }
 
     // MARK: Replacement
-
-    /// A spare that cannot start its server must be found before a voter is removed for it.
-    private static func checkPorts(of name: String, _ coordinator: Coordinator) async throws(OperationError) {
-        let inventory = coordinator.inventory
-        guard let host = inventory.hosts.first(where: { $0.name == name }) else { return }
-        let request = AgentPB.DescribeRequest(
-            cluster: inventory.name, ports: [host.clientPort, host.peerPort, host.metricsPort].map { UInt64($0) },
-            address: inventory.listenAddress ?? host.address, dataDirectory: inventory.dataDirectory)
-        let response: AgentPB.DescribeResponse = try await coordinator.agents.call(name, RPC.Agent.describe, request)
-        guard let failed = response.checks.first(where: { $0.name.hasPrefix("port.") && $0.verdict == .fail }) else { return }
-        throw OperationError(text: "\(name): \(failed.name.reported): \(failed.evidence.reported)")
-    }
 
     private func decide(_ hosts: Replacement) async throws {
         if hosts.new != hosts.old { try await prepare(hosts.new) }

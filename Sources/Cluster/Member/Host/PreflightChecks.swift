@@ -39,13 +39,13 @@ package struct PreflightChecks {
             checks.append(
                 check("data.owner", foreign == nil ? .pass : .fail, foreign ?? "no data of another member", "see \(Remedy.show(.status))"))
             if record.membership?.member(named: machine.name) == nil, try machine.unit().mainProcess == 0 {
-                checks += request.ports.map { port(Int($0), request.address) }
+                checks += ports(request)
             }
         } else {
             let isInUse = isInUse(data)
             checks.append(emptyDataCheck(data, isInUse: isInUse))
             // A member that runs has them.
-            if !isInUse { checks += request.ports.map { port(Int($0), request.address) } }
+            if !isInUse { checks += ports(request) }
         }
         if request.measureDisk {
             let (time, check) = diskSpeed(parent)
@@ -180,6 +180,15 @@ package struct PreflightChecks {
         }
     }
 
+    private func ports(_ request: AgentPB.DescribeRequest) -> [AgentPB.Check] {
+        var checks: [AgentPB.Check] = []
+        for (index, number) in request.ports.enumerated() {
+            let check = port(Int(clamping: number), request.portAddresses.dropFirst(index).first ?? request.address)
+            if !checks.contains(check) { checks.append(check) }
+        }
+        return checks
+    }
+
     private func port(_ port: Int, _ address: String) -> AgentPB.Check {
         do {
             if let conflict = try OtherClusters(than: machine.paths.agent, on: machine.disk).conflict(port: port) {
@@ -190,6 +199,7 @@ package struct PreflightChecks {
             try machine.environment.network.checkCanListen(address, port)
             return check("port.\(port)", .pass, "free on \(address)")
         } catch {
+            guard error.code != EADDRNOTAVAIL else { return check("listen.address", .fail, "\(address) is not an address of this host") }
             return check("port.\(port)", .fail, "\(address): \(error.reason)", "another process is using the port; find it with: ss -ltnp")
         }
     }

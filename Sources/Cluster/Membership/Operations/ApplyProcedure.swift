@@ -253,6 +253,7 @@ package final class ApplyProcedure: Procedure {
                 "! \(release.manifest.directoryName) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
         }
         try coordinator.checking { try view.checkCanStartServer(on: plan.joining) }
+        if plan.kind == .change { try await coordinator.checkCanStartMembers(on: plan.joining, target.inventory) }
         if !isResuming { try await coordinator.checkBackupTargetsAreFree(target, view, isDryRun: isDryRun) }
         try CertificateProvisioner.checkCanProvision(plan.joining + plan.moving, target.inventory, view, coordinator.environment)
         if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {

@@ -27,7 +27,7 @@ struct Bootstrap: Sendable {
                 try await SafetyChecker(operation).compareHosts(names, inventory)
                 // When the bootstrap is resumed, members may already listen on the ports.
                 guard operation.record.membership == nil else { return }
-                try await requireFreePorts()
+                try await operation.coordinator.checkCanStartMembers(on: names, inventory)
                 try await requireConnectivity(members: [], joining: inventory.voters, else: .refused)
             },
             Phase("release", "release installed on each host") { try await ReleaseDistributor(operation).stage(names) },
@@ -133,24 +133,6 @@ struct Bootstrap: Sendable {
             throw OperationError(
                 .stopped, text: "the data of \(names.joined(separator: ", ")) differs at revision \(revision), or cannot be compared")
         }
-    }
-
-    /// A server that cannot bind would be restarted until the other process ends, and then take its port.
-    private func requireFreePorts() async throws(OperationError) {
-        let inventory = operation.inventory
-        let problems = try await inventory.voters.concurrently { host -> [String] in
-            let request = AgentPB.DescribeRequest(
-                cluster: inventory.name, ports: [host.clientPort, host.peerPort, host.metricsPort].map { UInt64($0) },
-                address: inventory.listenAddress ?? host.address, dataDirectory: inventory.dataDirectory)
-            let response: AgentPB.DescribeResponse = try await operation.agents.call(host.name, RPC.Agent.describe, request, seconds: 30)
-            return response.checks.filter { $0.name.hasPrefix("port.") && $0.verdict == .fail }
-                .map { "\(host.name) cannot listen on port \($0.name.dropFirst(5)) of \($0.evidence)".reported }
-        }.joined()
-        guard !problems.isEmpty else { return }
-        throw OperationError(
-            .refused,
-            text: "PORTS: \(problems.joined(separator: "; ")).\nFind the other process there (ss -ltnp), or choose "
-                + "other ports. To manage a running etcd cluster, use \(Remedy.adopt).")
     }
 
     private func requireConnectivity(members: [Inventory.Host], joining: [Inventory.Host], else kind: OperationError.Kind)

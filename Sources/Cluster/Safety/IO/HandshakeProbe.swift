@@ -1,6 +1,7 @@
 // Performs a TLS handshake to find out which certificate a port presents, and whether it accepts ours. It blocks until its timeout, so it
 // must not run on the cooperative thread pool.
 
+import AgentProtocol
 import Crypto
 import Glibc
 import Linux
@@ -19,6 +20,8 @@ package struct HandshakeProbe: Sendable {
     package var verifies = true
     /// The name or address to connect from; nil lets the kernel choose.
     package var source: String?
+    /// With HTTP/2 and a confirmed handshake: also checks that packets of the largest size arrive.
+    package var sendsLargePackets = false
 
     package init(
         trustedCA: String, certificate: String, key: String, limit: UInt64 = 3_000_000_000, usesHTTP2: Bool = false, verifies: Bool = true
@@ -38,12 +41,19 @@ package struct HandshakeProbe: Sendable {
         /// Nothing listens on the port.
         package var isRefused = false
         package var isTimeout = false
+        package var cause = AgentPB.Handshake.Cause.other
 
         package init(description: String, isLost: Bool = false, isRefused: Bool = false, isTimeout: Bool = false) {
             self.description = description
             self.isLost = isLost
             self.isRefused = isRefused
             self.isTimeout = isTimeout
+        }
+
+        /// No connection was opened.
+        init(_ error: SystemError) {
+            self.init(description: error.reason, isRefused: error.code == ECONNREFUSED, isTimeout: error.code == ETIMEDOUT)
+            cause = isRefused ? .refused : error.detail == Socket.unknownHost ? .unknownName : .noRoute
         }
     }
 
@@ -52,6 +62,8 @@ package struct HandshakeProbe: Sendable {
         package var certificate: Certificate
         /// The subjects of the CAs that it accepts; empty if it requests no certificate.
         package var acceptedCAs: [String]
+        /// In nanoseconds; 0 if it was not measured.
+        package var roundTrip: UInt64 = 0
 
         package init(certificate: Certificate, acceptedCAs: [String]) { (self.certificate, self.acceptedCAs) = (certificate, acceptedCAs) }
     }
@@ -60,10 +72,21 @@ package struct HandshakeProbe: Sendable {
     package func inspectPeerWithRetries(_ host: String, _ port: Int, name: String) throws(Failure) -> PeerInfo {
         for _ in 0..<2 {
             do throws(Failure) { return try inspectPeer(host, port, name: name, confirmed: true) } catch {
-                if !error.isLost { throw error }
+                if !error.isLost { throw sendsLargePackets ? explaining(error, host, port) : error }
             }
         }
         return try inspectPeer(host, port, name: name, confirmed: true)
+    }
+
+    /// A server that hangs also causes a timeout, but it would not reject a few invalid bytes at once.
+    private func explaining(_ failure: Failure, _ host: String, _ port: Int) -> Failure {
+        guard failure.isTimeout, failure.cause == .other, let descriptor = try? Socket.open(host, port, timeout: timeout) else { return failure }
+        defer { close(descriptor) }
+        let wire = ProbeSocket(descriptor: descriptor, end: Clock.monotonic() + timeout / 3)
+        guard StandardStreams.write(descriptor, Array("not TLS\n".utf8)), (try? wire.wait(POLLIN)) != nil else { return failure }
+        var explained = Failure(description: "small packets arrive, but large ones do not", isTimeout: true)
+        explained.cause = .largePackets
+        return explained
     }
 
     package func handshakeWithRetries(_ host: String, _ port: Int, name: String) throws(Failure) -> Certificate {
@@ -85,10 +108,9 @@ package struct HandshakeProbe: Sendable {
         let descriptor: Int32
         let source = source.map(SourceAddress.init)
         let began = Clock.monotonic()
-        do throws(SystemError) { descriptor = try Socket.open(host, port, timeout: timeout, from: source) } catch {
-            throw Failure(description: error.reason, isRefused: error.code == ECONNREFUSED, isTimeout: error.code == ETIMEDOUT)
-        }
+        do throws(SystemError) { descriptor = try Socket.open(host, port, timeout: timeout, from: source) } catch { throw Failure(error) }
         defer { close(descriptor) }
+        var roundTrip = Clock.monotonic() - began
         var wire = ProbeSocket(descriptor: descriptor, end: began + timeout)
         let session = context.makeClientSession(host: name)
         session.start(cipher: &wire.cipher)
@@ -104,7 +126,14 @@ package struct HandshakeProbe: Sendable {
             while wire.plain.isEmpty { try wire.exchange(session) }
         }
         guard let shown = session.peerCertificate() else { throw Failure(description: "presented no certificate") }
-        return PeerInfo(certificate: shown, acceptedCAs: session.acceptedCAs)
+        var peer = PeerInfo(certificate: shown, acceptedCAs: session.acceptedCAs)
+        guard confirmed, usesHTTP2, sendsLargePackets else { return peer }
+        wire.end = Clock.monotonic() + 2 * timeout
+        // One packet may be lost, and the first time includes a DNS lookup.
+        roundTrip = min(roundTrip, try wire.ping(session, 1), try wire.ping(session, 2))
+        _ = try wire.ping(session, 3, padding: 16_000)
+        peer.roundTrip = roundTrip
+        return peer
     }
 
     /// An HTTP/2 frame: length, type, flags and stream.
@@ -112,7 +141,7 @@ package struct HandshakeProbe: Sendable {
 
     private struct ProbeSocket {
         let descriptor: Int32
-        let end: UInt64
+        var end: UInt64
         var cipher: [UInt8] = []
         var plain: [UInt8] = []
         private var buffer = [UInt8](repeating: 0, count: 16384)
@@ -120,6 +149,20 @@ package struct HandshakeProbe: Sendable {
         init(descriptor: Int32, end: UInt64) {
             self.descriptor = descriptor
             self.end = end
+        }
+
+        /// Returns the time until the acknowledgement. The padding is a frame of an unknown type, which a server ignores.
+        mutating func ping(_ session: TLSSession, _ number: UInt8, padding: Int = 0) throws(Failure) -> UInt64 {
+            let payload = Array("covey".utf8) + [0, 0, number]
+            let ignored = [0, UInt8(padding >> 8), UInt8(padding & 0xff), 0xf0, 0, 0, 0, 0, 0] + [UInt8](repeating: 0, count: padding)
+            let frames = (padding > 0 ? ignored : []) + [0, 0, 8, 6, 0, 0, 0, 0, 0] + payload
+            let began = Clock.monotonic()
+            guard session.encrypt(frames.rawSpan, cipher: &cipher) else { throw Failure(description: "the connection ended") }
+            while plain.firstRange(of: payload) == nil {
+                guard plain.count < 1 << 16 else { throw Failure(description: "the server does not respond to a ping") }
+                try exchange(session)
+            }
+            return Clock.monotonic() - began
         }
 
         /// Sends the pending bytes, then reads the response.

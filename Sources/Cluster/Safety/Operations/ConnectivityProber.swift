@@ -47,7 +47,9 @@ package struct ConnectivityProber: Sendable {
                 let response: AgentPB.ProbeTLSResponse = try await agents.call(
                     host, RPC.Agent.probeTLS, AgentPB.ProbeTLSRequest(cluster: agents.cluster, targets: batch))
                 handshakes = response.handshakes.map {
-                    .init(serial: $0.serial.reported, notAfter: $0.notAfter.bounded, failure: $0.failure.reported)
+                    .init(
+                        serial: $0.serial.reported, notAfter: $0.notAfter.bounded, failure: $0.failure.reported, cause: $0.cause,
+                        roundTrip: min($0.roundTrip, 60_000_000_000))
                 }
             } catch {
                 failure = error.text

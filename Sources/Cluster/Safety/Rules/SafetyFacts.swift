@@ -134,7 +134,7 @@ package struct SafetyFacts: Sendable, Equatable {
             self.failures = closed
         }
 
-        package static let remedy = "All hosts must resolve names in the same way and accept each other's certificates:"
+        package static let remedy = "All hosts must reach each other, and accept each other's certificates. For the cause, run:"
 
         /// The first few failures. The list is truncated, because one host with wrong name resolution breaks many connections.
         package var messages: [String] {

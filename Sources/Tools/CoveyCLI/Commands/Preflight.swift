@@ -25,31 +25,53 @@ struct ClusterPreflight {
 
     func run(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
         let reachable = inventory.hosts.filter { view.agents[$0.name] != nil }
-        return await hostChecks(session, view)
-            + Self.connectivityChecks(ConnectivityProber(session.agents, inventory).probePorts(reachable))
+        let checks = await hostChecks(session, view)
+        let results = await ConnectivityProber(session.agents, inventory).probePorts(reachable)
+        return checks + reachable.flatMap { host in connectivityChecks(results.filter { $0.from == host.name }).map { (host.name, $0) } }
     }
 
-    private static func connectivityChecks(_ results: [ConnectivityProber.Result]) -> [(host: String, check: AgentPB.Check)] {
-        let kinds = [
-            (
-                ConnectivityProber.agentRole, "agents.handshake",
-                "check name resolution on each host, then \(Remedy.show(.certificates)); if necessary, \(Remedy.enroll(host: nil))"
-            ),
-            (
-                ConnectivityProber.portRole, "ports.reach",
-                "open the client and peer ports between all hosts, in both directions (firewall, routes)"
-            ),
-        ]
-        return Set(results.map(\.from)).sorted().flatMap { from in
-            kinds.map { role, name, remedy in
-                let own = results.filter { $0.from == from && $0.target.role == role }
-                let failures = own.filter { !$0.handshake.failure.isEmpty }.map {
-                    "\($0.target.host) port \($0.target.port): \($0.handshake.failure)"
-                }
-                guard !failures.isEmpty else { return (from, AgentPB.Check(name: name, evidence: "\(own.count) of \(own.count)")) }
-                return (from, AgentPB.Check(name: name, verdict: .fail, evidence: failures.joined(separator: "; "), remedy: remedy))
+    /// Of the connections from one host.
+    private func connectivityChecks(_ results: [ConnectivityProber.Result]) -> [AgentPB.Check] {
+        guard !results.isEmpty else { return [] }
+        let kinds = [(ConnectivityProber.agentRole, "agents.handshake"), (ConnectivityProber.portRole, "ports.reach")]
+        let checks = kinds.flatMap { role, name -> [AgentPB.Check] in
+            let own = results.filter { $0.target.role == role }
+            let failed = Dictionary(grouping: own.filter { !$0.handshake.failure.isEmpty }, by: remedy)
+            guard !failed.isEmpty else { return [AgentPB.Check(name: name, evidence: "\(own.count) of \(own.count)")] }
+            return failed.sorted { $0.key < $1.key }.map { remedy, failures in
+                let texts = failures.map { "\($0.target.host) port \($0.target.port): \($0.handshake.failure)" }
+                return AgentPB.Check(name: name, verdict: .fail, evidence: texts.joined(separator: "; "), remedy: remedy)
             }
         }
+        return checks + [roundTripCheck(results)].compactMap(\.self)
+    }
+
+    private func remedy(for result: ConnectivityProber.Result) -> String {
+        guard result.target.role == ConnectivityProber.agentRole else {
+            return "open the client and peer ports between all hosts, in both directions (firewall, routes)"
+        }
+        return switch result.handshake.cause {
+        case .unknownName: "add the name to DNS, or to /etc/hosts on every host"
+        case .noRoute, .refused: "open port \(result.target.port) between all hosts, in both directions (firewall, routes)"
+        case .largePackets: "lower the MTU of the hosts' interfaces to that of the path, or let ICMP \"fragmentation needed\" through"
+        default: "check that the address leads to \(result.target.host), and see: \(Remedy.show(.certificates).command(file: file.path))"
+        }
+    }
+
+    /// An election takes several round trips, and etcd's advice is a timeout of ten.
+    private func roundTripCheck(_ results: [ConnectivityProber.Result]) -> AgentPB.Check? {
+        guard let slowest = results.max(by: { $0.handshake.roundTrip < $1.handshake.roundTrip }), slowest.handshake.roundTrip > 0 else {
+            return nil
+        }
+        let time = Int64(slowest.handshake.roundTrip) / GoDuration.millisecond
+        let election = inventory.election / GoDuration.millisecond
+        var check = AgentPB.Check(
+            name: "network.round-trip", evidence: "\(time) ms to \(slowest.target.host); the election timeout is \(election) ms")
+        guard 10 * time > election else { return check }
+        let heartbeat = (time / 50 + 1) * 50
+        check.verdict = 4 * time > election ? .fail : .warn
+        check.remedy = "set spec.tuning: {heartbeat: \(heartbeat)ms, election: \(10 * heartbeat)ms}"
+        return check
     }
 
     /// Hosts that are unreachable in `view` are not waited for again.
@@ -61,10 +83,9 @@ struct ClusterPreflight {
                 return .failure(
                     OperationError(text: "the agent on \(host.name) is unreachable (\(view.unreachable[host.name] ?? "it was evicted"))"))
             }
-            let request = AgentPB.DescribeRequest(
-                cluster: inventory.name, ports: [host.clientPort, host.peerPort].map { UInt64($0) },
-                address: inventory.listenAddress ?? host.address, dataDirectory: inventory.dataDirectory,
-                measureDisk: true, binary: inventory.installedBinary ?? "")
+            var request = AgentPB.DescribeRequest(host, of: inventory)
+            request.measureDisk = true
+            request.binary = inventory.installedBinary ?? ""
             do throws(OperationError) {
                 return .success(try await session.agents.call(host.name, RPC.Agent.describe, request, seconds: 30))
             } catch { return .failure(error) }
@@ -112,7 +133,7 @@ struct ClusterPreflight {
         check.verdict = syncTime > inventory.syncTimeRefused ? .fail : syncTime > most ? .warn : .pass
         check.remedy =
             check.verdict == .pass
-            ? "" : "the limit is \(most / 1_000_000) ms (storage.maxFsyncP99): use a faster or dedicated disk"
+            ? "" : "the limit is \(most / 1_000_000) ms (storage.maxFsyncP99): use a faster or dedicated disk, or raise the limit"
         return check
     }
 }

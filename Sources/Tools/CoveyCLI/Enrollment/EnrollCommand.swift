@@ -323,7 +323,7 @@ struct EnrollCommand: Sendable {
         }
         throw OperationError(
             text: "\(host.name) was enrolled, but its agent is unreachable on \(host.address) port \(host.instance.agentPort): \(reason)\n"
-                + "Check the firewall, and on that host: journalctl -u \(host.instance.unit)")
+                + "On that host, run: journalctl -u \(host.instance.unit)")
     }
 
     private func join(_ host: Inventory.Host, _ phase: String, _ input: [JSONValue.Member]) throws -> JSONValue {

@@ -24,10 +24,11 @@ struct CheckRemedies {
             "if it belongs to this cluster, \(Remedy.apply) adds the record; if no server uses it and it is not needed: "
                 + "mv \(data) \(data).old"
         case "releases.exec": "mount /var/lib/covey/versions\(inventory.instance.suffix) without noexec: server binaries are run from there"
+        case "listen.address": "correct it in \(file.path), or if the host is behind NAT, set spec.network.listen: 0.0.0.0"
         case "systemd.bus": "the agent must reach systemd over the system bus"
         case "engine.binary": "apt install etcd-server, or set spec.server.binary to another binary"
         case "member.libraries": Remedy.restart(host: host).command(file: file.path)
-        case _ where check.hasPrefix("port."): "check the address, or find the process that uses the port: ss -ltnp"
+        case _ where check.hasPrefix("port."): "find the process that uses the port: ss -ltnp"
         case _ where check.hasPrefix("backup."): "\(Remedy.backUpNow); on \(host): journalctl -u \(file.inventory.instance.unit)"
         default: ""
         }

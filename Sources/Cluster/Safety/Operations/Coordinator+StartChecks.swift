@@ -1,0 +1,40 @@
+// Finds what would keep a new member from starting, before another one is removed for it.
+
+import Advice
+import AgentProtocol
+import Inventory
+import Protobuf
+import Rules
+
+extension AgentPB.DescribeRequest {
+    /// Asks whether the host can run its member of this inventory.
+    package init(_ host: Inventory.Host, of inventory: Inventory) {
+        let listeners = inventory.listeners(of: host)
+        self.init(
+            cluster: inventory.name, ports: (listeners.map(\.port) + [host.metricsPort]).map { UInt64($0) },
+            address: listeners[0].address, dataDirectory: inventory.dataDirectory, portAddresses: listeners.map(\.address))
+    }
+}
+
+extension Coordinator {
+    func checkCanStartMembers(on names: [String], _ inventory: Inventory) async throws(OperationError) {
+        let failures = try await inventory.hosts.filter { names.contains($0.name) }.concurrently { [agents] host -> [(String, AgentPB.Check)] in
+            let request = AgentPB.DescribeRequest(host, of: inventory)
+            let response: AgentPB.DescribeResponse = try await agents.call(host.name, RPC.Agent.describe, request, seconds: 30)
+            return response.checks.filter { $0.verdict == .fail }.map { (host.name, $0) }
+        }.joined()
+        // A server that cannot bind would be restarted until the other process ends, and then take its port.
+        let ports = failures.filter { $1.name.hasPrefix("port.") }.map { host, check in
+            "\(host) cannot listen on port \(check.name.dropFirst(5)) of \(check.evidence)".reported
+        }
+        let others = failures.filter { ["listen.address", "releases.exec", HealthProblem.missingMount.rawValue].contains($1.name) }
+        var lines = others.map { "HOSTS: \($0): \($1.evidence.reported)." }
+        if !others.isEmpty { lines.append("For advice, run: \(Remedy.show(.preflight).command(file: file))") }
+        if !ports.isEmpty {
+            lines.append("PORTS: \(ports.joined(separator: "; ")).")
+            lines.append(
+                "Find the other process there (ss -ltnp), or choose other ports. To manage a running etcd cluster, use \(Remedy.adopt).")
+        }
+        if !lines.isEmpty { throw OperationError(.refused, text: lines.joined(separator: "\n")) }
+    }
+}
