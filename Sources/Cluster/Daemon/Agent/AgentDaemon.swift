@@ -64,11 +64,10 @@ final class AgentDaemon {
     }
 
     private init(_ settings: Settings) throws {
-        let directories = settings.directories
-        guard let host = try HostRecord(in: directories, on: LinuxDisk()) else {
+        guard let host = try HostRecord(in: settings.directories, on: LinuxDisk()) else {
             throw AgentError(
                 .failed,
-                "this host is not enrolled (\(directories.hostFile) does not exist); on the operator's machine, run: "
+                "this host is not enrolled (\(settings.directories.hostFile) does not exist); on the operator's machine, run: "
                     + "\(Remedy.enroll(host: "HOST"))"
             )
         }
@@ -76,6 +75,7 @@ final class AgentDaemon {
             throw AgentError(.failed, "cannot find the covey binary through /proc/self/exe")
         }
         let usesSystemd = settings.supervisor.isEmpty ? SystemdDBusClient.isPresent : settings.supervisor == "systemd"
+        let directories = usesSystemd ? try settings.directories.locatingReleases(of: host.cluster) : settings.directories
         (self.settings, paths, self.host, supervisor) = (settings, directories[host.cluster], host, usesSystemd ? "systemd" : "processes")
         let loop = try EventLoop()
         self.loop = loop

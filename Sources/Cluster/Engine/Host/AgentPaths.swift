@@ -5,7 +5,7 @@
 //     /etc/covey/inventory.yaml                 the inventory file from configuration management
 //     /etc/covey/CLUSTER/                       cluster.yaml, server.yaml, server.d/*.yaml, record, ledger.json, tls -> tls-GENERATION
 //     /var/lib/covey-agent/CLUSTER/             record, promise, audit/
-//     /var/lib/covey/versions/                  one directory for each installed release
+//     /opt/covey/libexec/versions/              one directory for each installed release; on some hosts in /var/lib/covey
 //     /var/lib/covey/CLUSTER                    the member's data; beside it CLUSTER.identity.json and quarantine/
 //
 // Instance N of the agent has agent.N, inventory.N.yaml, versions.N and quarantine.N.
@@ -19,6 +19,8 @@ package struct AgentPaths: Sendable, Equatable {
     /// Empty for `/`.
     package let root: String
     package let instance: AgentInstance
+    /// The directory above the releases, without the root. `locatingReleases` chooses it.
+    var releasesParent = "/var/lib/covey"
 
     package init(root: String, instance: AgentInstance = .first) {
         (self.root, self.instance) = (root.hasSuffix("/") ? String(root.dropLast()) : root, instance)
@@ -39,7 +41,7 @@ package struct AgentPaths: Sendable, Equatable {
     package var packageMarker: String { root + "/usr/lib/covey/bin/etcd" }
     var state: String { root + "/var/lib/covey-agent" }
     var configurations: String { root + "/etc/covey" }
-    var versions: String { root + "/var/lib/covey/versions" + instance.suffix }
+    var versions: String { root + releasesParent + "/versions" + instance.suffix }
     var releaseKeys: String { root + "/etc/covey/release-keys.d" }
 
     package subscript(cluster: String) -> ClusterPaths { ClusterPaths(agent: self, cluster: cluster) }

@@ -1,5 +1,5 @@
 // `covey agent install` and `uninstall`, for hosts without a package. The binary contains everything that a package would install, and uses
-// the same paths, so a package can take over later.
+// the same paths unless /usr is read-only, so a package can take over later.
 
 import Advice
 import Glibc
@@ -13,16 +13,17 @@ import Telemetry
 enum HostInstallation {
     private typealias Refusal = JoinCommand.Refusal
 
-    private static let binary = "/usr/bin/covey"
     private static let packageMarker = AgentPaths(root: "").packageMarker
 
-    private static var supportFiles: [RenderedFile] {
-        UnitFiles.all.map {
-            RenderedFile(
-                path: "/usr/lib/" + $0.path.replacing("systemd/", with: "systemd/system/").replacing("logind.", with: "systemd/logind."),
-                text: $0.text)
-        }
-            + [RenderedFile(path: "/usr/lib/systemd/catalog/covey.catalog", text: JournalMessage.catalog)]
+    /// journald reads catalogs only below /usr.
+    private static func supportFiles(_ layout: InstallationLayout) -> [RenderedFile] {
+        let catalog = RenderedFile(path: "/usr/lib/systemd/catalog/covey.catalog", text: JournalMessage.catalog)
+        return layout.files + (layout == .system ? [catalog] : [])
+    }
+
+    private static func chooseLayout() throws -> InstallationLayout {
+        let mount = try MountTable(reading: "/proc/self/mountinfo").mount(of: InstallationLayout.system.binaryDirectory)
+        return mount?.options.contains("ro") == true ? .local : .current
     }
 
     static func reporting(_ command: String, _ body: () throws -> Void) -> Int32 {
@@ -30,6 +31,7 @@ enum HostInstallation {
             guard geteuid() == 0 else { throw Refusal(description: "this needs root; run it with sudo") }
             guard SystemdDBusClient.isPresent else { throw Refusal(description: "this host does not run systemd") }
             FileSystem.distrustOtherUsers()
+            umask(0o022)
             try body()
             return 0
         } catch {
@@ -44,8 +46,10 @@ enum HostInstallation {
             throw Refusal(description: "a package has installed Covey on this host; upgrade or reinstall it with the package manager")
         }
         let content = try FileSystem.read(FileSystem.linkTarget("/proc/self/exe"), bytesMax: 1 << 30)
+        let layout = try chooseLayout()
+        let binary = layout.binary
         let isFirst = try !FileSystem.exists(binary)
-        let files = try supportFiles.filter { try FileSystem.readIfExists($0.path) != Array($0.text.utf8) }
+        let files = try supportFiles(layout).filter { try FileSystem.readIfExists($0.path) != Array($0.text.utf8) }
         let hasBinary = try !isFirst && FileSystem.read(binary, bytesMax: 1 << 30) == content
         guard !files.isEmpty || !hasBinary else { return TerminalOutput.data("Nothing to do.\n") }
         TerminalOutput.data((files.map(\.path) + (hasBinary ? [] : [binary])).map { $0 + "\n" }.joined())
@@ -58,12 +62,16 @@ enum HostInstallation {
             try run("systemd-sysusers", "covey.conf")
             try run("systemd-tmpfiles", "--create", "covey.conf")
             try reloadSystemd()
+            try FileSystem.makeDirectories(layout.binaryDirectory, mode: 0o755)
+            // Files get the SELinux label of their directory, and this sets it according to the policy.
+            if layout == .local { try run("systemd-tmpfiles", "--create", "-", input: "z \(layout.binaryDirectory) 0755 root root -\n") }
             if !hasBinary { try FileSystem.write(content, to: binary, mode: 0o755) }
         } catch {
             if isFirst { for file in files { FileSystem.removeBestEffort(file.path) } }
             throw error
         }
-        if isFirst { return }
+        // An agent may run from the other layout.
+        if isFirst, layout == .system { return }
         try run("systemctl", "try-restart", "covey-agent.service", "covey-agent@*.service")
         try run("systemctl", "try-restart", "--no-block", "covey-backup@*.service")
     }
@@ -103,7 +111,7 @@ enum HostInstallation {
         let member = abandonsMember ? try host?.machine.unit().mainProcess : nil
         if others.isEmpty, let process = try runningServer(except: member) {
             throw Refusal(
-                description: "process \(process) is a server that runs from \(binary). Nothing was changed. Check the host's address")
+                description: "process \(process) is a server that runs from \(InstallationLayout.current.binary). Nothing was changed. Check the host's address")
         }
         if let host {
             let cluster = host.machine.cluster
@@ -118,6 +126,7 @@ enum HostInstallation {
             let generated = [
                 "\(units)/covey-server@\(cluster).service", "\(units)/timers.target.wants/covey-health@\(cluster).timer",
                 "/etc/tmpfiles.d/covey-\(cluster).conf", paths[cluster].configuration,
+                "\(InstallationLayout.releases)/versions\(instance.suffix)",
             ]
             let dropIns = try FileSystem.names(in: units).filter { $0.hasPrefix("covey-") && $0.hasSuffix("@\(cluster).service.d") }
             try host.moveStateAside()
@@ -129,7 +138,13 @@ enum HostInstallation {
             return TerminalOutput.data("unenrolled; Covey stays installed for \(others.joined(separator: ", "))\n")
         }
         let (isPackaged, ansibleCopy) = (try FileSystem.entryExists(packageMarker), "/usr/local/lib/covey/covey")
-        if !isPackaged { for path in supportFiles.map(\.path) + [ansibleCopy, binary] { try FileSystem.remove(path) } }
+        if !isPackaged {
+            let layout = InstallationLayout.current
+            for path in supportFiles(layout).map(\.path) + [ansibleCopy, layout.binary] where try FileSystem.entryExists(path) {
+                try FileSystem.remove(path)
+            }
+            if try FileSystem.entryExists(InstallationLayout.programs) { try FileSystem.removeTree(InstallationLayout.programs) }
+        }
         try reloadSystemd()
         TerminalOutput.data(isPackaged ? "unenrolled; remove the package covey with the package manager\n" : "uninstalled\n")
     }
@@ -140,7 +155,7 @@ enum HostInstallation {
             guard let process = Int32(name), process != member else { return false }
             let words = CurrentProcess.text("/proc/\(name)/cmdline").split(separator: "\0")
             guard words.dropFirst().first == "server" || words.first?.hasSuffix("etcd") == true else { return false }
-            return CurrentProcess.text("/proc/\(name)/maps").split(whereSeparator: \.isWhitespace).contains(binary[...])
+            return CurrentProcess.text("/proc/\(name)/maps").split(whereSeparator: \.isWhitespace).contains(InstallationLayout.current.binary[...])
         }
     }
 
@@ -149,8 +164,8 @@ enum HostInstallation {
         try run("systemctl", "daemon-reload")
     }
 
-    private static func run(_ words: String...) throws {
-        let outcome = try PipedProcess.run(words, input: []).outcome
+    private static func run(_ words: String..., input: String = "") throws {
+        let outcome = try PipedProcess.run(words, input: Array(input.utf8)).outcome
         guard outcome == .exited(0) else { throw Refusal(description: "\(words.joined(separator: " ")) failed: \(outcome)") }
     }
 }

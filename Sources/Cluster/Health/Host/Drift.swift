@@ -112,7 +112,9 @@ package struct Drift {
     /// `systemctl edit --full` creates such files. The package's unit, with its protection of the host, is then ignored.
     private func overridingUnits() throws -> [String] {
         guard machine.backend.name == "systemd" else { return [] }
-        return try ["covey-server@\(machine.cluster).service", "covey-server@.service"].map { "\(Self.units)/\($0)" }.filter { path in
+        let hasOwnTemplate = machine.packagedBinary == InstallationLayout.local.binary
+        let names = ["covey-server@\(machine.cluster).service"] + (hasOwnTemplate ? [] : ["covey-server@.service"])
+        return try names.map { "\(Self.units)/\($0)" }.filter { path in
             try machine.disk.statusIfExists(machine.paths.root + path, followingLinks: false)?.isRegularFile == true
         }
     }

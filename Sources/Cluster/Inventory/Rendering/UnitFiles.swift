@@ -257,6 +257,9 @@ package enum UnitFiles {
         d /var/lib/covey 0711 root root -
         d /var/lib/covey-agent 0700 root root -
         d /var/lib/covey-backup 0711 root root -
+        # The releases. Where /opt is read-only, they are kept in /var/lib/covey.
+        d- /opt/covey 0755 root root -
+        d- /opt/covey/libexec 0755 root root -
 
         """
 

@@ -5,25 +5,32 @@ import Inventory
 import Linux
 
 package enum InstalledUnits {
-    /// Where systemd looks for units. Covey installs its own in the first directory.
+    /// Where systemd looks for units.
     private static let directories = ["/usr/lib", "/lib", "/usr/local/lib", "/etc"].map { $0 + "/systemd/system" }
+
+    private static var directory: String { InstallationLayout.current.base + "/systemd/system" }
 
     /// Their paths are the names of the units.
     package static func missing() throws(SystemError) -> [RenderedFile] {
         var missing: [RenderedFile] = []
-        for file in UnitFiles.all where FileSystem.parent(of: file.path) == "systemd" {
-            let name = String(file.path.dropFirst("systemd/".count))
+        for file in InstallationLayout.current.files where FileSystem.parent(of: file.path) == directory {
+            let name = String(file.path.dropFirst(directory.count + 1))
             if try !exists(name) { missing.append(RenderedFile(path: name, text: file.text)) }
         }
         return missing
     }
 
     package static func restoreMissing() throws(SystemError) {
-        for file in try missing() { try FileSystem.write(Array(file.text.utf8), to: "\(directories[0])/\(file.path)", mode: 0o644) }
+        for file in try missing() { try FileSystem.write(Array(file.text.utf8), to: "\(directory)/\(file.path)", mode: 0o644) }
     }
 
     private static func exists(_ name: String) throws(SystemError) -> Bool {
         for directory in directories where try FileSystem.entryExists("\(directory)/\(name)") { return true }
         return false
     }
+}
+
+extension InstallationLayout {
+    /// That of the existing installation.
+    package static var current: Self { FileSystem.isAccessible(local.binary) ? .local : .system }
 }

@@ -55,7 +55,7 @@ package struct PreflightChecks {
         // The check `disk.space` reports an error.
         if let space = machine.disk.space(at: parent) { (response.diskFree, response.diskSize) = (space.freeBytes, space.sizeBytes) }
         if machine.backend.name == "systemd" { checks.append(units) }
-        checks.append(executableMountCheck(parent))
+        checks.append(executableMountCheck())
         if !request.binary.isEmpty {
             let version = response.engineVersion
             checks.append(
@@ -231,8 +231,7 @@ package struct PreflightChecks {
         )
     }
 
-    /// Releases are run from /var/lib/covey/versions.
-    private func executableMountCheck(_ parent: String) -> AgentPB.Check {
+    private func executableMountCheck() -> AgentPB.Check {
         var path = machine.paths.versions
         while !machine.disk.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex { path = String(path[..<slash]) }
         let isRefused: Bool
@@ -240,8 +239,7 @@ package struct PreflightChecks {
             return check("releases.exec", .fail, "\(error)")
         }
         return check(
-            "releases.exec", isRefused ? .fail : .pass, isRefused ? "\(path) is on a file system mounted noexec" : path,
-            "mount \(machine.paths.versions) without noexec: server binaries are run from there")
+            "releases.exec", isRefused ? .fail : .pass, isRefused ? "\(path) is on a file system mounted noexec" : path)
     }
 
     private var units: AgentPB.Check {

@@ -1,7 +1,7 @@
 // The binaries on a host. Each has its own directory, which never changes once it is there:
 //
-//     /var/lib/covey/versions/0.5.0-9b1f0c2a77de/   covey (or etcd), manifest, manifest.sig, origin
-//     /var/lib/covey/versions/.incoming-SHA256/     an upload; one rename installs it
+//     /opt/covey/libexec/versions/0.5.0-9b1f0c2a77de/   covey (or etcd), manifest, manifest.sig, origin
+//     /opt/covey/libexec/versions/.incoming-SHA256/     an upload; one rename installs it
 //
 // A release is either complete or absent. Its content is on the disk before it is renamed, and the rename is on the disk before the
 // release is used.

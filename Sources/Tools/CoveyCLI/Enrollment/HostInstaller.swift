@@ -16,6 +16,7 @@ struct HostInstaller: Sendable {
     /// The binaries that the user has named. They also replace an earlier installation.
     let binaries: [String]
     let events: ProgressLog
+    let inventory: Inventory
 
     static let option = Option(
         "binary", .list, "The covey binaries to install on hosts that lack one, one for each architecture. Default: this binary.")
@@ -39,18 +40,29 @@ struct HostInstaller: Sendable {
     /// What a host reports about its system, by name.
     private typealias Facts = [String: String]
 
+    /// The arguments are the host's address, and the names that it must resolve. A directory is usable if programs can be put into it and
+    /// run there.
     private static let inspection = """
         echo "kernel $(uname -s)"; echo "architecture $(uname -m)"; echo "libc $(getconf GNU_LIBC_VERSION)"; \
-        [ -d /run/systemd/system ] && echo "systemd $(systemctl --version)"; [ -w /usr/bin ] && echo "writable yes"; \
-        /usr/bin/covey version > /dev/null 2>&1 && { [ -e /usr/lib/sysusers.d/covey.conf ] || systemctl cat covey-agent.service > \
-        /dev/null; } && \
-        echo "covey $(sha256sum < /usr/bin/covey)"; \
+        [ -d /run/systemd/system ] && echo "systemd $(systemctl --version)"; \
+        for path in \(places.joined(separator: " ")); do \
+        parent=$path; while [ ! -e $parent ]; do parent=$(dirname $parent); done; \
+        if [ ! -w $parent ]; then echo "$path is read-only"; \
+        elif findmnt -n -o VFS-OPTIONS -T $parent | tail -n 1 | grep -qw noexec; then echo "$path is mounted noexec"; fi; done; \
+        for path in \(InstallationLayout.allCases.map(\.binary).joined(separator: " ")); do \
+        $path version > /dev/null 2>&1 && { [ -e /usr/lib/sysusers.d/covey.conf ] || [ -e /etc/sysusers.d/covey.conf ] || \
+        systemctl cat covey-agent.service > /dev/null; } && echo "covey $(sha256sum < $path)"; [ -e $path ] && echo "binary $path"; done; \
+        [ ! -r /proc/net/fib_trie ] || grep -qx "[ |]*-- $1" /proc/net/fib_trie || echo "address foreign"; shift; \
+        for name in "$@"; do echo "name:$name is $(getent ahosts "$name" || getent hosts "$name")" | head -n 1; done; \
         . /etc/os-release; echo "system $PRETTY_NAME"
         """
 
-    /// The argument is the checksum.
+    private static let oldReleases = "/var/lib/covey"
+    private static let places = InstallationLayout.allCases.map(\.binaryDirectory) + [InstallationLayout.releases, oldReleases]
+
+    /// The arguments are the checksum and the directory.
     private static let installation = """
-        set -e; upload=$(mktemp /usr/bin/.covey-upload.XXXXXX); trap 'rm -f "$upload"' EXIT; trap 'exit 1' HUP PIPE TERM; \
+        set -e; mkdir -p "$2"; upload=$(mktemp "$2/.covey-upload.XXXXXX"); trap 'rm -f "$upload"' EXIT; trap 'exit 1' HUP PIPE TERM; \
         timeout 1800 cat > "$upload"; \
         [ "$(sha256sum < "$upload")" = "$1  -" ] || { echo "the upload is incomplete or damaged" >&2; exit 1; }; \
         chmod 0700 "$upload"; "$upload" agent install
@@ -59,31 +71,51 @@ struct HostInstaller: Sendable {
     func install(on hosts: [Inventory.Host]) throws {
         guard ssh.runsScripts else { return }
         events.log("connecting to \(hosts.map(\.name).joined(separator: ", ")) over SSH")
-        var inspected = hosts.mapOnThreads(inspect)
+        var inspected = hosts.mapOnThreads { try inspect($0, among: hosts) }
         for (index, host) in hosts.enumerated() {
             guard case .failure(let error) = inspected[index], OperationError(error).cause == .unknownHostKey else { continue }
-            if try ssh.askAboutHostKey(of: host) { inspected[index] = Result { try inspect(host) } }
+            if try ssh.askAboutHostKey(of: host) { inspected[index] = Result { try inspect(host, among: hosts) } }
         }
         let candidates = try (binaries.isEmpty ? [FileSystem.linkTarget("/proc/self/exe")] : binaries).map(Binary.init)
-        let choices = zip(hosts, inspected).map { host, facts in Result { try choose(among: candidates, for: host, facts.get()) } }
-        let uploads = zip(hosts, try choices.values(otherwise: "No host was changed.")).compactMap { host, binary in
-            binary.map { (host, $0) }
+        let choices = zip(hosts, inspected).map { host, facts in
+            Result { try choose(among: candidates, for: host, facts.get(), others: hosts).map { (host, $0, Self.layout(try facts.get())) } }
         }
-        _ = try uploads.mapOnThreads { try upload($0.1, to: $0.0) }
+        let uploads = try choices.values(otherwise: "No host was changed.").compactMap(\.self)
+        _ = try uploads.mapOnThreads { try upload($0.1, to: $0.0, $0.2) }
             .values(otherwise: "Each host has either all of Covey or none of it. Running the command again is safe.")
     }
 
-    private func inspect(_ host: Inventory.Host) throws -> Facts {
-        let lines = String(decoding: try ssh.run(host, ["sh", "-c", Self.inspection]), as: UTF8.self).split(separator: "\n")
+    /// The hosts that are not being installed are left out, because a lost one must not prevent its replacement.
+    private static func names(of hosts: [Inventory.Host], except own: Inventory.Host) -> [String] {
+        Set(hosts.filter { $0.name != own.name }.flatMap { [$0.address, $0.peerAddress] }).filter { !AddressText.isIP($0) }.sorted()
+    }
+
+    private static func layout(_ facts: Facts) -> InstallationLayout {
+        facts["binary"] == InstallationLayout.local.binary || facts[InstallationLayout.system.binaryDirectory] != nil ? .local : .system
+    }
+
+    private func inspect(_ host: Inventory.Host, among hosts: [Inventory.Host]) throws -> Facts {
+        let output = try ssh.run(host, ["sh", "-c", Self.inspection, "sh", host.address] + Self.names(of: hosts, except: host))
+        let lines = String(decoding: output, as: UTF8.self).split(separator: "\n")
         let pairs = lines.map { $0.split(separator: " ", maxSplits: 1) }.filter { $0.count == 2 }
         return Dictionary(pairs.map { (String($0[0]), String($0[1]).reported) }) { first, _ in first }
     }
 
-    /// Nil if the host keeps the binary that it has.
-    private func choose(among candidates: [Binary], for host: Inventory.Host, _ facts: Facts) throws -> Binary? {
-        let (system, architecture) = (facts["system"] ?? "an unknown system", facts["architecture"] ?? "unknown")
+    /// Nil if the host keeps the binary that it has. Throws all problems of the host.
+    private func choose(among candidates: [Binary], for host: Inventory.Host, _ facts: Facts, others: [Inventory.Host]) throws -> Binary? {
+        let architecture = facts["architecture"] ?? "unknown"
         let binary = candidates.first { $0.architecture == architecture }
-        if let installed = facts["covey"], binaries.isEmpty || binary.map({ installed.hasPrefix($0.sha256) }) == true { return nil }
+        let isKept = facts["covey"].map { installed in binaries.isEmpty || binary.map { installed.hasPrefix($0.sha256) } == true } ?? false
+        var problems = (isKept ? [] : Self.systemProblems(facts)) + networkProblems(host, facts, others: others)
+        if !isKept, binary == nil { problems.append("there is no binary for its architecture, \(architecture). Name one with --binary FILE") }
+        guard problems.isEmpty else {
+            throw OperationError(.refused, text: problems.map { "\(host.name) (\(host.address)): \($0)." }.joined(separator: "\n"))
+        }
+        if !isKept { events.log(host.name, "\(facts["system"] ?? "an unknown system"), \(architecture)") }
+        return isKept ? nil : binary
+    }
+
+    private static func systemProblems(_ facts: Facts) -> [String] {
         // Both are reported as a name and a version: "glibc 2.36", "systemd 252 (252.30-1)".
         func version(_ name: String) -> [Int] {
             facts[name]?.split(separator: " ").dropFirst().first?.split(separator: ".").compactMap { Int($0) } ?? []
@@ -91,30 +123,39 @@ struct HostInstaller: Sendable {
         let unmet = [
             ("Linux", facts["kernel"] == "Linux"), ("glibc 2.34 or later", !version("libc").lexicographicallyPrecedes([2, 34])),
             ("systemd 247 or later", !version("systemd").lexicographicallyPrecedes([247])),
-            ("a writable /usr/bin", facts["writable"] != nil),
         ].filter { !$0.1 }.map(\.0)
-        guard unmet.isEmpty else {
-            throw OperationError(
-                .refused,
-                text: "\(host.name) (\(host.address)): \(system) is not supported. Covey needs \(unmet.joined(separator: ", and ")).")
+        let system = facts["system"] ?? "an unknown system"
+        var problems = unmet.isEmpty ? [] : ["\(system) is not supported. Covey needs \(unmet.joined(separator: ", and "))"]
+        let binaryPlaces = Set([InstallationLayout.system.binaryDirectory, layout(facts).binaryDirectory]).sorted()
+        let unusable = [binaryPlaces, [InstallationLayout.releases, oldReleases]].first { $0.allSatisfy { facts[$0] != nil } }
+        if let reasons = unusable?.map({ "\($0) \(facts[$0] ?? "")" }) {
+            problems.append(
+                "there is no place for Covey's programs: \(reasons.joined(separator: ", and ")). Mount a file system that is writable, and "
+                    + "not noexec, at \(InstallationLayout.programs) or above it")
         }
-        guard let binary else {
-            throw OperationError(
-                .refused,
-                text:
-                    "\(host.name) (\(host.address)): there is no binary for its architecture, \(architecture). Name one with --binary FILE."
-            )
-        }
-        events.log(host.name, "\(system), \(architecture)")
-        return binary
+        return problems
     }
 
-    private func upload(_ binary: Binary, to host: Inventory.Host) throws {
+    private func networkProblems(_ host: Inventory.Host, _ facts: Facts, others: [Inventory.Host]) -> [String] {
+        // The host checks an IPv6 address itself, when it is enrolled.
+        let isIPv4 = AddressText.isIP(host.address) && !host.address.contains(":")
+        let isForeign = isIPv4 && !AddressText.isLoopback(host.address) && facts["address"] != nil && inventory.natListenAddress(of: host) == nil
+        return (isForeign ? [Inventory.Host.advice(onForeignAddress: host.address)] : [])
+            + Self.names(of: others, except: host).compactMap { name in
+                guard let address = facts["name:" + name]?.split(whereSeparator: \.isWhitespace).dropFirst().first else {
+                    return "it cannot resolve \(name). Add that name to DNS, or to /etc/hosts on every host"
+                }
+                guard AddressText.isLoopback(String(address)) else { return nil }
+                return "it resolves \(name), which is another host, to \(address). Remove that name from this line of its /etc/hosts"
+            }
+    }
+
+    private func upload(_ binary: Binary, to host: Inventory.Host, _ layout: InstallationLayout) throws {
         let descriptor = try FileSystem.openDescriptor(binary.path, O_RDONLY)
         defer { close(descriptor) }
         let (done, size) = (BlockingQueue<Void>(), ByteSizeFormatter.format(UInt64(binary.size)))
         events.log(host.name, "uploading \(size)")
-        // ssh reads through the same descriptor, so its position is the progress.
+        // The upload reads through the same descriptor, so its position is the progress.
         let reporter = BackgroundThread(name: "progress") {
             while done.takeAll(atMost: 2_000_000_000)?.isEmpty == true {
                 events.log(host.name, "uploaded \(lseek(descriptor, 0, SEEK_CUR) * 100 / binary.size) %")
@@ -124,9 +165,9 @@ struct HostInstaller: Sendable {
             done.push(())
             reporter.join()
         }
-        _ = try ssh.run(host, ["sh", "-c", Self.installation, "sh", binary.sha256], inputFile: descriptor)
+        _ = try ssh.run(host, ["sh", "-c", Self.installation, "sh", binary.sha256, layout.binaryDirectory], inputFile: descriptor)
         CommandFailure.note(.preparations)
-        events.log(host.name, "installed /usr/bin/covey, sha256 \(binary.sha256.prefix(12))")
+        events.log(host.name, "installed \(layout.binary), sha256 \(binary.sha256.prefix(12))")
     }
 }
 

@@ -1,0 +1,18 @@
+// Chooses the directory of the releases on a systemd host (ADR 54).
+
+import Inventory
+import Linux
+
+extension AgentPaths {
+    /// A host that runs a release from /var/lib keeps that directory, so that a rollback finds it.
+    package func locatingReleases(of cluster: String) throws(SystemError) -> AgentPaths {
+        guard root.isEmpty, try !FileSystem.linkTarget(self[cluster].binaryLink).hasPrefix(versions + "/"),
+            try FileSystem.exists(InstallationLayout.releases)
+        else { return self }
+        var moved = self
+        moved.releasesParent = InstallationLayout.releases
+        if try FileSystem.linkTarget(self[cluster].binaryLink).hasPrefix(moved.versions + "/") { return moved }
+        let mount = try MountTable(reading: MountTable.ofHost).mount(of: InstallationLayout.releases)
+        return mount?.options.isDisjoint(with: ["ro", "noexec"]) == false ? self : moved
+    }
+}
