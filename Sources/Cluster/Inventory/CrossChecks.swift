@@ -9,7 +9,7 @@ extension Inventory {
             + directories() + engines() + accesses() + artifacts() + backupChecks() + foreignUnits() + authentication()
     }
 
-    private func place(_ path: String) -> SourcePosition {
+    func place(_ path: String) -> SourcePosition {
         // If the key is not in the file, use the position of its nearest parent.
         var parts = path.split(separator: ".")
         while !parts.isEmpty {

@@ -126,6 +126,7 @@ final class AgentDaemon {
         }
         try serveMetrics(host)
         if let notice = try page?.listen(settings.page) { TerminalOutput.error("covey agent: \(notice)\n") }
+        if supervisor == "systemd" { try SandboxWatcher.start(paths) }
         startControllers()
         JournalEventLog().record(.ready(address: "\(address)", supervisor: supervisor), on: host.name, of: "")
         try notifier.ready(status: "\(host.name) ready")

@@ -219,7 +219,10 @@ package struct PreflightChecks {
                 try machine.disk.apply(.sync(path))
                 times.append(machine.runtime.monotonic - start)
             }
-        } catch { return (0, check("disk.fdatasync", .fail, "\(error)")) }
+        } catch {
+            let evidence = error.code == EROFS ? "\(directory) is mounted read-only" : "\(error)"
+            return (0, check("disk.writable", .fail, evidence))
+        }
         times.sort()
         let p99 = times[98]
         let text = "p99 \(p99 / 1_000_000).\(p99 / 100_000 % 10) ms, worst \(times[99] / 1_000_000) ms in \(directory)"

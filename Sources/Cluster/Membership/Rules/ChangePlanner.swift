@@ -55,6 +55,7 @@ package struct ChangePlanner {
         try view.checkRecordIsKnown()
         try view.checkIsDescribed(by: desired.inventory)
         try view.checkMembersAcceptAgents()
+        try checkPaths(desired.inventory, view.record?.content)
         planner.plan.leftOut = view.unreachable.keys.sorted()
         if let membership = view.record?.activeMembership {
             try planner.planChange(membership)
@@ -65,6 +66,12 @@ package struct ChangePlanner {
             planner.plan.steps[index].losses.append(.recentChanges)
         }
         return planner.plan
+    }
+
+    package static func checkPaths(_ inventory: Inventory, _ record: ClusterRecord?) throws(Refusal) {
+        let problems = inventory.sandboxProblems(besides: record?.activeMembership == nil ? nil : record?.inventory.inventory)
+        guard let first = problems.first else { return }
+        throw Refusal("SETTINGS", problems.map { "\($0.path): \($0.what)" }.joined(separator: "; "), "Instead, \(first.remedy).")
     }
 
     /// Refuses a resolved file whose hosts or generation show that it is outdated.

@@ -12,6 +12,9 @@ extension Subcommand {
             options: [CommonOptions.localFile])
     ) { file, values in
         let inventory = file.inventory
+        if case let problems = inventory.sandboxProblems(), !problems.isEmpty {
+            return reportUnreadableInventory(InventoryFile.Failure(lines: problems.map { $0.line(file: file.path) }), isNamed: true)
+        }
         if values.asJSON {
             TerminalOutput.json([
                 "file": .string(file.path), "cluster": .string(inventory.name), "voters": .number(inventory.voters.count),

@@ -69,6 +69,10 @@ extension ClusterCommand {
     /// `hosts` is empty for all hosts of the inventory.
     @discardableResult
     func enroll(_ hosts: [String]) throws -> Int32 {
+        // The planner checks the changes of an existing cluster.
+        if case let problems = inventory.sandboxProblems(), !problems.isEmpty, try directory.knownRecord() == nil {
+            throw OperationError(.refused, text: problems.map { $0.line(file: file.path) + "\n" }.joined() + "No host was changed.")
+        }
         // A new UID is written only after the hosts have accepted it, so that a refusal leaves the file unchanged.
         let uid = try inventory.uid == nil && directory.uid == nil ? Self.newUID() : self.uid
         let proposed = InventoryFile(path: file.path, document: try file.document.withUID(uid))

@@ -18,6 +18,7 @@ struct CheckRemedies {
         case "os.swap": "swapping slows members down; disable swap"
         case "disk.space": "free some space or use another disk"
         case "disk.filesystem": "use a local file system for the data: ext4 or xfs"
+        case "disk.writable": "make that file system writable, or choose another spec.storage.dataDir"
         case "disk.fdatasync": "use a faster or dedicated disk"
         case "data.empty" where inventory.hasAdoptedUnits: "do not touch the data; finish the adoption: \(Remedy.adopt)"
         case "data.empty":
