@@ -187,7 +187,13 @@ final class AgentDaemon {
         if supervisor == "processes" {
             controllers.append(HostController(agent: actor, interval: .milliseconds(200)) { $0.machine.backend.tick() })
         }
-        if supervisor == "systemd" { controllers.append(MountWaiter(actor)) }
+        if supervisor == "systemd" {
+            controllers.append(MountWaiter(actor))
+            controllers.append(
+                HostController(agent: actor, interval: .seconds(10)) { host in
+                    host.machine.fileErrors.reporting { try MemoryProtection.update(host.machine) }
+                })
+        }
         // The heartbeat comes from the host's actor, so that an agent that hangs there is restarted. A lost one is followed by another.
         if let interval = notifier.watchdogInterval {
             controllers.append(HostController(agent: actor, interval: .nanoseconds(interval / 2)) { _ in try? notifier.watchdog() })

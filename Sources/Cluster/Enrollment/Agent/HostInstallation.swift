@@ -137,6 +137,8 @@ enum HostInstallation {
             try reloadSystemd()
             return TerminalOutput.data("unenrolled; Covey stays installed for \(others.joined(separator: ", "))\n")
         }
+        try FileSystem.remove(MemoryProtection.path)
+        bestEffort { try FileSystem.removeEmptyDirectory(FileSystem.parent(of: MemoryProtection.path)) }
         let (isPackaged, ansibleCopy) = (try FileSystem.entryExists(packageMarker), "/usr/local/lib/covey/covey")
         if !isPackaged {
             let layout = InstallationLayout.current
