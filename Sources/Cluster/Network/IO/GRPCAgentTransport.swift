@@ -36,11 +36,20 @@ package final class GRPCAgentTransport: AgentTransport {
             do throws(GRPCChannel.Failure) { return try await send(method, envelope, on: channel, seconds: seconds, policy) } catch {
                 // A quick failure, such as a rejected certificate, is not a sign of a busy agent.
                 if case .status = error { throw error }
-                guard policy == .patientProbe, Clock.monotonic() - start > 2_000_000_000, await channel.acceptsConnections()
-                else { throw error }
+                guard Clock.monotonic() - start > 2_000_000_000, await Self.isOnlySlow(channel, error, policy) else { throw error }
                 return try await send(method, envelope, on: channel, seconds: 3 * seconds, .repeatable)
             }
         } catch { throw Self.error(error, host: agent.host) }
+    }
+
+    private static func isOnlySlow(_ channel: GRPCChannel, _ failure: GRPCChannel.Failure, _ policy: CallPolicy) async -> Bool {
+        if policy == .patientProbe { return await channel.acceptsConnections() }
+        guard policy == .repeatable, case .timeout = failure, await channel.acceptsConnections() else { return false }
+        // An agent that runs refuses this request at once, without waiting for its other work.
+        do throws(GRPCChannel.Failure) {
+            let _: AgentPB.Empty = try await channel.call(RPC.Health.check, AgentPB.Empty(), until: .after(.seconds(5)))
+        } catch { guard case .status = error else { return false } }
+        return true
     }
 
     private func channel(to agent: AgentAddress) -> GRPCChannel {

@@ -262,6 +262,10 @@ package struct SafetyCheckContext: Sendable, Equatable {
         var complaints: [String] = []
         let store = facts.voters.values.map(\.storeBytes).max() ?? 0
         let slowest = inventory.syncTimeRefused
+        // A slow disk refuses only a new member that would make a complete cluster slower.
+        let healthy = ledger.voters.count { facts.voters[$0.name]?.isHealthy == true }
+        let isRepair = healthy < max(ledger.voters.count, 3) || healthy % 2 == 0 || joining.contains(where: leaving.contains)
+        let slowestVoter = facts.hosts.filter { !joining.contains($0.key) }.compactMap(\.value.syncTime).max() ?? 0
         var worst: UInt64 = 0
         for (name, host) in facts.hosts.sorted(by: { $0.key < $1.key }) {
             // Require a fifth of the disk to be free, but cap that at twice the quota, which is enough on a large disk.
@@ -273,7 +277,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
             if let error = host.diskError { complaints.append("\(name) cannot write to its disk: \(error)") }
             guard let time = host.syncTime else { continue }
             worst = max(worst, time)
-            if time > slowest {
+            if time > slowest, joining.contains(name), !isRepair, time > 2 * slowestVoter {
                 complaints.append(
                     "fdatasync on \(name) takes \(time / 1_000_000) ms, at most \(slowest / 1_000_000) ms are allowed")
             }
