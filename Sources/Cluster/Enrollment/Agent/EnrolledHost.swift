@@ -53,6 +53,17 @@ struct EnrolledHost {
         try FileSystem.readIfExists("\(machine.paths.tls)/\(role.bundle)").map { String(decoding: $0, as: UTF8.self) }
     }
 
+    /// For a machine that was copied from another host. Its data stays until a confirmed plan quarantines it.
+    func discardCopiedMember() throws {
+        let paths = machine.paths
+        try machine.backend.stop(machine.cluster)
+        try machine.backend.setEnabled(machine.cluster, false)
+        try machine.backend.setBackupWorkerRunning(machine.cluster, false)
+        let keys = try FileSystem.namesIfExists(in: paths.configuration).filter { $0.hasPrefix("tls") }.map { "\(paths.configuration)/\($0)" }
+        for path in keys + [paths.client, paths.intermediatesDirectory, paths.backupSigner, paths.configuration + "/server.yaml"]
+        where try FileSystem.entryExists(path) { try FileSystem.removeTree(path) }
+    }
+
     /// Renames the files that belong to the old cluster, because the new one may have the same name.
     func moveStateAside() throws {
         let paths = machine.paths

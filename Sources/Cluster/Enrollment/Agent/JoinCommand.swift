@@ -95,7 +95,8 @@ struct JoinCommand {
             throw Refusal(
                 description:
                     "this host is already enrolled as \(old.name), not \(host.name). Hosts cannot be renamed: "
-                    + "use \(old.name) in the inventory"
+                    + "use \(old.name) in the inventory. If this is a copy of that machine, correct its /etc/hosts, or run on it: sudo "
+                    + Remedy.onAgent(.abandonMember, instance: directories.instance.arguments).description
             )
         }
         return reclaim
@@ -172,6 +173,7 @@ struct JoinCommand {
         } else {
             try TrustAnchorPin(directories).repin(to: ca[0], release: release)
         }
+        if let old, old.machine.host.uid == host.uid, old.machine.host.name != host.name { try old.discardCopiedMember() }
         try FileSystem.write(issuingCA, to: directories.ca, mode: 0o644)
         try FileSystem.write(certificate, to: directories.certificate, mode: 0o644)
         for (from, to) in [(pendingKey, directories.key), (pendingHost, directories.hostFile)] {

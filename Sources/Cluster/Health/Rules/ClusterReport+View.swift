@@ -304,6 +304,9 @@ extension ClusterReport {
             if !isMember, agent.isRunning, view.dataOwner(on: name) == .formerMember {
                 worsen(.formerMember, on: name, .degraded, "\(name) is no longer a member, but its server is running", .apply)
             }
+            if let original = view.originalOfData(on: name) {
+                worsen(.formerMember, on: name, .degraded, "\(name) has a copy of the data of \(original), as a cloned machine does", .apply)
+            }
             if agent.isRecordDamaged {
                 worsen(.unusableRecord, on: name, isMember ? .atRisk : .degraded, "\(name): \(agent.recordProblem)", .apply)
             } else if !agent.recordProblem.isEmpty {

@@ -288,6 +288,14 @@ package struct ClusterView: Sendable {
         return record?.content.owner(of: data, on: host) ?? .unknown
     }
 
+    /// The member of whose data this spare has a copy, as a cloned machine does. The original must be serving.
+    package func originalOfData(on host: String) -> String? {
+        guard let data = agents[host]?.data, data.state == .present, let ledger, ledger.member(named: host) == nil,
+            data.clusterId == ledger.timeline.clusterId, let original = ledger.members.first(where: { $0.memberID == data.memberId })
+        else { return nil }
+        return members[original.name]?.isHealthy == true ? original.name : nil
+    }
+
     /// The current or last operation, with the progress that its coordinator reported.
     package var operation: AgentPB.Operation? {
         guard var operation = record?.operation else { return nil }

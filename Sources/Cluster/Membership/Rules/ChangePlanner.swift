@@ -259,7 +259,8 @@ package struct ChangePlanner {
         }
 
         for timeline in view.forks { append(.endTimeline(timeline), losses: [.endTimeline(token: timeline.token)]) }
-        for name in view.agents.keys.sorted() where membership.member(named: name) == nil && view.dataOwner(on: name) == .formerMember {
+        for name in view.agents.keys.sorted() where membership.member(named: name) == nil {
+            guard view.dataOwner(on: name) == .formerMember || desired.mayRevoke && view.originalOfData(on: name) != nil else { continue }
             // A host that cannot write its audit log performs no step.
             if view.agents[name]?.recordProblem.isEmpty == true { appendClear(name) }
         }

@@ -1,6 +1,7 @@
 // What `covey apply` does before it plans: hosts that the inventory lists, and that have no agent yet, are installed and enrolled.
 
 import Advice
+import Crypto
 import IO
 import Inventory
 import Linux
@@ -27,7 +28,7 @@ extension ClusterCommand {
             record?.membership?.member(named: host.name) == nil && (isNeeded(host) || !wasEnrolled(host))
         }
         if !candidates.isEmpty { SSHRouter.shared.prepare() }
-        let missing = zip(candidates, try candidates.mapOnThreads { $0.hasAgent() }.values()).filter { !$0.1 }.map(\.0)
+        let missing = zip(candidates, try candidates.mapOnThreads { [uid = inventory.uid] in $0.hasAgent(copiedWithin: uid) }.values()).filter { !$0.1 }.map(\.0)
         // The file may still list a host that has been replaced or evicted since this machine last looked.
         if !missing.isEmpty, !isRecordFresh, let reader = try ClusterObserver(file, directory).reader() {
             _ = blockOn { await reader.observe(.hosts, policy: .probe) }
@@ -51,12 +52,12 @@ extension ClusterCommand {
 }
 
 extension Inventory.Host {
-    /// Any agent counts, because one of another cluster must not be touched either.
-    func hasAgent() -> Bool {
+    /// Any agent counts, because one of another cluster must not be touched either, except that of another host of cluster `uid`.
+    func hasAgent(copiedWithin uid: String? = nil) -> Bool {
         let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 2_000_000_000, usesHTTP2: true, verifies: false)
         do throws(HandshakeProbe.Failure) {
-            _ = try probe.handshake(address, instance.agentPort, name: address, confirmed: false)
-            return true
+            let shown = try probe.handshake(address, instance.agentPort, name: address, confirmed: false)
+            return uid == nil || shown.clusterUID != uid || shown.commonName == AgentIdentity.commonName(name)
         } catch {
             // The enrollment looks at the host itself, and refuses one that belongs elsewhere.
             return false
