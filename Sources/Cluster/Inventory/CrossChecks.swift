@@ -30,9 +30,11 @@ extension Inventory {
     private func hostAddresses() -> [InventoryProblem] {
         var found: [InventoryProblem] = []
         var first: [String: String] = [:]
-        let addresses = hosts.map { ($0, "address", $0.address) } + hosts.compactMap { host in
-            host.separatePeerAddress.map { (host, "peerAddress", $0) }
-        }
+        let addresses =
+            hosts.map { ($0, "address", $0.address) }
+            + hosts.compactMap { host in
+                host.separatePeerAddress.map { (host, "peerAddress", $0) }
+            }
         for (host, key, address) in addresses {
             let path = "spec.hosts.\(host.name).\(key)"
             if AddressText.isWildcard(address) {
@@ -43,7 +45,8 @@ extension Inventory {
             } else if supervisor == .systemd && hosts.count > 1 && AddressText.isLoopback(address) {
                 found.append(
                     problem(
-                        path, "\(address) cannot be reached from other hosts", "for a cluster on one machine set spec.supervisor: processes"))
+                        path, "\(address) cannot be reached from other hosts", "for a cluster on one machine set spec.supervisor: processes"
+                    ))
             }
             let owner = first[address.lowercased()] ?? host.name
             if owner != host.name, supervisor == .systemd {

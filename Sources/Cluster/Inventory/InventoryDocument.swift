@@ -120,7 +120,9 @@ package struct InventoryDocument: Sendable, Equatable {
             ("user", ssh.user.map { .string($0) }), ("port", ssh.port.map { .integer($0) }), ("key", ssh.key.map { .string($0) }),
             ("jump", ssh.jump.map { .string($0) }),
         ]
-        let addresses: [Edit] = ssh.addresses.sorted { $0.key < $1.key }.map { .set(["spec", "ssh", "addresses", $0.key], .string($0.value)) }
+        let addresses: [Edit] = ssh.addresses.sorted { $0.key < $1.key }.map {
+            .set(["spec", "ssh", "addresses", $0.key], .string($0.value))
+        }
         return try applying(values.compactMap { name, value in value.map { .set(["spec", "ssh", name], $0) } } + addresses)
     }
 

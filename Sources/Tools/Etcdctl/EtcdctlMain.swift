@@ -28,7 +28,9 @@ package enum EtcdctlMain {
         // Since 3.6 etcdctl does not recognize this variable, and warns about it on every call.
         if (release.version ?? .v3_5) == .v3_5 {
             // kubespray runs this before each restart, and then saves a snapshot.
-            if environment.value("ETCDCTL_API") == "2", arguments.first == "backup", !arguments.contains(where: { $0.hasPrefix("--with-v3") }) {
+            if environment.value("ETCDCTL_API") == "2", arguments.first == "backup",
+                !arguments.contains(where: { $0.hasPrefix("--with-v3") })
+            {
                 console.errorLine("Nothing was copied: Covey has no v2 keys. To back up the data, run `etcdctl snapshot save` with API 3.")
                 return 0
             }

@@ -52,7 +52,8 @@ package struct AdoptionDraft: Sendable, Equatable {
         /// The member's client URL that has the same host as its peer URL, or else one on another network.
         fileprivate var client: MemberURL? {
             let urls = clientURLs.compactMap(url)
-            return urls.first { $0.host == peerAddress } ?? urls.first { !AddressText.isLoopback($0.host) && !AddressText.isWildcard($0.host) }
+            return urls.first { $0.host == peerAddress }
+                ?? urls.first { !AddressText.isLoopback($0.host) && !AddressText.isWildcard($0.host) }
         }
     }
 

@@ -344,7 +344,8 @@ private struct CARotationSteps: Sendable {
             // The agents of earlier releases report only names.
             let known = cas.trustedFingerprints.map(store.name(of:))
             return CARotation.Host(
-                trusts: cas.trusts.map { Set(known.isEmpty ? $0.names : known) }, accepts: cas.accepts.map { Set($0.names) }, issuers: Set(cas.issuers))
+                trusts: cas.trusts.map { Set(known.isEmpty ? $0.names : known) }, accepts: cas.accepts.map { Set($0.names) },
+                issuers: Set(cas.issuers))
         }
         return Dictionary(zip(names, reports)) { first, _ in first }
     }

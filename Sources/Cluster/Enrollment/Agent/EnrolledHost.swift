@@ -59,7 +59,9 @@ struct EnrolledHost {
         try machine.backend.stop(machine.cluster)
         try machine.backend.setEnabled(machine.cluster, false)
         try machine.backend.setBackupWorkerRunning(machine.cluster, false)
-        let keys = try FileSystem.namesIfExists(in: paths.configuration).filter { $0.hasPrefix("tls") }.map { "\(paths.configuration)/\($0)" }
+        let keys = try FileSystem.namesIfExists(in: paths.configuration).filter { $0.hasPrefix("tls") }.map {
+            "\(paths.configuration)/\($0)"
+        }
         for path in keys + [paths.client, paths.intermediatesDirectory, paths.backupSigner, paths.configuration + "/server.yaml"]
         where try FileSystem.entryExists(path) { try FileSystem.removeTree(path) }
     }

@@ -111,7 +111,9 @@ enum HostInstallation {
         let member = abandonsMember ? try host?.machine.unit().mainProcess : nil
         if others.isEmpty, let process = try runningServer(except: member) {
             throw Refusal(
-                description: "process \(process) is a server that runs from \(InstallationLayout.current.binary). Nothing was changed. Check the host's address")
+                description:
+                    "process \(process) is a server that runs from \(InstallationLayout.current.binary). Nothing was changed. Check the host's address"
+            )
         }
         if let host {
             let cluster = host.machine.cluster
@@ -157,7 +159,8 @@ enum HostInstallation {
             guard let process = Int32(name), process != member else { return false }
             let words = CurrentProcess.text("/proc/\(name)/cmdline").split(separator: "\0")
             guard words.dropFirst().first == "server" || words.first?.hasSuffix("etcd") == true else { return false }
-            return CurrentProcess.text("/proc/\(name)/maps").split(whereSeparator: \.isWhitespace).contains(InstallationLayout.current.binary[...])
+            return CurrentProcess.text("/proc/\(name)/maps").split(whereSeparator: \.isWhitespace).contains(
+                InstallationLayout.current.binary[...])
         }
     }
 

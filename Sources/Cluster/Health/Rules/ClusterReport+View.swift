@@ -305,7 +305,8 @@ extension ClusterReport {
                 worsen(.formerMember, on: name, .degraded, "\(name) is no longer a member, but its server is running", .apply)
             }
             if let original = view.originalOfData(on: name) {
-                worsen(.formerMember, on: name, .degraded, "\(name) has a copy of the data of \(original), as a cloned machine does", .apply)
+                worsen(
+                    .formerMember, on: name, .degraded, "\(name) has a copy of the data of \(original), as a cloned machine does", .apply)
             }
             if agent.isRecordDamaged {
                 worsen(.unusableRecord, on: name, isMember ? .atRisk : .degraded, "\(name): \(agent.recordProblem)", .apply)

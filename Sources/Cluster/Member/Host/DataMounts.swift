@@ -46,7 +46,9 @@ package struct DataMounts {
             guard let inventory = machine.inventory, let mounted = try machine.backend.mountPoints(), case let known = try remembered(),
                 known.allSatisfy(mounted.contains), case let current = holding(try directories(inventory), among: mounted), current != known
             else { return }
-            let text = "# The mounts of the member's data. The agent writes this file.\n[Unit]\n" + current.map { "\(Self.assertion)\($0)\n" }.joined()
+            let text =
+                "# The mounts of the member's data. The agent writes this file.\n[Unit]\n"
+                + current.map { "\(Self.assertion)\($0)\n" }.joined()
             try machine.disk.makeDirectories(FileSystem.parent(of: dropIn), mode: 0o755)
             try machine.disk.write(Array(text.utf8), to: dropIn, mode: 0o644)
             try machine.backend.reload()

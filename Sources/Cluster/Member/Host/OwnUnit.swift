@@ -13,7 +13,9 @@ enum OwnUnit: String {
         for instance in [machine.cluster, ""] {
             let directory = "/etc/systemd/system/\(rawValue)@\(instance).service.d"
             let names = try machine.disk.namesIfExists(in: machine.paths.root + directory)
-            paths += names.filter { $0.hasSuffix(".conf") && !["50-inventory.conf", DataMounts.dropInName].contains($0) }.map { "\(directory)/\($0)" }
+            paths += names.filter { $0.hasSuffix(".conf") && !["50-inventory.conf", DataMounts.dropInName].contains($0) }.map {
+                "\(directory)/\($0)"
+            }
         }
         return paths
     }

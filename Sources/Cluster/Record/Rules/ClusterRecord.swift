@@ -102,7 +102,9 @@ package struct ClusterRecord: Sendable, Equatable {
         (membership?.members ?? []).map { member in
             var host = member.host(clientPort: target.inventory.hosts.first?.clientPort ?? 2379)
             host.instance = target.inventory.instance
-            let listed = (target.inventory.hosts + inventory.inventory.hosts).first { $0.name == member.name && $0.peerURL == member.peerURL }
+            let listed = (target.inventory.hosts + inventory.inventory.hosts).first {
+                $0.name == member.name && $0.peerURL == member.peerURL
+            }
             if let listed {
                 host.address = listed.address
                 host.separatePeerAddress = listed.separatePeerAddress

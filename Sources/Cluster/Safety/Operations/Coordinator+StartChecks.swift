@@ -18,7 +18,8 @@ extension AgentPB.DescribeRequest {
 
 extension Coordinator {
     func checkCanStartMembers(on names: [String], _ inventory: Inventory) async throws(OperationError) {
-        let failures = try await inventory.hosts.filter { names.contains($0.name) }.concurrently { [agents] host -> [(String, AgentPB.Check)] in
+        let failures = try await inventory.hosts.filter { names.contains($0.name) }.concurrently {
+            [agents] host -> [(String, AgentPB.Check)] in
             let request = AgentPB.DescribeRequest(host, of: inventory)
             let response: AgentPB.DescribeResponse = try await agents.call(host.name, RPC.Agent.describe, request, seconds: 30)
             return response.checks.filter { $0.verdict == .fail }.map { (host.name, $0) }

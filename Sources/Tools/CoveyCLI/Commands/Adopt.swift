@@ -127,7 +127,8 @@ private struct AdoptCommand {
     }
 
     private func members(_ ssh: SSHTransport, _ existing: Inventory?) throws -> [AdoptionDraft.Member] {
-        let hosts = endpoints.compactMap { try? URLList.parseOne($0.contains("://") ? $0 : "https://" + $0) }.filter { !$0.isUnix }.map { url in
+        let hosts = endpoints.compactMap { try? URLList.parseOne($0.contains("://") ? $0 : "https://" + $0) }.filter { !$0.isUnix }.map {
+            url in
             let listed = existing?.hosts.first { $0.address == url.host }
             return listed ?? Inventory.Host(name: "endpoint", address: url.host, clientPort: 0, peerPort: 0)
         }

@@ -68,7 +68,8 @@ private struct Decommissioner: Sendable {
     func uninstall(uid: String) throws(OperationError) {
         let (ssh, events) = (SSHTransport(command.file, command.directory, remoteShell: ""), ProgressLog(inventory))
         let binaries = InstallationLayout.allCases.map(\.binary).joined(separator: " ")
-        let script = #"for path in \#(binaries); do if [ -e $path ]; then exec $path agent uninstall --uid "$@"; fi; done; echo "not installed""#
+        let script =
+            #"for path in \#(binaries); do if [ -e $path ]; then exec $path agent uninstall --uid "$@"; fi; done; echo "not installed""#
         let results = inventory.hosts.mapOnThreads { host in
             let output = try ssh.run(host, ["sh", "-c", script, "sh", uid] + host.instance.arguments)
             events.log(host.name, String(decoding: output.prefix { $0 != 0x0a }, as: UTF8.self).reported)

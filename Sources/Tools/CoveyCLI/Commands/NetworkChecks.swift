@@ -16,7 +16,9 @@ struct NetworkChecks {
         let hosts = (view.record?.hosts ?? session.inventory.hosts).filter { !session.agents.excluded.contains($0.name) }
         let targets = hosts.flatMap { host in
             let roles = [ConnectivityProber.portRole] + (view.agents[host.name] == nil ? [ConnectivityProber.agentRole] : [])
-            return roles.map { AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64(view.instance.agentPort), role: $0) }
+            return roles.map {
+                AgentPB.ProbeTarget(host: host.name, address: host.address, port: UInt64(view.instance.agentPort), role: $0)
+            }
                 + ConnectivityProber.routes(to: host)
         }
         let (prober, names) = (ConnectivityProber(session.agents, session.inventory), hosts.map(\.name).sorted())

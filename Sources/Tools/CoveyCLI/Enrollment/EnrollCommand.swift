@@ -166,7 +166,9 @@ struct EnrollCommand: Sendable {
             try checkNotEnrolledElsewhere(wanted)
             try checkCAIsCurrent()
             // The hosts are contacted first, so that no CA is created for a cluster that already has one.
-            if token == nil { try HostInstaller(ssh: ssh, binaries: binaries, events: events, inventory: file.inventory).install(on: wanted) }
+            if token == nil {
+                try HostInstaller(ssh: ssh, binaries: binaries, events: events, inventory: file.inventory).install(on: wanted)
+            }
             SSHRouter.shared.retry()
             let responses = token == nil ? try wanted.mapOnThreads(request).values() : []
             try checkNoExistingCA()

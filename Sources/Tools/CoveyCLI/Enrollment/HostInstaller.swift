@@ -107,7 +107,9 @@ struct HostInstaller: Sendable {
         let binary = candidates.first { $0.architecture == architecture }
         let isKept = facts["covey"].map { installed in binaries.isEmpty || binary.map { installed.hasPrefix($0.sha256) } == true } ?? false
         var problems = (isKept ? [] : Self.systemProblems(facts)) + networkProblems(host, facts, others: others)
-        if !isKept, binary == nil { problems.append("there is no binary for its architecture, \(architecture). Name one with --binary FILE") }
+        if !isKept, binary == nil {
+            problems.append("there is no binary for its architecture, \(architecture). Name one with --binary FILE")
+        }
         guard problems.isEmpty else {
             throw OperationError(.refused, text: problems.map { "\(host.name) (\(host.address)): \($0)." }.joined(separator: "\n"))
         }
@@ -139,7 +141,8 @@ struct HostInstaller: Sendable {
     private func networkProblems(_ host: Inventory.Host, _ facts: Facts, others: [Inventory.Host]) -> [String] {
         // The host checks an IPv6 address itself, when it is enrolled.
         let isIPv4 = AddressText.isIP(host.address) && !host.address.contains(":")
-        let isForeign = isIPv4 && !AddressText.isLoopback(host.address) && facts["address"] != nil && inventory.natListenAddress(of: host) == nil
+        let isForeign =
+            isIPv4 && !AddressText.isLoopback(host.address) && facts["address"] != nil && inventory.natListenAddress(of: host) == nil
         return (isForeign ? [Inventory.Host.advice(onForeignAddress: host.address)] : [])
             + Self.names(of: others, except: host).compactMap { name in
                 guard let address = facts["name:" + name]?.split(whereSeparator: \.isWhitespace).dropFirst().first else {

@@ -28,7 +28,8 @@ extension ClusterCommand {
             record?.membership?.member(named: host.name) == nil && (isNeeded(host) || !wasEnrolled(host))
         }
         if !candidates.isEmpty { SSHRouter.shared.prepare() }
-        let missing = zip(candidates, try candidates.mapOnThreads { [uid = inventory.uid] in $0.hasAgent(copiedWithin: uid) }.values()).filter { !$0.1 }.map(\.0)
+        let missing = zip(candidates, try candidates.mapOnThreads { [uid = inventory.uid] in $0.hasAgent(copiedWithin: uid) }.values())
+            .filter { !$0.1 }.map(\.0)
         // The file may still list a host that has been replaced or evicted since this machine last looked.
         if !missing.isEmpty, !isRecordFresh, let reader = try ClusterObserver(file, directory).reader() {
             _ = blockOn { await reader.observe(.hosts, policy: .probe) }

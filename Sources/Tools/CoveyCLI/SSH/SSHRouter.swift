@@ -120,7 +120,9 @@ final class SSHRouter: ConnectionRouter {
                     isRelaying = true
                     let addresses = [route?.localAddresses[port] ?? route?.localAddress].compactMap(\.self).filter { $0 != host } + [host]
                     BackgroundThread.detach(name: "connect") {
-                        let prepared = PreparedConnection { () throws(SystemError) in try multiplexer.open(addresses, port, timeout: timeout) }
+                        let prepared = PreparedConnection { () throws(SystemError) in
+                            try multiplexer.open(addresses, port, timeout: timeout)
+                        }
                         attempts.push(.relayed(prepared))
                     }
                 } else if let directFailure, !Self.isWorthWaiting(for: tunnel, timeout: timeout) {
