@@ -18,7 +18,8 @@ import pytest
 
 from harness import ROOT, cleanup
 from harness.addresses import free_ports
-from harness.agents import AGE_IDENTITY, AGE_RECIPIENT, Deployment, Machine, Process, until
+from harness.agents import (
+    AGE_IDENTITY, AGE_RECIPIENT, OTHER_RECIPIENT, Deployment, Machine, Process, is_published, until)
 
 LOGIN = "--user=admin:secret"
 KEEP_ONLY_THE_NEWEST = "{hourly: 0, daily: 0, monthly: 0, pointInTime: 1s}"
@@ -585,6 +586,10 @@ def test_backups_from_before_a_rotation_are_pruned_unless_the_ca_was_compromised
 
     back_up_until_pruned(cluster, rotate())
     newest = max(rotate("--compromised"))
+    # The status first asks for a new backup key.
+    operator.edit(AGE_RECIPIENT, OTHER_RECIPIENT)
+    operator.covey("apply", "--yes")
+    operator.covey("backup", "now")
     until(lambda: "unauthenticated files" in operator.covey("status", code=(0, 11, 12)), "the kept files are not reported")
     assert newest.exists()
 
@@ -701,9 +706,11 @@ def test_an_eviction_outlasts_the_loss_of_all_hosts(env, directory, kit):
     evicted.kill()
     cluster.back_up()
     owner.covey("kit", "export", "--to", AGE_RECIPIENT, "--output-file", laptop.directory / "new")
+    others = [host for host in cluster.hosts if host is not evicted]
+    until(lambda: is_published(cluster, cluster.target, others[0]), "the target has the evicted host's record")
 
     cluster.lose_all_hosts()
-    cluster.hosts = [host for host in cluster.hosts if host is not evicted]
+    cluster.hosts = others
     add_key(laptop)
     laptop.covey("kit", "import", kit, "-i", "key.txt")
     if kit == "new":

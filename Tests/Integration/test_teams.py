@@ -17,11 +17,11 @@ import pytest
 
 from harness.addresses import free_ports
 from harness.agents import (
-    AGE_IDENTITY, AGE_RECIPIENT, AGENT_PORT, Credentials, Deployment, Host, Machine, message, openssl, server_setting, until, write_script)
+    AGE_IDENTITY, AGE_RECIPIENT, AGENT_PORT, OTHER_RECIPIENT, Credentials, Deployment, Host, Machine, is_published, message, openssl,
+    server_setting, until, write_script)
 
 pytestmark = pytest.mark.qualify("teams")
 EMPTY_SETTINGS_FRAME = bytes.fromhex("000000040000000000")
-OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
 
 
 def import_kit(cluster, machine):
@@ -476,11 +476,6 @@ def test_a_rehearsal_creates_a_clone_and_leaves_production_alone(env, directory,
     shutil.copy(production.operator.file, machine.file)
     machine.covey("apply", "--yes")
     assert rehearsal.production_state() == before and len(list(rehearsal.target.glob("main/*"))) == 1
-
-
-def is_published(cluster, target, host=None):
-    digest = hashlib.sha256((host or cluster.n1).record_files[0].read_bytes()).hexdigest()
-    return any(json.loads(path.read_text())["sha256"] == digest for path in target.glob("main/*/record.json"))
 
 
 def test_a_restore_from_scratch_keeps_what_was_decided_after_the_last_backup(env, directory):

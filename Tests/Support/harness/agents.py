@@ -8,6 +8,7 @@ import copy
 import dataclasses
 import datetime
 import functools
+import hashlib
 import json
 import os
 import pathlib
@@ -33,6 +34,7 @@ AGENT_METRICS_PORT = 2377
 COMMAND_SECONDS = 300
 # An age key pair for tests only.
 AGE_RECIPIENT = "age1wqtar8yudcl0xkuhlct43rze858j2cgdppwv4hzgzxmwj7vrz9lqz3qnsq"
+OTHER_RECIPIENT = "age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy"
 AGE_IDENTITY = "AGE-SECRET-KEY-1MKMM2DQ3J38KCHEJD5PZPNK6WSQF3XG2RXCH5KD280QTFY8SF6QQ26XL0X\n"
 KEYS = {"data/%02d" % number: "value-%d" % number for number in range(5)}
 
@@ -542,3 +544,8 @@ def server_setting(env, kind):
         return None
     env.require(kind)
     return "{binary: %s, engine: etcd}" % env.commands[kind][0]
+
+
+def is_published(cluster, target, host=None):
+    digest = hashlib.sha256((host or cluster.n1).record_files[0].read_bytes()).hexdigest()
+    return any(json.loads(path.read_text())["sha256"] == digest for path in target.glob("main/*/record.json"))
