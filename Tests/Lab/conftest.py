@@ -10,6 +10,7 @@ import pytest
 
 from drills import invariants
 from drills.shell import OperatorShell
+from drills.site import Site
 from drills.suites import PREVIOUS, SUITES
 from drills.testbed import Testbed
 from harness.environment import installed as require_executable
@@ -22,7 +23,7 @@ from systemdlab.lab import Lab
 FILE_ORDER = """
     manual_cluster bootstrap members self_healing_hosts operators crashes slow_hosts host_environment certificate_expiry drift member_data
     signals backups recovery remedies health rotation_and_upgrades hostile_hosts stale_inventory migration installation documents
-    adoption directories total_loss previous_release transcripts transcript_of_mistakes
+    networks real_hosts adoption directories total_loss previous_release transcripts transcript_of_mistakes
 """.split()
 TESTBED = pytest.StashKey[Testbed]()
 
@@ -69,7 +70,7 @@ def shared_testbed(options, package):
 
     def get(suite):
         nonlocal current
-        if current and current.suite is suite and not current.has_failed:
+        if current and current.suite is suite and not current.has_failed and not suite.is_disposable:
             return current
         current = None
         stack.close()
@@ -119,6 +120,11 @@ def shell(testbed):
     if not hasattr(testbed, "shell"):
         testbed.shell = OperatorShell(testbed.cluster)
     return testbed.shell
+
+
+@pytest.fixture
+def site(testbed, shell):
+    return Site(testbed, shell)
 
 
 @pytest.fixture

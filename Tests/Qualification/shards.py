@@ -63,6 +63,8 @@ SHARDS = {
     "services": Shard(PYTEST + " -n 2", debian="chromium", conda=SERVICES, is_in_memory=True),
     "drills-membership": Shard(DRILLS),
     "drills-hosts": Shard(DRILLS),
+    "drills-networks": Shard(DRILLS),
+    "drills-real-hosts": Shard(DRILLS),
     "drills-recovery": Shard(DRILLS, debian="openssh-server", conda={"SEAWEEDFS": Conda("seaweedfs=4.18", "bin/weed")}),
     "drills-remedies": Shard(DRILLS),
     "drills-etcd": Shard(DRILLS),

@@ -328,7 +328,7 @@ def wipe(host):
     """Returns a host to its freshly installed state."""
     host.run(["dpkg", "--purge", "covey"])
     host.run(["sh", "-c", """
-        rm -rf /etc/covey /var/lib/covey-*
+        rm -rf /etc/covey /opt/covey /var/lib/covey-*
         find /var/lib/covey -mindepth 1 -delete
         find /etc/systemd/system -name 'covey*' -prune -exec rm -rf {} +
         systemctl daemon-reload; systemctl reset-failed"""])

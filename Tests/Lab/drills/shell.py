@@ -22,6 +22,8 @@ class OperatorShell:
 
     def __init__(self, fleet):
         self.fleet, self.bin, self.keys = fleet, fleet.directory / "bin", fleet.directory / "ssh"
+        # A command that the shell runs in, and whether `covey status` first waits for a healthy cluster.
+        self.wrapper, self.waits_for_health = [], True
         for directory in (self.bin, self.keys):
             directory.mkdir()
         run([Path(ROOT, "Units/package/tarball"), fleet.binary, fleet.directory])
@@ -65,14 +67,23 @@ class OperatorShell:
         """Returns a document with the lab's addresses."""
         return Path(ROOT, path).read_text().replace(DOCUMENTED_NETWORK, self.fleet.lab.network + ".")
 
+    def _invocation(self, command):
+        """The shell inherits this thread's network namespace, which is the lab's."""
+        return dict(
+            args=[*self.wrapper, "bash", "-euo", "pipefail", "-c", f". ./exports\n{command}\nexport -p > exports"], cwd=self.fleet.directory,
+            env=self.environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+    def start(self, command, stdin=subprocess.DEVNULL):
+        return subprocess.Popen(**self._invocation(command), stdin=stdin)
+
     def run(self, command, status=0):
-        """Runs a command, and returns its output. It inherits this thread's network namespace, which is the lab's."""
-        if command.startswith("covey status"):
+        """Runs a command, and returns its output. `status` is the expected exit code, or a range of them."""
+        if command.startswith("covey status") and self.waits_for_health:
             # A person reads the previous output first. Until then, a busy agent may be reported as unreachable.
             self.fleet.wait_status_healthy()
-        done = subprocess.run(
-            ["bash", "-euo", "pipefail", "-c", f". ./exports\n{command}\nexport -p > exports"], cwd=self.fleet.directory,
-            env=self.environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300)
+        done = subprocess.run(**self._invocation(command), stdin=subprocess.DEVNULL, timeout=600)
+        if isinstance(status, range) and done.returncode in status:
+            return done.stdout
         if done.returncode == 3 != status and "--yes" in done.stdout and "--yes" not in command.split("#")[0]:
             # A person would confirm the plan on the terminal.
             return done.stdout + self.run(command.split("#")[0] + " --yes")
@@ -115,5 +126,5 @@ def inline_code(text, prefix):
 
 def leftovers(host):
     """The files and units that an installation has left on a host, without data and logs."""
-    patterns = "/usr/bin/covey /usr/bin/.covey* /usr/lib/*/covey* /usr/lib/systemd/*/covey* /etc/covey/* /etc/systemd/system/covey*"
+    patterns = "/opt/covey /usr/bin/covey /usr/bin/.covey* /usr/lib/*/covey* /usr/lib/systemd/*/covey* /etc/covey/* /etc/systemd/system/covey*"
     return host.text("sh", "-c", f"ls -d {patterns} /etc/systemd/system/*/covey* /etc/tmpfiles.d/covey* 2>/dev/null; true").split()

@@ -19,6 +19,8 @@ class Suite:
     etcd: str | None = None
     # The shard of `make qualify` that runs the whole suite, whatever the markers of its drills are.
     shard: str | None = None
+    # Each drill gets a new lab.
+    is_disposable: bool = False
     # Keyword arguments for `Lab`.
     lab: dict = field(default_factory=dict)
 
@@ -35,6 +37,8 @@ UPSTREAM = (ETCD34, ETCD35)
 # Clusters that the commands in a document create. The disks are sparse files, large enough for the default quota.
 README = Suite("readme", 4, lab=dict(data_megabytes=16384))
 TUTORIAL = Suite("tutorial", 4, shard="drills-installation", lab=README.lab)
+# Bare hosts that a drill makes as untidy as it likes.
+SITE = Suite("site", 4, is_disposable=True, lab=README.lab)
 # Hosts that Ansible manages, which needs Python on them.
 ANSIBLE = Suite("ansible", 3, shard="drills-installation", lab=dict(README.lab, packages=("python3",)))
 # An existing etcd cluster that agents adopt.
@@ -48,7 +52,7 @@ PREVIOUS = Suite("previous-release", 4, Authenticated, shard="previous-release")
 # Writes docs/transcripts.
 TRANSCRIPTS = Suite("transcripts", 4, shard="drills-installation")
 
-SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, ANSIBLE, ADOPTED, DISKS, TOTAL_LOSS, PREVIOUS, TRANSCRIPTS]
+SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, SITE, ANSIBLE, ADOPTED, DISKS, TOTAL_LOSS, PREVIOUS, TRANSCRIPTS]
 
 under_load = pytest.mark.usefixtures("load")
 
@@ -56,7 +60,7 @@ under_load = pytest.mark.usefixtures("load")
 def runs_on(*suites):
     """Returns a marker that runs a drill once in each suite."""
     def parameter(suite):
-        marks = [pytest.mark.xdist_group(suite.name)]
+        marks = [] if suite.is_disposable else [pytest.mark.xdist_group(suite.name)]
         marks += [pytest.mark.qualify(suite.shard)] if suite.shard else []
         return pytest.param(suite, id=suite.name, marks=marks)
 

@@ -5,6 +5,8 @@ import os
 import signal
 import struct
 import subprocess
+import sys
+from pathlib import Path
 
 from . import cgroups
 from .processes import LabError, PidFile, run, start_time, until
@@ -75,11 +77,27 @@ class Faults:
             f"add rule inet lab {chain} ip {end} {{ {addresses} }} tcp flags & rst == 0 reject with tcp reset"
             for chain, end in (("in", "saddr"), ("out", "daddr"))))
 
-    def drop_large_packets(self):
+    def drop_large_packets(self, over=900, sources=()):
         """As on a path whose MTU is too small: connections open, but carry only short messages."""
+        addresses = f"ip saddr {{ {', '.join(other.address for other in sources)} }}" if sources else ""
         self._nft(
             "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
-            "add rule inet lab in iifname != lo meta length > 900 drop")
+            f"add rule inet lab in iifname != lo {addresses} meta length > {over} drop")
+
+    def move_away(self, milliseconds, loss=0):
+        """For the rest of the lab's life, delays the host's packets in each direction, and drops a share of them."""
+        near, far = f"{self.veth}near", f"{self.veth}far"
+        run(self.lab.wrap_command(["sh", "-ec", f"""
+            ip link add {near} type veth peer name {far}; ip link set {near} master br0 up; ip link set {far} up
+            ip link set {self.veth} nomaster
+            for link in {far} {self.veth}; do sysctl -qw net.ipv4.conf.$link.arp_ignore=8; done
+            {sys.executable} {Path(__file__).with_name("distance.py")} {self.veth} {far} {milliseconds} {loss}"""]))
+
+    def partition_from(self, address):
+        """Drops the packets from an address. Unlike a fault, this stays when the host is healed."""
+        self._nft(
+            "add table inet site; add chain inet site in { type filter hook input priority -300; }; "
+            f"add rule inet site in ip saddr {address} drop")
 
     def drop_port(self, port, others):
         """Drops the connections to a TCP port between this host and `others`, in both directions."""

@@ -1,0 +1,189 @@
+"""Names, bastions, NAT and other networks that people really have (ADR 53). Each drill begins with bare hosts."""
+
+import pty
+import re
+import subprocess
+import urllib.request
+
+import pytest
+
+from drills.cluster import UNIT
+from drills.fleet import AGENT
+from drills.shell import leftovers
+from drills.site import sh
+from drills.suites import SITE, runs_on
+from systemdlab.processes import until
+
+pytestmark = [runs_on(SITE), pytest.mark.qualify("drills-networks")]
+NAMES = [f"kv{number}.example.test" for number in (1, 2, 3)]
+
+
+def zone(addresses):
+    return "".join(f"{address} {name}\n" for address, name in zip(addresses, NAMES))
+
+
+def test_names_with_debians_hosts_file_survive_a_virtual_ip_and_a_new_address(site):
+    first, second, third = site.hosts
+    site.set_zone(zone(host.address for host in site.hosts))
+    for host, name in zip(site.hosts, NAMES):
+        site.set_names(host, f"127.0.1.1 {name}\n")
+    site.add_virtual_ip(second, 200)
+    site.describe(NAMES)
+    site.create()
+    site.exercise()
+
+    processes = [third.property(unit, "MainPID") for unit in (AGENT, UNIT)]
+    third.change_address(f"{site.lab.network}.100")
+    site.set_zone(zone(host.address for host in site.hosts))
+    site.wait_until_healthy(120)
+    site.run("covey restart kv1")
+    site.expect_intact()
+    assert [third.property(unit, "MainPID") for unit in (AGENT, UNIT)] == processes
+
+
+def test_a_virtual_ip_does_not_keep_a_member_from_rejoining(site):
+    site.describe()
+    site.create()
+    site.add_virtual_ip(site.hosts[1], 200)
+    site.exercise()
+
+
+def test_names_that_have_only_ipv6_addresses(site):
+    site.route("ip address add fd73::1/64 dev br0 nodad")
+    names = zone(f"fd73::1{number}" for number in (1, 2, 3))
+    for number, host in enumerate(site.hosts, 1):
+        sh(host, f"ip address add fd73::1{number}/64 dev eth0 nodad")
+        site.set_names(host, names)
+    site.set_own_names(names)
+    site.describe(NAMES)
+    site.create()
+    site.exercise()
+
+
+def test_peers_have_a_network_of_their_own(site):
+    site.describe()
+    for number, host in enumerate(site.hosts, 1):
+        sh(host, f"ip address add 10.74.0.{number}/24 dev eth0")
+        site.edit(f"kv{number}: {host.address}", f"kv{number}: {{address: {host.address}, peerAddress: 10.74.0.{number}}}")
+    site.create()
+    site.exercise()
+    assert re.findall(r"(\S+):2380", site.hosts[0].text("ss", "-Hltn")) == ["10.74.0.1"]
+
+    site.edit(", peerAddress: 10.74.0.3", "")
+    sh(site.hosts[2], "ip address del 10.74.0.3/24 dev eth0")
+    for host in site.hosts[:2]:
+        sh(host, f"ip route replace {site.hosts[2].address} dev eth0")
+    sh(site.hosts[2], "ip route add 10.74.0.0/24 dev eth0")
+    assert "move kv3 to its new address" in site.run("covey apply --yes")
+    site.expect_intact()
+
+
+def test_hosts_behind_nat_that_cannot_reach_their_own_address(site):
+    public = [f"198.51.100.{number}" for number in (1, 2, 3)]
+    site.route("sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.br0.send_redirects=0; ip route add 198.51.100.0/24 dev br0")
+    rules = "add table ip nat; add chain ip nat source { type nat hook postrouting priority 100; }; "
+    rules += "add rule ip nat source ct status dnat masquerade; "
+    for chain in ("prerouting", "output"):
+        rules += f"add chain ip nat {chain} {{ type nat hook {chain} priority -100; }}; "
+        for host, address in zip(site.hosts, public):
+            rules += f"add rule ip nat {chain} ip daddr {address} ip saddr != {host.address} dnat to {host.address}; "
+    site.route(f"nft '{rules}'")
+    for host in site.hosts:
+        sh(host, f"ip route add 198.51.100.0/24 via {site.lab.operator_address}; install -d -m 0777 /srv/backup")
+    site.describe(public, "backup: {targets: {near: /srv/backup}}")
+    output = site.run("covey apply", status=3)
+    assert output.count("is not an address of this host") == 3 and "spec.network.listen: 0.0.0.0" in output, output
+    assert [leftovers(host) for host in site.hosts] == [[]] * 3
+
+    site.edit("spec:\n", "spec:\n  network: {listen: 0.0.0.0}\n")
+    site.create()
+    site.run("covey backup now && covey certs rotate-ca agent --yes && covey certs rotate-ca peer --yes")
+    site.exercise()
+    assert "HEALTHY" in site.hosts[0].text("covey", "status")
+
+
+def test_ssh_through_a_bastion_is_enough_for_every_command(site):
+    bastion, password = site.extra, "it's a $ecret"
+    for host in site.hosts:
+        host.partition_from(site.lab.operator_address)
+        host.run(["chpasswd"], input=f"admin:{password}\n")
+        sh(host, r"""
+            printf 'Defaults requiretty, timestamp_timeout=0\nadmin ALL=(ALL) ALL\n' > /etc/sudoers.d/admin
+            printf 'AllowTcpForwarding no\nMaxSessions 1\n' > /etc/ssh/sshd_config.d/hardened.conf
+            echo 'umask 077' >> ~admin/.bashrc
+            systemctl restart ssh""")
+    site.describe(options=f"--jump admin@{bastion.address}")
+    assert "there is no terminal to ask for it" in site.run("covey apply", status=3)
+    askpass = site.directory / "askpass"
+    askpass.write_text("#!/bin/sh\necho wrong\n")
+    askpass.chmod(0o700)
+    assert "sudo did not accept the password" in site.run(f"(SUDO_ASKPASS={askpass} covey apply)", status=3)
+
+    terminal, other_end = pty.openpty()
+    with site.shell.start("covey apply", stdin=other_end) as apply, open(terminal, "wb", buffering=0) as keyboard:
+        keyboard.write(password.encode() + b"\n")
+        output = apply.communicate(timeout=300)[0]
+    assert apply.returncode == 0 and output.count("Password for sudo") == 1, output
+    for place in [["grep", "-rlF", password, site.directory]] + [host.wrap_command(["grep", "-rlF", password, "/var/log"]) for host in site.hosts]:
+        assert subprocess.run(place).returncode == 1
+
+    site.run("covey ctl put kept yes; head -c 1000000 /dev/urandom | base64 | covey ctl put large")
+    site.run(f"covey ctl --endpoints https://{site.hosts[0].address}:2379 snapshot save saved.db")
+    assert "yes" in site.run('(eval "$(covey env)"; covey ctl get kept)')
+    site.run("covey doctor; covey member ls; covey certs ls; covey op audit --verify; covey support-bundle --output-file bundle.json")
+    with site.shell.start("exec covey ui --listen 127.0.0.1:12374") as page:
+        try:
+            address = next(line for line in page.stdout if line.startswith("http")).strip()
+            until(lambda: b"HEALTHY" in urllib.request.urlopen(address).read(), 60, "the page does not show the cluster", pause=1)
+        finally:
+            page.terminate()
+    site.exercise()
+    site.run("covey restore saved.db --yes")
+
+    site.hosts[2].power_loss()
+    assert "kv3" in site.wait_for_status("AT-RISK")
+    site.hosts[2].boot()
+    site.expect_intact()
+    askpass.write_text(f"#!/bin/sh\ncat << 'END'\n{password}\nEND\n")
+    site.run(f"SUDO_ASKPASS={askpass} covey decommission --uninstall --yes")
+    assert [leftovers(host) for host in site.hosts] == [[]] * 3
+
+
+def test_all_problems_of_a_round_are_reported_at_once(site):
+    first, second, third = site.hosts
+    site.set_own_names(zone(host.address for host in site.hosts))
+    for host in site.hosts:
+        site.set_names(host, zone(host.address for host in site.hosts))
+    site.describe(NAMES)
+    sh(first, "echo 'Defaults noexec' > /etc/sudoers.d/00-hardened")
+    site.set_names(second, f"{first.address} {NAMES[0]}\n")
+    site.set_names(third, f"127.0.1.1 {NAMES[0]}\n{second.address} {NAMES[1]}\n")
+    output = site.run("covey apply", status=3)
+    for cause in ("sudo's option noexec", f"cannot resolve {NAMES[2]}", f"resolves {NAMES[0]}, which is another host, to 127.0.1.1"):
+        assert cause in output, output
+    assert "not supported" not in output and [leftovers(host) for host in site.hosts] == [[]] * 3
+
+    first.run(["tee", "-a", "/etc/sudoers"], input=re.search(r"visudo: (.*)", output)[1] + "\n")
+    for host in site.hosts:
+        site.set_names(host, zone(host.address for host in site.hosts))
+    first.drop_large_packets(over=1400, sources=site.hosts)
+    second.close_port(2380)
+    third.move_away(milliseconds=150)
+    output = site.run("covey apply", status=3)
+    for cause in ("kv1 port 2378: small packets arrive, but large ones do not", "kv2 port 2380: no response", "FAIL network.round-trip"):
+        assert cause in output, output
+
+    first.heal()
+    second.heal()
+    site.edit("spec:\n", "spec:\n  " + re.search(r"set spec\.(tuning: \{.*\})", output)[1] + "\n")
+    site.create()
+
+
+def test_three_sites_that_are_80_ms_apart_and_lose_packets(site):
+    for host in site.all_hosts:
+        host.move_away(milliseconds=20, loss=0.005)
+    site.describe()
+    site.add_spare()
+    assert "FAIL 0" in site.create()
+    site.run("covey restart --soak 0s && covey member replace kv1 kv4 --yes")
+    site.expect_intact()

@@ -1,0 +1,201 @@
+"""Late disks, hardened hosts, virtual machines and starved hosts (ADR 54). Each drill begins with bare hosts."""
+
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from drills.cluster import UNIT
+from drills.fleet import AGENT
+from drills.shell import leftovers
+from drills.site import ANY_STATUS, sh
+from drills.suites import SITE, runs_on
+from systemdlab.processes import until
+
+pytestmark = [runs_on(SITE), pytest.mark.qualify("drills-real-hosts")]
+MOUNT = "mount --bind /var/lib/covey/disk /srv/disk"
+
+
+@pytest.mark.parametrize("fstab", ["/dev/mapper/locked /srv/disk ext4 nofail 0 0", ""], ids=["fstab", "by-hand"])
+def test_a_late_disk_is_named_and_waited_for(site, fstab):
+    for host in site.all_hosts:
+        sh(host, f"mkdir /var/lib/covey/disk /srv/disk; echo '{fstab}' >> /etc/fstab; systemctl daemon-reload")
+    for host in site.hosts:
+        sh(host, MOUNT)
+    site.describe()
+    site.edit("storage: {", "storage: {dataDir: /srv/disk/etcd, ")
+    site.create()
+    members, late = site.member_ids(), site.hosts[1]
+
+    late.wait_rebooted(late.reboot())
+    output = site.wait_for_status("[disk.unmounted] kv2: /srv/disk is not mounted")
+    # The host's agent holds the lock until its member is back, for at most five minutes.
+    site.run("covey op abort --yes")
+    assert "rebuild" not in output and "GONE" not in output.upper().replace("GONE FOR GOOD", ""), output
+    for command in ("member rebuild kv2", "apply"):
+        assert "/srv/disk is not mounted" in site.run(f"covey {command} --yes", status=3)
+    late.run(["systemctl", "start", UNIT], check=False)
+    if fstab:
+        site.add_spare()
+        assert "although /etc/fstab lists it" in site.run("covey member replace kv2 kv4 --yes", status=3)
+        sh(site.extra, MOUNT)
+    assert sh(late, "find /srv/disk -type f -o -name member") == "" and site.member_ids() == members
+
+    sh(late, MOUNT)
+    site.wait_until_healthy()
+    assert site.member_ids() == members and "yes" in site.run("covey ctl get kept")
+
+    # The disk is gone for good, and the host's own one takes over.
+    late.power_loss()
+    late.boot()
+    memory = re.search(r"or delete (\S+)", site.wait_for_status("[disk.unmounted]"))[1]
+    sh(late, f"rm {memory}; : > /etc/fstab; systemctl daemon-reload")
+    site.run("covey member rebuild kv2 --yes")
+    site.expect_intact()
+
+
+def test_a_dead_member_stays_until_its_successor_can_listen(site):
+    site.describe()
+    site.add_spare()
+    site.create()
+    members = site.member_ids()
+    site.hosts[1].power_loss()
+    sh(site.extra, "systemd-run --unit other systemd-socket-activate --listen 2380 cat")
+    until(lambda: ":2380" in site.extra.text("ss", "-ltn"), 30, "the other process does not listen")
+    assert "kv4 cannot listen on port 2380" in site.run("covey member replace kv2 kv4 --yes", status=3)
+    assert site.member_ids() == members
+
+
+def test_a_read_only_usr_and_a_noexec_var(site):
+    def restrict(host, path, option):
+        sh(host, f"mountpoint -q {path} || mount --rbind {path} {path}; mount -o remount,bind,{option} {path}")
+
+    for host in site.hosts:
+        for path, option in (("/usr", "ro"), ("/var", "noexec"), ("/var/lib/covey", "noexec"), ("/tmp", "noexec")):
+            restrict(host, path, option)
+    restrict(site.hosts[0], "/opt", "noexec")
+    site.describe()
+    output = site.run("covey apply", status=3)
+    assert "/opt/covey/bin is mounted noexec, and /usr/bin is read-only" in output and "No host was changed" in output, output
+    restrict(site.hosts[0], "/opt", "exec")
+    site.create()
+    site.exercise()
+
+    # A binary with other contents is another release.
+    site.run("cp \"$(command -v covey)\" next; echo >> next; covey upgrade --binary next --canary 0s --soak 0s --yes")
+    for host in site.hosts:
+        assert sh(host, "sha256sum < /opt/covey/bin/covey") == site.run("sha256sum < next")
+    site.expect_intact()
+    site.run("covey decommission --uninstall --yes")
+    assert [leftovers(host) for host in site.hosts] == [[]] * 3
+
+
+def test_the_sandbox_is_no_source_of_false_diagnoses(site):
+    site.describe(None, "backup: {targets: {near: /var/tmp/backups}}", "limits: {memoryMin: 64MiB}")
+    site.edit("storage: {", "storage: {dataDir: /home/etcd, ")
+    for command, status in (("inventory validate", 2), ("apply", 3)):
+        output = site.run(f"covey {command}", status=status)
+        assert "cannot see home directories" in output and "temporary directories of their own" in output, output
+    assert [leftovers(host) for host in site.hosts] == [[]] * 3
+
+    site.edit("  backup: {targets: {near: /var/tmp/backups}}\n", "")
+    site.edit("/home/etcd", "/srv/disk/etcd")
+    for host in site.hosts:
+        sh(host, f"mkdir /var/lib/covey/disk /srv/disk; {MOUNT}; mount -o remount,bind,ro /srv/disk")
+    output = site.run("covey apply", status=3)
+    assert "/srv/disk is mounted read-only" in output and "faster" not in output, output
+    for host in site.hosts:
+        agent = host.property(AGENT, "MainPID")
+        sh(host, "mount -o remount,bind,rw /srv/disk")
+        until(lambda: host.property(AGENT, "MainPID") not in (agent, "0") and host.property(AGENT, "ActiveState") == "active", 30, "no restart")
+    site.create()
+    until(lambda: site.hosts[0].property("covey.slice", "MemoryMin") == str(64 << 20), 30, "the slice protects no memory")
+
+
+def take_snapshot(host):
+    host.power_loss(lose_unsynced=False)
+    subprocess.run(["cp", "-a", "--sparse=always", host.directory, f"{host.lab.state}/{host.name}.snapshot"], check=True)
+
+
+def use_snapshot(host, of):
+    host.power_loss()
+    until(lambda: not subprocess.check_output(["losetup", "-j", host.directory / "data.img"]), 10, "the disk is still in use")
+    shutil.rmtree(host.directory)
+    subprocess.run(["cp", "-a", "--sparse=always", f"{host.lab.state}/{of.name}.snapshot", host.directory], check=True)
+
+
+def test_a_clone_becomes_a_spare_without_the_originals_member(site):
+    site.describe()
+    site.create()
+    original, clone = site.hosts[2], site.extra
+    take_snapshot(original)
+    original.boot()
+    use_snapshot(clone, of=original)
+    clone.boot()
+    site.wait_until_healthy()
+
+    site.add_spare()
+    site.run("covey host enroll kv4")
+    assert sh(clone, "find /etc/covey/main -name '*.key' ! -type l") == "" and clone.property(UNIT, "ActiveState") in ("inactive", "failed")
+    site.wait_for_status("kv4 has a copy of the data of kv3")
+    assert "--yes" in site.run("covey apply < /dev/null || true")
+    site.run("covey apply --yes")
+    site.expect_intact()
+    site.run("covey member replace kv3 kv4 --yes")
+    site.expect_intact()
+
+
+def test_one_host_and_then_all_are_rolled_back_to_a_snapshot(site):
+    site.describe()
+    site.create()
+    for host in site.hosts:
+        take_snapshot(host)
+    for host in site.hosts:
+        host.boot()
+    site.wait_until_healthy()
+    site.run("covey certs issue shop && covey certs revoke shop && covey ctl put later yes")
+
+    use_snapshot(site.hosts[0], of=site.hosts[0])
+    site.hosts[0].boot()
+    site.expect_intact()
+    assert "yes" in site.run(f"covey ctl --endpoints https://{site.hosts[0].address}:2379 get later --consistency s")
+
+    for host in site.hosts:
+        use_snapshot(host, of=host)
+    for host in site.hosts:
+        host.boot()
+    site.wait_for_status("[record.rolled-back]")
+    until(lambda: "yes" in site.run("covey ctl get kept", status=ANY_STATUS), 60, "the cluster does not serve")
+    site.run("covey apply --yes")
+    site.expect_intact()
+
+
+def test_members_that_are_killed_for_lack_of_memory_come_back(site):
+    site.describe()
+    site.create()
+    for host in site.hosts:
+        sh(host, f"systemctl set-property --runtime {UNIT} MemoryMax=2M MemorySwapMax=0 || true; systemctl restart --no-block {UNIT}")
+    for host in site.hosts:
+        until(lambda: int(host.property(UNIT, "NRestarts")) > 1, 120, f"the member on {host.name} is not killed", pause=1)
+    output = site.wait_for_status("NO-QUORUM")
+    assert "signal 9" in output or "SIGKILL" in output, output
+    for host in site.hosts:
+        sh(host, f"rm -r /run/systemd/system.control; systemctl daemon-reload")
+    site.expect_intact()
+
+
+@pytest.mark.parametrize("lack", ["cpu", "disk"])
+def test_slow_hosts_do_not_block_a_replacement(site, lack):
+    site.describe()
+    site.add_spare()
+    site.create()
+    site.edit("maxFsyncP99: 1s", "maxFsyncP99: 10ms")
+    site.hosts[0].power_loss()
+    for host in (site.hosts[1], site.extra):
+        if lack == "disk":
+            host.slow_sync(AGENT, 40)
+        else:
+            sh(host, "systemctl set-property --runtime covey.slice CPUQuota=5%")
+    print(site.run("covey member replace kv1 kv4 --yes"))
+    assert len(site.member_ids()) == 3 and "yes" in site.run("covey ctl --command-timeout 60s get kept")
