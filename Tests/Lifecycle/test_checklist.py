@@ -34,7 +34,7 @@ def preflight(site):
 def zones(site):
     for name, host in site.hosts.items():
         line = re.search(rf"(?m)^    {name}: .*", site.operator.read("cluster.yaml"))[0]
-        site.operator.edit_inventory(line, f"    {name}: {{address: {host.address}, zone: {name}{', role: spare' * ('spare' in line)}}}")
+        site.operator.edit_inventory(line, f"    {name}: {{address: {host.name}, zone: {name}{', role: spare' * ('spare' in line)}}}")
     site.team.merge()
     assert "survives the loss of any one zone" in site.operator.run("covey status") and site.spares()
 
@@ -49,9 +49,9 @@ def hardware(site):
 @item("required ports")
 def firewall(site):
     """The rules stay for the later items."""
-    office = site.operator.host.address
     sources = {
-        "10.0.0.0/24": ", ".join(host.address for host in site.hosts.values()), "10.0.2.5": office, "10.0.2.6": office,
+        "10.0.0.0/24": ", ".join(host.address for host in site.hosts.values()), "10.0.2.5": site.bastion.address,
+        "10.0.2.6": site.operator.host.address,
         "10.0.1.0/24": ", ".join(host.address for host in site.patroni.hosts)}
     rules = re.findall(r"from (\S+) to any port (\S+)", guide("ports-and-firewall", "Example with ufw")[0])
     for host in site.hosts.values():

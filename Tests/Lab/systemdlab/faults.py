@@ -99,6 +99,13 @@ class Faults:
             "add table inet site; add chain inet site in { type filter hook input priority -300; }; "
             f"add rule inet site in ip saddr {address} drop")
 
+    def confine_user(self, user, away_from):
+        """Drops the packets that a user of this host sends to these hosts. This also stays."""
+        addresses = ", ".join(other.address for other in away_from)
+        self._nft(
+            "add table inet site; add chain inet site out { type filter hook output priority -300; }; "
+            f"add rule inet site out meta skuid {self.text('id', '-u', user)} ip daddr {{ {addresses} }} drop")
+
     def drop_port(self, port, others):
         """Drops the connections to a TCP port between this host and `others`, in both directions."""
         addresses = ", ".join(other.address for other in others if other is not self)

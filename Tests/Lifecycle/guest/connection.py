@@ -1,6 +1,7 @@
 """A grpcio channel with the files that `covey certs issue` writes."""
 
 import re
+import socket
 from pathlib import Path
 
 import grpc
@@ -12,7 +13,9 @@ FILES = Path("/etc/app")
 
 class Connection:
     def __init__(self, *endpoints):
-        endpoints = endpoints or re.findall(r"https://([0-9.:]+)", (FILES / "env").read_text())
+        endpoints = endpoints or re.findall(r"https://([\w.:]+)", (FILES / "env").read_text())
+        # gRPC takes a list only of addresses.
+        endpoints = [f"{socket.gethostbyname(host)}:{port}" for host, port in (endpoint.split(":") for endpoint in endpoints)]
         tls = grpc.ssl_channel_credentials(*((FILES / name).read_bytes() for name in ("ca.crt", "client.key", "client.crt")))
         self.channel = grpc.secure_channel("ipv4:" + ",".join(endpoints), tls, [
             # One channel verifies one name, and every member's certificate has this one.

@@ -161,7 +161,7 @@ class Recorder(Application):
 
     def try_each(self, hosts):
         """The load balancer would hide a member that this client rejects."""
-        output(self.host, *PYTHON, f"{GUEST}/recorder.py", "try", *(host.address for host in hosts))
+        output(self.host, *PYTHON, f"{GUEST}/recorder.py", "try", *(host.name for host in hosts))
 
     def lock_revisions(self):
         """Changes when the lock is lost, even if the recorder has taken it again."""
@@ -199,7 +199,7 @@ postgresql:
 
     def configure(self):
         self.operator.run(*guide("patroni", "Issue a certificate"))
-        endpoints = re.findall(r"https://([0-9.:]+)", self.operator.run("covey env"))
+        endpoints = re.findall(r"https://([\w.:]+)", self.operator.run("covey env"))
         [etcd] = guide("patroni", "Configure Patroni", "yaml")
         etcd = re.sub(r"\[.*\]", json.dumps(endpoints), etcd).replace("PASSWORD", self.password)
         for host in self.hosts:
@@ -279,7 +279,7 @@ class Kubernetes(Application):
         print_configuration, _ = guide("kubernetes", "External cluster")
         self.operator.run(print_configuration)
         configuration = self.operator.read("etcd.yaml")
-        flags = ["--etcd-servers=" + ",".join(re.findall(r"https://[0-9.:]+", configuration))]
+        flags = ["--etcd-servers=" + ",".join(re.findall(r"https://[\w.:]+", configuration))]
         for kind, path in re.findall(r"(ca|cert|key)File: (\S+)", configuration):
             write(self.host, path, self.operator.read(f"kubeadm-etcd/{Path(path).name}"))
             flags.append(f"--etcd-{kind}file={path}")

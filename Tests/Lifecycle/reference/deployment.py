@@ -12,7 +12,7 @@ from systemdlab.processes import LabError, run, until
 from .applications import WHEELS, Kubernetes, Patroni, Recorder, download_wheels
 from .clock import Clock
 from .hosts import GUEST, TESTS, concurrently, install_unit, script, start_sshd, write
-from .operator import SAFE, Operator
+from .operator import SAFE, USER, Operator
 from .team import Team
 
 HOST_COUNT = 9
@@ -32,7 +32,8 @@ SETTINGS = """\
 
 
 class Deployment:
-    """h1 to h6 are voters and spares, h7 and h8 run the applications, and h9 has the operators, the backup target and the webhook."""
+    """h1 to h6 are voters and spares, h7 and h8 run the applications, and h9 has the operators, the backup target and the webhook.
+    The operators reach the first six only over SSH, through h8."""
 
     def __init__(self, lab_id, binary, kubernetes=None, megabytes=0):
         """`kubernetes` is the directory of kube-apiserver. `megabytes` adds that much data, and a steady load."""
@@ -51,7 +52,8 @@ class Deployment:
         self.hosts = {f"kv{number}": host for number, host in enumerate(servers, 1)}
         self.operator = Operator(office, Path(run([Path(ROOT, "Units/package/tarball"), self.binary, self.lab.state]).strip()))
         self._start_services(office)
-        self._start_sshd(servers)
+        self._start_bastion(second, servers)
+        self._prepare(servers)
         self._bootstrap()
         self.team = Team(self.operator)
 
@@ -72,8 +74,15 @@ class Deployment:
         install_unit(host, "webhook", f"python3 {GUEST}/webhook.py {WEBHOOK_PORT} {WEBHOOK_LOG}")
         host.run(["systemctl", "start", "webhook"])
 
-    def _start_sshd(self, hosts):
+    def _start_bastion(self, host, servers):
+        self.bastion = host
+        self.host_keys[host] = start_sshd(host, "jump", self.operator.read(f"{SAFE}/ssh.pub"))
+        self.operator.host.confine_user(USER, away_from=servers)
+
+    def _prepare(self, hosts):
+        """Makes them as untidy as a new Debian installation with a hardened login."""
         def start(host):
+            script(host, f"sed -i 's/.* {host.name}$/127.0.1.1 {host.name}/' /etc/hosts; echo 'Defaults umask=077' > /etc/sudoers.d/umask")
             self.host_keys[host] = start_sshd(host, "admin", self.operator.read(f"{SAFE}/ssh.pub"))
             write(host, "/etc/sudoers.d/admin", "admin ALL=(ALL) NOPASSWD: ALL\n", mode="0440")
 
@@ -83,7 +92,8 @@ class Deployment:
     def _bootstrap(self):
         operator, names = self.operator, list(self.hosts)
         recipients = operator.run(f"age-keygen -y {SAFE}/key.txt; age-keygen -y {SAFE}/second-key.txt").split()
-        operator.run(f"covey init --user admin {' '.join(self.hosts[name].address for name in names[:3])} > cluster.yaml")
+        addresses = " ".join(self.hosts[name].name for name in names[:3])
+        operator.run(f"covey init --user admin --jump jump@{self.bastion.name} {addresses} > cluster.yaml")
         operator.edit_inventory("spec:\n", "spec:\n" + SETTINGS % (self.target, ", ".join(recipients)))
         for name in names[3:]:
             self.add_spare(name)
@@ -93,7 +103,7 @@ class Deployment:
     # Hosts
 
     def add_spare(self, name):
-        self.operator.edit_inventory("  hosts:\n", f"  hosts:\n    {name}: {{address: {self.hosts[name].address}, role: spare}}\n")
+        self.operator.edit_inventory("  hosts:\n", f"  hosts:\n    {name}: {{address: {self.hosts[name].name}, role: spare}}\n")
 
     def enroll(self, names):
         self.operator.run(f"covey host enroll {' '.join(names)}")
@@ -115,7 +125,7 @@ class Deployment:
         for host in hosts:
             shutil.rmtree(host.directory)
         concurrently(lambda host: host.boot(), hosts)
-        self._start_sshd(hosts)
+        self._prepare(hosts)
 
     # The cluster
 

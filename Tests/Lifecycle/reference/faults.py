@@ -93,7 +93,7 @@ def foreign_learner(site, host):
 @fault("AT-RISK", "member.removed", "{name} was removed from the cluster", victim=IS_OFF)
 def removed_member(site, host):
     """A member is removed with etcdctl"""
-    [member] = [one for one in site.status()["members"] if host.address + ":" in one["endpoint"]]
+    [member] = [one for one in site.status()["members"] if f"/{host.name}:" in one["endpoint"]]
     remove = f"covey ctl member remove {member['id']}"
     until(lambda: site.operator.attempt(remove).returncode == 0, 10, "the removal is refused", pause=1)
 

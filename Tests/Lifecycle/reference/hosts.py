@@ -29,7 +29,7 @@ def install_unit(host, name, command, *settings):
 
 def start_sshd(host, user, public_key):
     """Lets a new user log in. Returns the host's line for known_hosts."""
-    return host.address + " " + script(host, f"""
+    return f"{host.name},{host.address} " + script(host, f"""
         useradd --create-home --password '*' {user}
         install -d -o {user} -m 0700 ~{user}/.ssh
         echo '{public_key}' > ~{user}/.ssh/authorized_keys

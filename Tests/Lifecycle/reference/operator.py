@@ -39,7 +39,7 @@ class Operator:
 
     def attempt(self, command):
         words = ["setpriv", "--reuid", USER, "--regid", USER, "--init-groups", "--reset-env", "bash", "--login", "-c"]
-        return self.host.run([*words, f"set -euo pipefail; cd\n{command}"], check=False, input="", timeout=1200)
+        return self.host.run([*words, f"set -euo pipefail; umask 077; cd\n{command}"], check=False, input="", timeout=1200)
 
     def run(self, command, status=(0,)):
         """Returns both output streams, which pytest shows if the step fails."""

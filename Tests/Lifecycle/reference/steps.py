@@ -326,7 +326,7 @@ def rehearse_a_recovery(site, oracle, random):
     site.reinstall(spares)
 
     key, timelines = next(iter(site.recorder.acknowledged())), script(operator.host, "ls /srv/backup/main")
-    addresses = "; ".join(rf"s/{site.hosts[old].address}\b/{site.hosts[new].address}/" for old, new in zip(site.voters(), spares))
+    addresses = "; ".join(rf"s/\b{site.hosts[old].name}\b/{site.hosts[new].name}/" for old, new in zip(site.voters(), spares))
     output = operator.run(f"""
         mkdir rehearsal; cd rehearsal
         sed '{addresses}' ../cluster.yaml > cluster.yaml
@@ -350,7 +350,7 @@ def rehearse_a_recovery(site, oracle, random):
 @step(has_outage=True)
 def lose_the_quorum(site, oracle, random):
     survivor, *lost = random.sample(site.voters(), 3)
-    read = f"ETCDCTL_ENDPOINTS=https://{site.hosts[survivor].address}:2379 covey ctl get none -w json"
+    read = f"ETCDCTL_ENDPOINTS=https://{site.hosts[survivor].name}:2379 covey ctl get none -w json"
     revision = site.operator.json(f'eval "$(covey env)"; {read}')["header"]["revision"]
     site.cut_power(lost)
     oracle.expect_outage_reported()
@@ -379,7 +379,7 @@ def lose_everything(site, oracle, random):
     # The new voters take the addresses that the applications know.
     for line, name in re.findall(r"(?m)^(    (kv\w+): .*)", site.operator.read("cluster.yaml")):
         role = "" if name in voters else ", role: spare"
-        site.operator.edit_inventory(line, f"    {name}: {{address: {site.hosts[name].address}{role}}}")
+        site.operator.edit_inventory(line, f"    {name}: {{address: {site.hosts[name].name}{role}}}")
 
     restore(site, oracle, f"--target {site.target} --successor --to cluster.yaml", revision)
     site.install_secrets(site.hosts)
