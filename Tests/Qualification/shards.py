@@ -65,6 +65,7 @@ SHARDS = {
     "drills-hosts": Shard(DRILLS),
     "drills-networks": Shard(DRILLS),
     "drills-real-hosts": Shard(DRILLS),
+    "drills-field-reports": Shard(DRILLS),
     "drills-recovery": Shard(DRILLS, debian="openssh-server", conda={"SEAWEEDFS": Conda("seaweedfs=4.18", "bin/weed")}),
     "drills-remedies": Shard(DRILLS),
     "drills-etcd": Shard(DRILLS),

@@ -31,6 +31,7 @@ class Site:
         addresses = addresses or [host.address for host in self.hosts]
         self.run(f"covey init --user admin {options} {' '.join(addresses)} > cluster.yaml")
         self.edit("spec:\n", "spec:\n" + LAB_SETTINGS + "".join(f"  {line}\n" for line in settings))
+        self.edit("maxFsyncP99: 1s", "maxFsyncP99: 1s, quota: 256MiB")
 
     def create(self):
         output = self.run("covey apply")

@@ -38,7 +38,7 @@ UPSTREAM = (ETCD34, ETCD35)
 README = Suite("readme", 4, lab=dict(data_megabytes=16384))
 TUTORIAL = Suite("tutorial", 4, shard="drills-installation", lab=README.lab)
 # Bare hosts that a drill makes as untidy as it likes.
-SITE = Suite("site", 4, is_disposable=True, lab=README.lab)
+SITE = Suite("site", 4, is_disposable=True, lab=dict(data_megabytes=2048, packages=("fish",)))
 # Hosts that Ansible manages, which needs Python on them.
 ANSIBLE = Suite("ansible", 3, shard="drills-installation", lab=dict(README.lab, packages=("python3",)))
 # An existing etcd cluster that agents adopt.
