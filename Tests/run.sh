@@ -35,8 +35,6 @@ clean_up() {
 }
 trap clean_up EXIT
 
-thorough() { [ "${THOROUGH:-}" = true ]; }
-
 # in_background LOG COMMAND...: starts the command in its own process group, so that it can be stopped with all its children.
 in_background() {
     set -m
@@ -220,7 +218,7 @@ required_part "debug build, warnings are errors" wait_for build
 part "generated messages match their .proto files" Sources/Base/Protobuf/Protos/generate.sh --check
 part "fuzz targets compile" check_fuzz_targets
 part "unit tests" swift test --skip-build --parallel --skip "$external"
-start_when_idle simulation .build/release/covey-sim --seeds "${SEEDS:-1..$(thorough && echo 1000 || echo 200)}"
+start_when_idle simulation .build/release/covey-sim --seeds "${SEEDS:-1..200}"
 part "integration tests in Swift" concurrently swift_operations_tests swift_background_tests
 part "simulation" wait_for simulation
 part "simulation of operations" wait_for operations

@@ -83,6 +83,7 @@ SHARDS = {
     "memory": Shard(PYTEST + " -s --seconds=1500", is_in_memory=True),
     "simulation": Shard(SIMULATION, make_targets="tools"),
     "simulation-operations": Shard(f"{OPSIM} --seeds $SEED..$((SEED + 999)) --complete", make_targets="opsim", minutes=45),
+    "planted-defects-operations": Shard(f"{OPSIM} --seeds 1..1000 --break all", make_targets="opsim", minutes=45),
     "simulation-unattended": Shard(f"{OPSIM} --seeds $SEED --unattended 500", make_targets="opsim", minutes=45),
     "planted-defects": Shard("Tests/planted-defects.sh .build/release/covey-sim 1..2000", make_targets="tools"),
     "fuzz": Shard("Tests/Fuzz/run.sh all 60", make_targets="tools", is_in_memory=True),
