@@ -133,7 +133,7 @@ enum HostInstallation {
             let dropIns = try FileSystem.names(in: units).filter { $0.hasPrefix("covey-") && $0.hasSuffix("@\(cluster).service.d") }
             try host.moveStateAside()
             // The identity goes last, so that an interrupted run can be repeated.
-            for path in generated + dropIns.map({ "\(units)/\($0)" }) + [paths.identity] { try FileSystem.removeTree(path) }
+            for path in generated + dropIns.map({ "\(units)/\($0)" }) + [paths.identity] where try FileSystem.entryExists(path) { try FileSystem.removeTree(path) }
         }
         guard others.isEmpty else {
             try reloadSystemd()
@@ -147,7 +147,10 @@ enum HostInstallation {
             for path in supportFiles(layout).map(\.path) + [ansibleCopy, layout.binary] where try FileSystem.entryExists(path) {
                 try FileSystem.remove(path)
             }
-            if try FileSystem.entryExists(InstallationLayout.programs) { try FileSystem.removeTree(InstallationLayout.programs) }
+            // They stay if they are mount points, or have other files.
+            for path in [InstallationLayout.local.binaryDirectory, InstallationLayout.releases, InstallationLayout.programs] {
+                bestEffort { try FileSystem.removeEmptyDirectory(path) }
+            }
         }
         try reloadSystemd()
         TerminalOutput.data(isPackaged ? "unenrolled; remove the package covey with the package manager\n" : "uninstalled\n")

@@ -4,7 +4,7 @@ import Inventory
 import Linux
 
 extension AgentPaths {
-    /// A host that runs a release from /var/lib keeps that directory, so that a rollback finds it.
+    /// A host that runs a release from /var/lib keeps that directory, so that a rollback finds it. /opt needs room for several.
     package func locatingReleases(of cluster: String) throws(SystemError) -> AgentPaths {
         guard root.isEmpty, try !FileSystem.linkTarget(self[cluster].binaryLink).hasPrefix(versions + "/"),
             try FileSystem.exists(InstallationLayout.releases)
@@ -13,6 +13,7 @@ extension AgentPaths {
         moved.releasesParent = InstallationLayout.releases
         if try FileSystem.linkTarget(self[cluster].binaryLink).hasPrefix(moved.versions + "/") { return moved }
         let mount = try MountTable(reading: MountTable.ofHost).mount(of: InstallationLayout.releases)
-        return mount?.options.isDisjoint(with: ["ro", "noexec"]) == false ? self : moved
+        let hasRoom = try FileSystem.volume(of: InstallationLayout.releases).freeBytes >= 400 << 20
+        return hasRoom && mount?.options.isDisjoint(with: ["ro", "noexec"]) != false ? moved : self
     }
 }

@@ -48,7 +48,8 @@ struct HostInstaller: Sendable {
         for path in \(places.joined(separator: " ")); do \
         parent=$path; while [ ! -e $parent ]; do parent=$(dirname $parent); done; \
         if [ ! -w $parent ]; then echo "$path is read-only"; \
-        elif findmnt -n -o VFS-OPTIONS -T $parent | tail -n 1 | grep -qw noexec; then echo "$path is mounted noexec"; fi; done; \
+        elif findmnt -n -o VFS-OPTIONS -T $parent | tail -n 1 | grep -qw noexec; then echo "$path is mounted noexec"; fi; \
+        echo "free:$path $(($(stat -f -c '%a * %S' $parent)))"; done; \
         for path in \(InstallationLayout.allCases.map(\.binary).joined(separator: " ")); do \
         $path version > /dev/null 2>&1 && { [ -e /usr/lib/sysusers.d/covey.conf ] || [ -e /etc/sysusers.d/covey.conf ] || \
         systemctl cat covey-agent.service > /dev/null; } && echo "covey $(sha256sum < $path)"; [ -e $path ] && echo "binary $path"; done; \
@@ -109,6 +110,11 @@ struct HostInstaller: Sendable {
         var problems = (isKept ? [] : Self.systemProblems(facts)) + networkProblems(host, facts, others: others)
         if !isKept, binary == nil {
             problems.append("there is no binary for its architecture, \(architecture). Name one with --binary FILE")
+        }
+        let directory = Self.layout(facts).binaryDirectory
+        // The upload is copied to its place.
+        if !isKept, let needed = binary.map({ 2 * $0.size + (1 << 20) }), let free = facts["free:" + directory].flatMap({ Int($0) }), free < needed {
+            problems.append("\(directory) has only \(free >> 20) MiB free, and the installation needs \(needed >> 20) MiB")
         }
         guard problems.isEmpty else {
             throw OperationError(.refused, text: problems.map { "\(host.name) (\(host.address)): \($0)." }.joined(separator: "\n"))
