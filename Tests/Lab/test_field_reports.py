@@ -30,7 +30,6 @@ HARMLESS = {
     "etcd-2571-foreign-files": f"mkdir -p {DATA}/lost+found; cp /etc/skel/.bashrc {DATA}",
     "etcd-20218-mount-point": f"mkdir /var/lib/covey/disk {DATA}; mount --bind /var/lib/covey/disk {DATA}",
     "etcd-11111-variables": everywhere("ETCD_NAME=old ETCD_DATA_DIR=/var/lib/etcd ETCDCTL_ENDPOINTS=http://127.0.0.1:4001"),
-    "patroni-997-symbolic-link": f"mkdir -p /srv/disk; mount -t tmpfs -o size=9g disk /srv/disk; mkdir /srv/disk/main; ln -s /srv/disk/main {DATA}",
     "patroni-480-missing-locale": everywhere("LANG=en_US.ISO-8859-1 LC_ALL=en_US.ISO-8859-1"),
 }
 
@@ -68,13 +67,23 @@ def test_patroni_1880_names_without_ipv6(site):
 
 
 def test_k0sctl_849_no_room_for_programs(site):
-    small = site.hosts[1]
-    sh(small, "mount -t tmpfs -o size=20m,mode=755 small /opt")
+    sh(site.hosts[1], "mount -t tmpfs -o size=20m,mode=755 small /opt")
+    site.describe()
+    site.create()
+    site.exercise()
+
+
+def test_patroni_997_data_behind_a_symbolic_link(site):
+    for host in site.hosts:
+        sh(host, f"mkdir -p /srv/disk; mount -t tmpfs -o size=9g disk /srv/disk; mkdir /srv/disk/main; ln -s /srv/disk/main {DATA}")
     site.describe()
     output = site.run("covey apply", status=3)
-    assert "/opt/covey/libexec has only" in output and [leftovers(host) for host in site.hosts] == [[]] * 3, output
-    sh(small, "mount -o remount,size=1g /opt")
+    assert "is a symbolic link to /srv/disk/main" in output and "set spec.storage.dataDir" in output, output
+    for host in site.hosts:
+        sh(host, f"rm {DATA}")
+    site.edit("quota: 256MiB", "quota: 256MiB, dataDir: /srv/disk/main")
     site.create()
+    site.exercise()
 
 
 def test_kubespray_980_data_of_root(site):

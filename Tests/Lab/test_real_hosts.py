@@ -198,4 +198,4 @@ def test_slow_hosts_do_not_block_a_replacement(site, lack):
         else:
             sh(host, "systemctl set-property --runtime covey.slice CPUQuota=5%")
     print(site.run("covey member replace kv1 kv4 --yes"))
-    assert len(site.member_ids()) == 3 and "yes" in site.run("covey ctl --command-timeout 60s get kept")
+    assert len(site.member_ids()) == 3 and "yes" in site.run("covey ctl get kept")

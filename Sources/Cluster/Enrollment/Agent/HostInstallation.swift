@@ -133,7 +133,9 @@ enum HostInstallation {
             let dropIns = try FileSystem.names(in: units).filter { $0.hasPrefix("covey-") && $0.hasSuffix("@\(cluster).service.d") }
             try host.moveStateAside()
             // The identity goes last, so that an interrupted run can be repeated.
-            for path in generated + dropIns.map({ "\(units)/\($0)" }) + [paths.identity] where try FileSystem.entryExists(path) { try FileSystem.removeTree(path) }
+            for path in generated + dropIns.map({ "\(units)/\($0)" }) + [paths.identity] where try FileSystem.entryExists(path) {
+                try FileSystem.removeTree(path)
+            }
         }
         guard others.isEmpty else {
             try reloadSystemd()

@@ -54,7 +54,7 @@ package struct PreflightChecks {
         }
         // The check `disk.space` reports an error.
         if let space = machine.disk.space(at: parent) { (response.diskFree, response.diskSize) = (space.freeBytes, space.sizeBytes) }
-        if machine.backend.name == "systemd" { checks.append(units) }
+        if machine.backend.name == "systemd" { checks += [units] + linkedStateDirectory() }
         checks.append(executableMountCheck())
         if !request.binary.isEmpty {
             let version = response.engineVersion
@@ -243,6 +243,18 @@ package struct PreflightChecks {
         }
         return check(
             "releases.exec", isRefused ? .fail : .pass, isRefused ? "\(path) is on a file system mounted noexec" : path)
+    }
+
+    /// systemd does not start a unit whose StateDirectory is a symbolic link.
+    private func linkedStateDirectory() -> [AgentPB.Check] {
+        let path = machine.paths.root + "/var/lib/covey/\(machine.cluster)"
+        do throws(SystemError) {
+            let target = try machine.disk.linkTarget(path)
+            guard !target.isEmpty else { return [] }
+            return [check("data.link", .fail, "\(path) is a symbolic link to \(target), with which systemd does not start the server")]
+        } catch {
+            return [check("data.link", .fail, "\(error)")]
+        }
     }
 
     private var units: AgentPB.Check {

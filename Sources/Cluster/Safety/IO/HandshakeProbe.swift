@@ -80,7 +80,9 @@ package struct HandshakeProbe: Sendable {
 
     /// A server that hangs also causes a timeout, but it would not reject a few invalid bytes at once.
     private func explaining(_ failure: Failure, _ host: String, _ port: Int) -> Failure {
-        guard failure.isTimeout, failure.cause == .other, let descriptor = try? Socket.open(host, port, timeout: timeout) else { return failure }
+        guard failure.isTimeout, failure.cause == .other, let descriptor = try? Socket.open(host, port, timeout: timeout) else {
+            return failure
+        }
         defer { close(descriptor) }
         let wire = ProbeSocket(descriptor: descriptor, end: Clock.monotonic() + timeout / 3)
         guard StandardStreams.write(descriptor, Array("not TLS\n".utf8)), (try? wire.wait(POLLIN)) != nil else { return failure }

@@ -113,7 +113,9 @@ struct HostInstaller: Sendable {
         }
         let directory = Self.layout(facts).binaryDirectory
         // The upload is copied to its place.
-        if !isKept, let needed = binary.map({ 2 * $0.size + (1 << 20) }), let free = facts["free:" + directory].flatMap({ Int($0) }), free < needed {
+        if !isKept, let needed = binary.map({ 2 * $0.size + (1 << 20) }), let free = facts["free:" + directory].flatMap({ Int($0) }),
+            free < needed
+        {
             problems.append("\(directory) has only \(free >> 20) MiB free, and the installation needs \(needed >> 20) MiB")
         }
         guard problems.isEmpty else {
