@@ -116,3 +116,11 @@ def test_etcd_5518_a_restart_with_a_full_disk(site):
     full.empty_disk()
     site.wait_until_healthy(180)
     site.expect_intact()
+
+
+def test_kubespray_finds_its_commands_in_the_tarball(site):
+    for level in ("3.5", "3.6"):
+        site.run(f"etcd-v{level}.*-linux-*/etcd --version")
+    output = site.run("ETCDCTL_API=2 etcd-v3.5.*-linux-*/etcdctl backup --data-dir /var/lib/etcd --backup-dir v2-backup")
+    assert "Nothing was copied" in output, output
+    site.run("ETCDCTL_API=2 etcd-v3.5.*-linux-*/etcdctl backup --with-v3 --data-dir /var/lib/etcd --backup-dir v2-backup", status=1)
