@@ -33,6 +33,8 @@ class OperatorShell:
         (self.keys / "known_hosts").write_text("".join(self.known_hosts.values()))
         (self.keys / "config").write_text(
             f"IdentityFile {self.keys}/admin\nUserKnownHostsFile {self.keys}/known_hosts\n"
+            # The default key exchange costs half a second of CPU time.
+            "KexAlgorithms curve25519-sha256\n"
             # A connection that asks for this forwarding fails, because the port is privileged.
             "RemoteForward 1 localhost:1\nExitOnForwardFailure yes\n")
         # ssh finds ~/.ssh through the user database, so the real one gets this configuration as an option.

@@ -26,6 +26,8 @@ class Operator:
     def __init__(self, host, tarball):
         self.host = host
         script(host, f"useradd --create-home --shell /bin/bash {USER}; install -d -o {USER} -m 0700 {SAFE}")
+        # The default key exchange costs half a second of CPU time, and each command logs in twice for each host.
+        write(host, "/etc/ssh/ssh_config.d/fast.conf", "KexAlgorithms curve25519-sha256\n", mode="0644")
         host.put(tarball, f"{SAFE}/{tarball.name}", mode=0o644)
         self.run(f"cd {SAFE}; for key in ssh offsite; do ssh-keygen -q -t ed25519 -N '' -f $key; done")
         self.run(f"cd {SAFE}; age-keygen -o key.txt; age-keygen -o second-key.txt")
