@@ -199,24 +199,6 @@ package struct Inventory: Sendable, Equatable {
 
     package var hasAdoptedUnits: Bool { hosts.contains { adoptedUnit(of: $0.name) != nil } }
 
-    package func clientListenAddresses(of host: Host) -> [String] { listenAddresses(host.clientListen, advertising: host.address) }
-    package func peerListenAddresses(of host: Host) -> [String] { listenAddresses(host.peerListen, advertising: host.peerAddress) }
-
-    /// Where the host would listen if it were behind NAT; nil if no setting says so.
-    package func natListenAddress(of host: Host) -> String? {
-        guard !host.clientListen.isEmpty else { return listenAddress }
-        return host.clientListen.contains(host.address) ? nil : host.clientListen.first { !AddressText.isLoopback($0) }
-    }
-
-    /// Where the host's member listens for clients and peers.
-    package func listeners(of host: Host) -> [(address: String, port: Int)] {
-        clientListenAddresses(of: host).map { ($0, host.clientPort) } + peerListenAddresses(of: host).map { ($0, host.peerPort) }
-    }
-
-    private func listenAddresses(_ own: [String], advertising address: String) -> [String] {
-        own.isEmpty ? [listenAddress ?? AddressText.listening(for: address)] : own
-    }
-
     package var voters: [Host] { hosts.filter { $0.role == .voter } }
     package var quorum: Int { voters.count / 2 + 1 }
     /// How many voters may fail.

@@ -15,7 +15,7 @@ import Testing
     ])
     func `a member listens where it is advertised, or everywhere for a name`(settings: String, host: String, expected: [String]) throws {
         let inventory = try inventory(settings, host: host)
-        #expect(inventory.listeners(of: inventory.hosts[0]).map(\.address) == expected)
+        #expect(ListenAddresses(of: inventory.hosts[0], in: inventory).listeners.map(\.address) == expected)
     }
 
     @Test(arguments: [

@@ -63,6 +63,18 @@ import Testing
         #expect(try hash()?.passes == false, "two members cannot show which one is right")
     }
 
+    @Test func `a slow disk refuses neither a repair, nor a host that is like the others`() throws {
+        func passes(_ change: (inout SafetyFacts) -> Void) throws -> Bool? {
+            var facts = Self.facts()
+            facts.hosts["kv4"]?.syncTime = 40_000_000
+            change(&facts)
+            return try context().verdicts(facts).first { $0.check == .disk }?.passes
+        }
+        #expect(try passes { _ in } == false)
+        #expect(try passes { $0.voters["kv2"]?.isHealthy = false } == true)
+        #expect(try passes { $0.hosts["kv3"]?.syncTime = 30_000_000 } == true)
+    }
+
     @Test func `an unsynchronized clock is reported but passes`() throws {
         var facts = Self.facts()
         func clock() throws -> SafetyCheckResult? { try context().verdicts(facts).first { $0.check == .clock } }
@@ -198,7 +210,7 @@ import Testing
             for name in $0.voters.keys { $0.voters[name]?.storeBytes = 20 << 30 }
             $0.hosts["kv1"]?.freeBytes = 30 << 30
         },
-        Case(.disk, "fdatasync on kv3 takes 26 ms") { $0.hosts["kv3"]?.syncTime = 26_000_000 },
+        Case(.disk, "fdatasync on kv4 takes 26 ms") { $0.hosts["kv4"]?.syncTime = 26_000_000 },
         Case(.disk, "kv3 cannot write to its disk") { $0.hosts["kv3"]?.diskError = "Read-only file system" },
         Case(.certificates, "the peer certificate of kv2 expires in 6 d") { $0.voters["kv2"]?.certificates?["peer"] = 6 * 86_400 },
         Case(.certificates, "the server certificate of kv1 has expired") { $0.voters["kv1"]?.certificates?["server"] = 0 },

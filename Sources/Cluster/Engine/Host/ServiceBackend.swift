@@ -10,7 +10,21 @@ package struct SupervisorError: Error, Equatable, CustomStringConvertible {
     package init(description: String) { self.description = description }
 }
 
-package protocol ServiceBackend: AnyObject {
+package protocol BackupWorkerBackend: AnyObject {
+    /// Whether the backup worker runs.
+    func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool
+    func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError)
+    /// How the backup worker has ended; nil unless it has failed, and has not been started again.
+    func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String?
+}
+
+extension BackupWorkerBackend {
+    package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool { false }
+    package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
+    package func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String? { nil }
+}
+
+package protocol ServiceBackend: BackupWorkerBackend {
     /// `systemd` or `processes`.
     var name: String { get }
     func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState
@@ -41,11 +55,6 @@ package protocol ServiceBackend: AnyObject {
     func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// The server's last error message; empty when unknown. `hasCrashed` comes from the state that the message is to explain.
     func lastErrorMessage(_ cluster: String, hasCrashed: Bool) -> String
-    /// Whether the backup worker runs.
-    func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool
-    func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError)
-    /// How the backup worker has ended; nil unless it has failed, and has not been started again.
-    func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String?
     /// The newest entries of the logs, oldest first. `agent` is the name of the agent's unit.
     func recentLog(_ cluster: String, agent: String) throws -> [RedactedLogEntry]
     /// Reboots the host, unless it is already shutting down. Other programs may delay that.
@@ -64,8 +73,5 @@ extension ServiceBackend {
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String] { [] }
     package func runHealthCheck(_ cluster: String) throws(SupervisorError) {}
-    package func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String? { nil }
     package func recentLog(_ cluster: String, agent: String) throws -> [RedactedLogEntry] { [] }
-    package func isBackupWorkerRunning(_ cluster: String) throws(SupervisorError) -> Bool { false }
-    package func setBackupWorkerRunning(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
 }

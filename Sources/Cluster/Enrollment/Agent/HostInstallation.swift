@@ -112,7 +112,8 @@ enum HostInstallation {
         if others.isEmpty, let process = try runningServer(except: member) {
             throw Refusal(
                 description:
-                    "process \(process) is a server that runs from \(InstallationLayout.current.binary). Nothing was changed. Check the host's address"
+                    "process \(process) is a server that runs from \(InstallationLayout.current.binary). Nothing was changed. "
+                    + "Check the host's address"
             )
         }
         if let host {

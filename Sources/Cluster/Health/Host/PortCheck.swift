@@ -13,7 +13,7 @@ enum PortCheck: HostHealthCheck {
         else { return nil }
         // After a move, the next server will listen at the new address.
         host.address = machine.host.address
-        for (address, port) in inventory.listeners(of: host) {
+        for (address, port) in ListenAddresses(of: host, in: inventory).listeners {
             do throws(SystemError) { try machine.environment.network.checkCanListen(address, port) } catch {
                 // The server itself may have been started in the meantime.
                 guard error.code == EADDRINUSE, (try? machine.unit().mainProcess) == 0 else { continue }

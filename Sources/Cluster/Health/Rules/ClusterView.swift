@@ -169,9 +169,9 @@ package struct ClusterView: Sendable {
         // A member that an interrupted operation has promoted without recording it can confirm a list, but not propose one.
         let (lists, all) = (reported(by: voters), reported(by: ledger.members))
         let needed = min(2, max(1, voters.count { !$0.isLeaving }))
-        func support(_ list: [AgentPB.ListedMember]) -> Int { all.count { $0.elementsEqual(list, by: Self.isSame) } }
+        func support(_ list: [AgentPB.ListedMember]) -> Int { all.count { $0.hasSameMembers(as: list) } }
         guard let best = lists.max(by: { support($0) < support($1) }), support(best) >= needed else { return nil }
-        return lists.contains { support($0) >= support(best) && !$0.elementsEqual(best, by: Self.isSame) } ? nil : best
+        return lists.contains { support($0) >= support(best) && !$0.hasSameMembers(as: best) } ? nil : best
     }
 
     /// The voters according to the members themselves, or to the record if they do not agree. Clients can add voters without Covey.
@@ -185,11 +185,6 @@ package struct ClusterView: Sendable {
             case let voters = raftVoters, tolerance(of: voters) >= 0
         else { return nil }
         return voters
-    }
-
-    /// Ignores the name, which a new member publishes a moment after it has joined.
-    private static func isSame(_ a: AgentPB.ListedMember, _ b: AgentPB.ListedMember) -> Bool {
-        (a.id, a.peerUrl, a.isLearner) == (b.id, b.peerUrl, b.isLearner)
     }
 
     /// The largest group of these members that are healthy and all connected to each other. Needs a detailed probe.
@@ -411,4 +406,11 @@ extension AgentPB.ObserveResponse {
     }
 
     package func has(_ problem: HealthProblem) -> Bool { problems.contains { $0.name == problem.rawValue } }
+}
+
+extension [AgentPB.ListedMember] {
+    /// Ignores the names, which a new member publishes a moment after it has joined.
+    fileprivate func hasSameMembers(as other: Self) -> Bool {
+        elementsEqual(other) { ($0.id, $0.peerUrl, $0.isLearner) == ($1.id, $1.peerUrl, $1.isLearner) }
+    }
 }

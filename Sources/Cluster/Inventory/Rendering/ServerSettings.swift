@@ -141,9 +141,9 @@ package struct ServerSettings: Sendable, Equatable {
         if let file = directories.ackWatermarkFile { set("ack-watermark-file", file) }
         if !identity.clusterID.isEmpty { set("expected-cluster-id", identity.clusterID) }
         if !identity.memberID.isEmpty { set("expected-member-id", identity.memberID) }
-        set("listen-client-urls", listenURLs(inventory.clientListenAddresses(of: host), host.clientsUseTLS, host.clientPort))
+        set("listen-client-urls", listenURLs(ListenAddresses(of: host, in: inventory).client, host.clientsUseTLS, host.clientPort))
         set("advertise-client-urls", host.clientURL)
-        set("listen-peer-urls", listenURLs(inventory.peerListenAddresses(of: host), host.peersUseTLS, host.peerPort))
+        set("listen-peer-urls", listenURLs(ListenAddresses(of: host, in: inventory).peer, host.peersUseTLS, host.peerPort))
         set("initial-advertise-peer-urls", host.peerURL)
         // The agent needs 127.0.0.1, which cannot be bound beside a wildcard address.
         let coversLoopback = host.metricsListen.contains { ["0.0.0.0", "::", "127.0.0.1"].contains($0) }

@@ -9,7 +9,7 @@ import Rules
 extension AgentPB.DescribeRequest {
     /// Asks whether the host can run its member of this inventory.
     package init(_ host: Inventory.Host, of inventory: Inventory) {
-        let listeners = inventory.listeners(of: host)
+        let listeners = ListenAddresses(of: host, in: inventory).listeners
         self.init(
             cluster: inventory.name, ports: (listeners.map(\.port) + [host.metricsPort]).map { UInt64($0) },
             address: listeners[0].address, dataDirectory: inventory.dataDirectory, portAddresses: listeners.map(\.address))

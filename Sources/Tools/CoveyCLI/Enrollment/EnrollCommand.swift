@@ -347,6 +347,6 @@ extension HostRecord {
         }
         self.init(name: host.name, address: host.address, port: inventory.instance.agentPort, cluster: inventory.name, uid: uid)
         // The host keeps it only if it is behind NAT.
-        listenAddress = inventory.natListenAddress(of: host)
+        listenAddress = ListenAddresses(of: host, in: inventory).behindNAT
     }
 }

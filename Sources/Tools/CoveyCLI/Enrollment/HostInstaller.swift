@@ -150,7 +150,8 @@ struct HostInstaller: Sendable {
         // The host checks an IPv6 address itself, when it is enrolled.
         let isIPv4 = AddressText.isIP(host.address) && !host.address.contains(":")
         let isForeign =
-            isIPv4 && !AddressText.isLoopback(host.address) && facts["address"] != nil && inventory.natListenAddress(of: host) == nil
+            isIPv4 && !AddressText.isLoopback(host.address) && facts["address"] != nil
+            && ListenAddresses(of: host, in: inventory).behindNAT == nil
         return (isForeign ? [Inventory.Host.advice(onForeignAddress: host.address)] : [])
             + Self.names(of: others, except: host).compactMap { name in
                 guard let address = facts["name:" + name]?.split(whereSeparator: \.isWhitespace).dropFirst().first else {

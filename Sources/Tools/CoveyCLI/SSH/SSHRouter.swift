@@ -48,7 +48,8 @@ final class SSHRouter: ConnectionRouter {
         let remote = hosts.filter { !AddressText.isLoopback($0.address) }
         guard ssh.runsScripts, !remote.isEmpty else { return }
         for host in remote {
-            var route = Route(host: host, ssh: ssh, localAddress: inventory?.natListenAddress(of: host).map(AddressText.reaching))
+            let behindNAT = inventory.flatMap { ListenAddresses(of: host, in: $0).behindNAT }
+            var route = Route(host: host, ssh: ssh, localAddress: behindNAT.map(AddressText.reaching))
             route.localAddresses[host.clientPort] = inventory?.localAddress(host, .client)
             route.localAddresses[host.peerPort] = inventory?.localAddress(host, .peer)
             state.withLock { state in for address in [host.address, host.peerAddress] { state.routes[address] = route } }
