@@ -49,7 +49,7 @@ def test_a_late_disk_is_named_and_waited_for(site, fstab):
     # The disk is gone for good, and the host's own one takes over.
     late.power_loss()
     late.boot()
-    memory = re.search(r"or delete (\S+)", site.wait_for_status("[disk.unmounted]"))[1]
+    memory = re.search(r"or delete (\S+\.conf)", site.wait_for_status("[disk.unmounted]"))[1]
     sh(late, f"rm {memory}; : > /etc/fstab; systemctl daemon-reload")
     site.run("covey member rebuild kv2 --yes")
     site.expect_intact()
