@@ -137,7 +137,9 @@ extension Machine {
                 let me = inventory.hosts.first(where: { $0.name == host.name })
             else { return nil }
             probe = .of(role, paths.tls, from: me)
-            (address, port, name) = (inventory.localAddress(me, role), me.port(role), me.address(role))
+            address = inventory.localAddress(me, role)
+            port = me.port(role)
+            name = me.address(role)
         }
         do throws(HandshakeProbe.Failure) {
             return Set(try environment.network.handshake(probe, address, port, name: name).acceptedCAs.map(DistinguishedName.common))
