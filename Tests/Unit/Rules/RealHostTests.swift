@@ -21,7 +21,7 @@ import Testing
     @Test(arguments: [
         ("storage: {dataDir: /home/etcd}", true), ("storage: {dataDir: /homework}", false), ("storage: {walDir: /usr/local/wal}", true),
         ("backup: {targets: {near: /var/tmp}}", true), ("server: {engine: etcd, binary: /usr/bin/etcd}", false),
-        ("server: {engine: etcd, binary: /root/etcd}", true),
+        ("server: {engine: etcd, binary: /home/etcd}", true),
     ])
     func `a path that the sandbox hides is refused, unless it is in effect`(settings: String, isRefused: Bool) throws {
         let inventory = try inventory(settings)
