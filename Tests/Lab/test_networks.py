@@ -130,6 +130,9 @@ def test_ssh_through_a_bastion_is_enough_for_every_command(site):
     site.run("covey ctl put kept yes; head -c 1000000 /dev/urandom | base64 | covey ctl put large")
     site.run(f"covey ctl --endpoints https://{site.hosts[0].address}:2379 snapshot save saved.db")
     assert "yes" in site.run('(eval "$(covey env)"; covey ctl get kept)')
+    # In another directory, and with no context selected, only the variables lead to the cluster.
+    selected = "${XDG_CONFIG_HOME:-$HOME/.config}/covey/current"
+    assert "yes" in site.run(f'(eval "$(covey env)"; rm "{selected}"; cd /; covey ctl get kept)')
     site.run("covey doctor; covey member ls; covey certs ls; covey op audit --verify; covey support-bundle --output-file bundle.json")
     with site.shell.start("exec covey ui --listen 127.0.0.1:12374") as page:
         try:

@@ -332,7 +332,7 @@ def rehearse_a_recovery(site, oracle, random):
         sed '{addresses}' ../cluster.yaml > cluster.yaml
         covey kit import {KIT} -i {SAFE}/key.txt
         covey restore --target {site.target} {BACKUP_KEYS} --to cluster.yaml --yes
-        covey ctl --context "$(covey context add cluster-clone.yaml)" get {key} --keys-only
+        (eval "$(covey env cluster-clone.yaml)"; covey ctl get {key} --keys-only)
         cp ../cluster.yaml .; covey apply
         cd; rm -r rehearsal""")
     assert key in output.splitlines()

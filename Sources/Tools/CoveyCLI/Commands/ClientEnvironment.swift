@@ -89,18 +89,35 @@ package struct ClientEnvironment {
             return words
         }
         if context == nil, value(of: "--endpoints") == nil, let name = ProcessEnvironment["COVEY_CONTEXT"], let found = try find(),
-            !Set(given.split(separator: ",")).isSubset(of: found.endpoints.split(separator: ","))
+            !found.includes(given)
         {
             throw OperationError(
                 .usage,
                 text: "COVEY_CONTEXT selects \(name), but ETCDCTL_ENDPOINTS names other servers. Unset one, or add --context \(name)")
         }
         // These endpoints may have nothing to do with the cluster, so its problems matter only if it was named.
-        guard let found = context == nil || hasTLS ? bestEffort(find) ?? nil : try find(),
-            Set(given.split(separator: ",")).isSubset(of: found.endpoints.split(separator: ","))
-        else { return words }
-        SSHRouter.shared.prepare()
-        for (key, text) in found.certificates where !hasTLS { unsafe setenv(key, text, 0) }
+        if let found = context == nil || hasTLS ? bestEffort(find) ?? nil : try find(), found.includes(given) {
+            for (key, text) in found.certificates where !hasTLS { unsafe setenv(key, text, 0) }
+        } else if context != nil || !addRoutes(to: given) {
+            return words
+        }
+        SSHRouter.shared.prepare(endpoints: given.split(separator: ","))
         return words
+    }
+
+    private func includes(_ given: String) -> Bool { Set(given.split(separator: ",")).isSubset(of: endpoints.split(separator: ",")) }
+
+    /// Looks for the endpoints among the user's other clusters, as after `covey env OTHER.yaml`. A broken context does not matter here.
+    private static func addRoutes(to given: String) -> Bool {
+        for context in bestEffort({ try Contexts()?.all() ?? [] }) ?? [] {
+            guard let file = bestEffort({ try InventoryFile.read(context.inventory) }),
+                let directory = bestEffort({ try StateDirectory(context.stateDirectory, of: file.inventory) }),
+                let members = bestEffort({ try directory.memberHosts(file) }),
+                ClientEnvironment(file.inventory, .none, members).includes(given)
+            else { continue }
+            file.addRoutes(directory)
+            return true
+        }
+        return false
     }
 }

@@ -58,9 +58,11 @@ final class SSHRouter: ConnectionRouter {
     }
 
     /// Finds out how the hosts are reached, because a login can take longer than a call waits. Hosts that are down delay it little.
-    func prepare() {
+    /// With `endpoints`, only the hosts with these client URLs are tried.
+    func prepare(endpoints: [Substring]? = nil) {
         let hosts = state.withLock { state in
-            state.routes.values.map(\.host).filter { state.probed.insert($0.address).inserted }
+            state.routes.values.map(\.host).filter { endpoints?.contains($0.clientURL[...]) != false }
+                .filter { state.probed.insert($0.address).inserted }
         }
         let results = BlockingQueue<Bool>()
         for host in hosts {
