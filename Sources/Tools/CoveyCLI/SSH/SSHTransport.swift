@@ -22,6 +22,9 @@ struct SSHTransport: Sendable {
 
     /// The exit code of ssh itself.
     private static let sshFailure: Int32 = 255
+    /// The exit codes of Covey on the host.
+    private static let usageError: Int32 = 2
+    private static let refusal: Int32 = 3
     /// A compromised host must not be able to exhaust this machine's memory.
     private static let outputMax = 4 << 20
 
@@ -148,7 +151,7 @@ struct SSHTransport: Sendable {
                 "its release of Covey is too old for spec.instance", "Upgrade Covey there first: docs/how-to/rolling-upgrade.md",
                 as: .refused)
         }
-        if outcome == .exited(3) { return error("it refused the request", as: .refused) }
+        if outcome == .exited(Self.refusal) { return error("it refused the request", as: .refused) }
         guard case .ssh(let settings) = route else {
             return error(
                 "the remote shell failed (\(outcome))", "Check that it reaches the host as root, and that Covey is installed there.")
@@ -167,7 +170,7 @@ struct SSHTransport: Sendable {
             return error(
                 "sudo requires a terminal, and the program `script`, which provides one, is not installed",
                 "Install util-linux-script, or add this line to the end of /etc/sudoers: Defaults:\(user) !requiretty", as: .refused)
-        case .exited(2) where says("relay"):
+        case .exited(Self.usageError) where says("relay"):
             return error(
                 "its release of Covey is too old to be reached through SSH",
                 "Upgrade its package, or run: \(Remedy.enroll(host: host.name, .reinstalling))")
