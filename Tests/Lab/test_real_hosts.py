@@ -67,6 +67,16 @@ def test_a_dead_member_stays_until_its_successor_can_listen(site):
     assert site.member_ids() == members
 
 
+def test_a_server_that_cannot_start_is_quoted_by_the_bootstrap(site):
+    dropin = f"/etc/systemd/system/{UNIT}.d"
+    sh(site.hosts[1], f"mkdir -p {dropin}; printf '[Service]\\nLimitFSIZE=1M\\n' > {dropin}/site.conf")
+    site.describe()
+    output = site.run("covey apply", status=4)
+    assert "kv2: its server has stopped" in output, output
+    sh(site.hosts[1], f"rm {dropin}/site.conf; systemctl daemon-reload")
+    site.create()
+
+
 def test_a_read_only_usr_and_a_noexec_var(site):
     def restrict(host, path, option):
         sh(host, f"mountpoint -q {path} || mount --rbind {path} {path}; mount -o remount,bind,{option} {path}")

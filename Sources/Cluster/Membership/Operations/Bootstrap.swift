@@ -81,12 +81,7 @@ struct Bootstrap: Sendable {
                     || view.members.values.contains(where: \.isLoginRefused)
             }
         } catch var error {
-            for (name, member) in view.members.sorted(by: { $0.key < $1.key }) {
-                switch member.health {
-                case .down(let reason), .unhealthy(let reason), .unknown(let reason): error.text += "\n  \(name): \(reason)"
-                default: break
-                }
-            }
+            if error.cause != .fenced { error.text += await diagnose(view).map { "\n  " + $0 }.joined() }
             throw error
         }
         if let name = names.first(where: { view.members[$0]?.isLoginRefused == true }) {
@@ -109,6 +104,26 @@ struct Bootstrap: Sendable {
             )
         }
         return (cluster, ids())
+    }
+
+    /// Why the members in `view` do not form a cluster: how those that are down have ended, and what the others cannot reach.
+    private func diagnose(_ view: ClusterView) async -> [String] {
+        var lines: [String] = []
+        var running: Set<String> = []
+        for (name, member) in view.members.sorted(by: { $0.key < $1.key }) {
+            switch member.health {
+            case .down(let reason):
+                let failure = await operation.unit(of: name)?.failure.reported ?? ""
+                lines.append("\(name): " + (failure.isEmpty ? reason : "its server has stopped (\(failure))"))
+            case .unknown(let reason): lines.append("\(name): \(reason)")
+            case .unhealthy(let reason):
+                lines.append("\(name): \(reason)")
+                running.insert(name)
+            default: running.insert(name)
+            }
+        }
+        let hosts = operation.inventory.hosts.filter { running.contains($0.name) }
+        return lines + (await ConnectivityProber(operation.agents, operation.inventory).connectivity(members: hosts, joining: []).messages)
     }
 
     /// Writes through each member, and compares their data.
