@@ -4,6 +4,7 @@ import pty
 import re
 import subprocess
 import urllib.request
+from types import SimpleNamespace
 
 import pytest
 
@@ -76,6 +77,28 @@ def test_peers_have_a_network_of_their_own(site):
     sh(site.hosts[2], "ip route add 10.74.0.0/24 dev eth0")
     assert "move kv3 to its new address" in site.run("covey apply --yes")
     site.expect_intact()
+
+
+def test_a_peer_network_that_loses_large_packets_gets_no_clients(site):
+    site.describe()
+    peers = [SimpleNamespace(address=f"10.74.0.{number}") for number in (1, 2, 3)]
+    for number, (host, peer) in enumerate(zip(site.hosts, peers), 1):
+        sh(host, f"ip address add {peer.address}/24 dev eth0")
+        site.edit(f"kv{number}: {host.address}", f"kv{number}: {{address: {host.address}, peerAddress: {peer.address}}}")
+    site.hosts[0].drop_large_packets(over=1400, sources=peers)
+    output = site.run("covey apply", status=4)
+    assert "cannot reach kv1 port 2380: small packets arrive, but large ones do not" in output, output
+    site.hosts[0].heal()
+    site.create()
+
+
+def test_a_name_server_that_is_down_is_not_taken_for_an_unknown_name(site):
+    site.set_zone(zone(host.address for host in site.hosts))
+    site.describe(NAMES)
+    site.create()
+    site.hosts[0].run(["tee", "/etc/resolv.conf"], input="nameserver 127.0.0.1\n")
+    output = site.run("covey host preflight", status=1)
+    assert "Temporary failure in name resolution" in output and "no such host" not in output, output
 
 
 def test_hosts_behind_nat_that_cannot_reach_their_own_address(site):

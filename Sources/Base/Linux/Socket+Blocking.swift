@@ -3,9 +3,6 @@
 import Glibc
 
 extension Socket {
-    /// The detail of the error for a name that cannot be resolved.
-    package static let unknownHost = "no such host"
-
     /// Returns a connected, non-blocking socket.
     package static func open(_ host: String, _ port: Int, timeout: UInt64, from source: SourceAddress? = nil) throws(SystemError) -> Int32 {
         if let router = ConnectionRouting.router(for: host) { return try router.connect(host, port, timeout: timeout) }
@@ -18,9 +15,12 @@ extension Socket {
         -> Int32
     {
         let end = Clock.monotonic() + timeout
-        var failure = SystemError("connect", hosts.last ?? "", code: EADDRNOTAVAIL, detail: unknownHost)
+        var failure = SystemError("connect", hosts.last ?? "", code: EADDRNOTAVAIL)
         for (position, host) in hosts.enumerated() {
-            let addresses = (try? SocketAddress.resolve(host: host, port: String(port))) ?? []
+            var addresses: [SocketAddress] = []
+            do throws(SystemError) { addresses = try SocketAddress.resolve(host: host, port: String(port)) } catch {
+                if position == 0 { failure = error }
+            }
             for (index, address) in addresses.enumerated() {
                 let share = (end - min(end, Clock.monotonic())) / UInt64(addresses.count - index + hosts.count - 1 - position)
                 do throws(SystemError) { return try open(address, timeout: share, from: source) } catch {

@@ -44,6 +44,9 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
         (try? resolve(host: host, port: port, flags: AI_NUMERICHOST))?.first
     }
 
+    /// The `call` of the error for a failed lookup.
+    package static let lookupCall = "resolve"
+
     private static func resolve(host: String, port: String, flags: Int32) throws(SystemError) -> [SocketAddress] {
         var hints = unsafe addrinfo()
         unsafe hints.ai_socktype = Int32(SOCK_STREAM.rawValue)
@@ -51,8 +54,9 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
         var list: UnsafeMutablePointer<addrinfo>?
         let result = unsafe getaddrinfo(host.isEmpty ? nil : host, port, &hints, &list)
         guard result == 0 else {
-            let reason = unsafe String(cString: gai_strerror(result))
-            throw SystemError("resolve \(host):\(port) (\(reason))", code: EADDRNOTAVAIL)
+            // A name server that is down must not look like a name that does not exist.
+            let reason = result == EAI_NONAME ? "no such host" : unsafe String(cString: gai_strerror(result))
+            throw SystemError(lookupCall, host, code: EADDRNOTAVAIL, detail: reason)
         }
         defer { unsafe freeaddrinfo(list) }
         var addresses: [SocketAddress] = []

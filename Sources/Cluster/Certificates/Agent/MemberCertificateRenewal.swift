@@ -84,7 +84,7 @@ struct MemberCertificateRenewal: Controller {
             guard let wanted = pending.serials[kind.rawValue] else { continue }
             do throws(HandshakeProbe.Failure) {
                 let address = inventory.localAddress(me, kind.ca)
-                let probe = HandshakeProbe.of(kind.ca, paths.tls, from: me)
+                let probe = HandshakeProbe.of(kind.ca, paths.tls, from: me).patient
                 let leaf = try agent.environment.network.handshake(probe, address, port, name: me.address(kind.ca)).certificate
                 if case let serial = Hexadecimal.encode(leaf.serial), serial != wanted {
                     return "port \(port) presents serial \(serial), expected \(wanted)"

@@ -86,7 +86,6 @@ struct UpdateTrustBundleStep: SynchronousStep {
     private var names: String { "trusts " + caSet.map(\.commonName).joined(separator: ", ") }
 
     private func checkOwnCertificatesStayValid() throws(AgentError) {
-
         guard let role = CARole(rawValue: kind.rawValue) else {
             return try machine.perform { () throws(PKIError) in
                 let chain = try machine.pki.certificates(machine.paths.certificate), key = try machine.pki.key(machine.paths.key)
@@ -142,7 +141,8 @@ extension Machine {
             name = me.address(role)
         }
         do throws(HandshakeProbe.Failure) {
-            return Set(try environment.network.handshake(probe, address, port, name: name).acceptedCAs.map(DistinguishedName.common))
+            let peer = try environment.network.handshake(probe.patient, address, port, name: name)
+            return Set(peer.acceptedCAs.map(DistinguishedName.common))
         } catch { throw AgentError(.refused, "\(host.name) port \(port): \(error)") }
     }
 

@@ -7,6 +7,7 @@ import Inventory
 import Linux
 import Operations
 import Primitives
+import Rules
 import TLS
 import Transport
 
@@ -47,7 +48,7 @@ extension HostNetwork {
         guard let probe else { return AgentPB.Handshake(failure: "unknown port role \"\(target.role)\"") }
         do throws(HandshakeProbe.Failure) {
             var probe = probe
-            probe.sendsLargePackets = target.role == ConnectivityProber.agentRole
+            probe.sendsLargePackets = target.role != CARole.client.rawValue
             let peer = try handshake(probe, address, port, name: target.name.isEmpty ? address : target.name)
             return AgentPB.Handshake(
                 serial: Hexadecimal.encode(peer.certificate.serial), notAfter: peer.certificate.notAfter, roundTrip: peer.roundTrip)

@@ -20,7 +20,7 @@ package struct HandshakeProbe: Sendable {
     package var verifies = true
     /// The name or address to connect from; nil lets the kernel choose.
     package var source: String?
-    /// With HTTP/2 and a confirmed handshake: also checks that packets of the largest size arrive.
+    /// With a confirmed handshake: also checks that packets of the largest size arrive.
     package var sendsLargePackets = false
 
     package init(
@@ -32,6 +32,13 @@ package struct HandshakeProbe: Sendable {
         self.timeout = limit
         self.usesHTTP2 = usesHTTP2
         self.verifies = verifies
+    }
+
+    /// For a port of the prober's own host. No network can lose the connection there, so a delay only means that the host is starved.
+    package var patient: HandshakeProbe {
+        var probe = self
+        probe.timeout = 20_000_000_000
+        return probe
     }
 
     package struct Failure: Error, Equatable, CustomStringConvertible {
@@ -53,7 +60,7 @@ package struct HandshakeProbe: Sendable {
         /// No connection was opened.
         init(_ error: SystemError) {
             self.init(description: error.reason, isRefused: error.code == ECONNREFUSED, isTimeout: error.code == ETIMEDOUT)
-            cause = isRefused ? .refused : error.detail == Socket.unknownHost ? .unknownName : .noRoute
+            cause = isRefused ? .refused : error.call == SocketAddress.lookupCall ? .unknownName : .noRoute
         }
     }
 
@@ -118,10 +125,11 @@ package struct HandshakeProbe: Sendable {
         session.start(cipher: &wire.cipher)
         while !session.isEstablished { try wire.exchange(session) }
         if confirmed {
+            let padding = sendsLargePackets ? "X-Padding: \(String(repeating: "x", count: Self.paddingBytes))\r\n" : ""
             let request =
                 usesHTTP2
                 ? Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8) + Self.emptySettings
-                : Array("GET /version HTTP/1.1\r\nHost: \(name)\r\nConnection: close\r\n\r\n".utf8)
+                : Array("GET /version HTTP/1.1\r\nHost: \(name)\r\n\(padding)Connection: close\r\n\r\n".utf8)
             guard session.encrypt(request.rawSpan, cipher: &wire.cipher) else {
                 throw Failure(description: session.failure ?? "the connection ended")
             }
@@ -133,10 +141,13 @@ package struct HandshakeProbe: Sendable {
         wire.end = Clock.monotonic() + 2 * timeout
         // One packet may be lost, and the first time includes a DNS lookup.
         roundTrip = min(roundTrip, try wire.ping(session, 1), try wire.ping(session, 2))
-        _ = try wire.ping(session, 3, padding: 16_000)
+        _ = try wire.ping(session, 3, padding: Self.paddingBytes)
         peer.roundTrip = roundTrip
         return peer
     }
+
+    /// More than a jumbo frame holds.
+    private static let paddingBytes = 16_000
 
     /// An HTTP/2 frame: length, type, flags and stream.
     private static let emptySettings: [UInt8] = [0, 0, 0, 4, 0, 0, 0, 0, 0]
