@@ -89,6 +89,7 @@ def test_a_peer_network_that_loses_large_packets_gets_no_clients(site):
     output = site.run("covey apply", status=4)
     assert "cannot reach kv1 port 2380: small packets arrive, but large ones do not" in output, output
     site.hosts[0].heal()
+    site.run("covey op resume")
     site.create()
 
 
@@ -160,7 +161,8 @@ def test_ssh_through_a_bastion_is_enough_for_every_command(site):
     with site.shell.start("exec covey ui --listen 127.0.0.1:12374") as page:
         try:
             address = next(line for line in page.stdout if line.startswith("http")).strip()
-            until(lambda: b"HEALTHY" in urllib.request.urlopen(address).read(), 60, "the page does not show the cluster", pause=1)
+            browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
+            until(lambda: b"HEALTHY" in browser.open(address).read(), 60, "the page does not show the cluster", pause=1)
         finally:
             page.terminate()
     site.exercise()

@@ -43,6 +43,9 @@ def test_a_late_disk_is_named_and_waited_for(site, fstab):
     assert sh(late, "find /srv/disk -type f -o -name member") == "" and site.member_ids() == members
 
     sh(late, MOUNT)
+    until(lambda: late.property(UNIT, "ActiveState") == "active", 90, "the member does not start", pause=1)
+    if fstab:
+        site.run("covey apply")
     site.wait_until_healthy()
     assert site.member_ids() == members and "yes" in site.run("covey ctl get kept")
 
@@ -74,6 +77,7 @@ def test_a_server_that_cannot_start_is_quoted_by_the_bootstrap(site):
     output = site.run("covey apply", status=4)
     assert "kv2: its server has stopped" in output, output
     sh(site.hosts[1], f"rm {dropin}/site.conf; systemctl daemon-reload")
+    site.run("covey op resume")
     site.create()
 
 
