@@ -58,6 +58,28 @@ def test_a_late_disk_is_named_and_waited_for(site, fstab):
     site.expect_intact()
 
 
+def test_a_recovery_plan_waits_for_disks_that_are_late(site):
+    for host in site.hosts:
+        sh(host, f"mkdir /var/lib/covey/disk /srv/disk; {MOUNT}")
+    site.describe()
+    site.edit("storage: {", "storage: {dataDir: /srv/disk/etcd, ")
+    site.create()
+
+    def unmount(host):
+        sh(host, f"systemctl stop {AGENT} {UNIT}; umount /srv/disk; systemctl start {AGENT}")
+
+    for host in site.hosts[:2]:
+        unmount(host)
+    output = site.run("covey recover plan")
+    assert "NOTHING IS LOST if 1 of kv1, kv2 comes back" in output and "mount -a (on kv1)" in output, output
+    unmount(site.hosts[2])
+    output = site.run("covey recover plan", status=3)
+    assert "mount -a (on kv1)" in output and "covey restore" not in output, output
+    for host in site.hosts:
+        sh(host, MOUNT)
+    site.expect_intact()
+
+
 def test_a_dead_member_stays_until_its_successor_can_listen(site):
     site.describe()
     site.add_spare()

@@ -101,6 +101,13 @@ private func bare(_ name: String) -> VoterRecoveryState { VoterRecoveryState(nam
         #expect(RecoveryAssessment(one.reports, cluster: cluster).verdict == one.verdict)
     }
 
+    @Test func `data that is unknown may come back`() {
+        var unmounted = VoterRecoveryState(name: "h2", problem: "/srv is not mounted")
+        unmounted.isDataUnknown = true
+        #expect(RecoveryAssessment([running("h1", offlineState(1, 3, 9)), unmounted, bare("h3")]).verdict == .lacks(1, of: ["h2"]))
+        #expect(RecoveryAssessment([bare("h1"), unmounted, bare("h3")]).verdict != .noData)
+    }
+
     @Test func `a later term counts more than a longer log, and ties prefer unfenced members that have applied more`() {
         let assessment = RecoveryAssessment([
             off("h1", offlineState(1, 3, 900, of: 5)), off("h2", offlineState(2, 4, 12, of: 5)),

@@ -22,6 +22,8 @@ package struct VoterRecoveryState: Sendable, Equatable {
     package var canVote = true
     /// Its host is no longer at the address that the other members know, or a distrusted host may have disabled the member.
     package var isCutOff = false
+    /// Its agent cannot tell whether there is data, as below a missing mount.
+    package var isDataUnknown = false
 
     package init(
         name: String, hasAgent: Bool = true, isRunning: Bool = false, offlineState: OfflineMemberState? = nil, problem: String = ""
@@ -81,9 +83,9 @@ package struct RecoveryAssessment: Sendable, Equatable {
     package var needed: Int { voters.count(where: \.canVote) / 2 + 1 }
     package var best: VoterRecoveryState? { ranked.first }
 
-    /// Voters that are unreachable.
+    /// Voters whose host or disk is unreachable, and that may come back with their data.
     package var unreachable: [VoterRecoveryState] {
-        voters.filter { $0.canVote && $0.offlineState == nil && !$0.hasAgent && !$0.isRunning }
+        voters.filter { $0.canVote && $0.offlineState == nil && (!$0.hasAgent || $0.isDataUnknown) && !$0.isRunning }
     }
 
     package var verdict: Verdict {

@@ -63,6 +63,7 @@ package struct RecoveryPlanner: Sendable {
                 return voter
             }
             voter.isRunning = agent.isRunning
+            voter.isDataUnknown = !agent.hasData
             do throws(OperationError) { voter.offlineState = try await offlineState(name) } catch {
                 voter.problem = error.text.replacing("agent on \(name): ", with: "").reported
             }
@@ -124,6 +125,7 @@ package struct RecoveryPlanner: Sendable {
         }
         guard let best = assessment.best, let state = best.offlineState else {
             let away = assessment.unreachable.map(\.name)
+            try coordinator.checking { try view.checkStartObstacles(on: away, among: [.missingMount]) }
             let wait = away.isEmpty ? "Restore" : "Wait for \(away.joined(separator: ", ")), or restore"
             let latest = coordinator.inventory.backup.map {
                 Remedy.restoreBackup("latest", identity: $0.recipients.isEmpty ? nil : "KEY-FILE")

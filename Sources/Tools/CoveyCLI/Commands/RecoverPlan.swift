@@ -102,9 +102,9 @@ private struct RecoverPlanCommand {
         }
         if let loss = planner.lossOfUnfinishedRecovery(view) { plan.losses.insert(loss, at: 0) }
         plan.excluded = command.values.list("exclude")
-        guard case .lacks(let count, let names) = assessment.verdict else { return try show(plan, waitingFor: [], 0) }
+        guard case .lacks(let count, let names) = assessment.verdict else { return try show(plan, waitingFor: [], 0, view) }
         let awaited = names.filter { !plan.excluded.contains($0) && view.record?.evicted.contains($0) != true }
-        return try show(plan, waitingFor: awaited.count < count ? [] : awaited, count)
+        return try show(plan, waitingFor: awaited.count < count ? [] : awaited, count, view)
     }
 
     private func leastLoss(_ survey: RecoverySurvey, _ assessment: RecoveryAssessment, _ view: ClusterView) throws(OperationError)
@@ -180,7 +180,7 @@ private struct RecoverPlanCommand {
         return given.joined() + (command.inventory.backup?.recipients.isEmpty == true ? "" : " --identity KEY-FILE")
     }
 
-    private func show(_ plan: RecoveryPlan, waitingFor names: [String], _ count: Int) throws(OperationError) -> Int32 {
+    private func show(_ plan: RecoveryPlan, waitingFor names: [String], _ count: Int, _ view: ClusterView) throws(OperationError) -> Int32 {
         let path = command.values.text("plan").isEmpty ? "recovery-\(cluster).json" : command.values.text("plan")
         do throws(SystemError) { try FileSystem.write(Array(PrettyJSON.text(plan.json).utf8), to: path, mode: 0o600) } catch {
             throw OperationError(text: "\(error)")
@@ -195,9 +195,11 @@ private struct RecoverPlanCommand {
             TerminalOutput.data("Waiting will not restore quorum: \(lost).\n")
         } else {
             let which = count == names.count ? names.joined(separator: " and ") : "\(count) of \(names.joined(separator: ", "))"
+            let mounts = names.filter { view.agents[$0]?.has(.missingMount) == true }.map { "\n    \(Remedy.mountDisks(host: $0))" }
+            let what = names.contains { view.agents[$0] != nil } ? "Make their disks available" : "Restore power and network"
             TerminalOutput.data(
                 """
-                NOTHING IS LOST if \(which) \(count == 1 ? "comes" : "come") back. Restore power and network, and wait:
+                NOTHING IS LOST if \(which) \(count == 1 ? "comes" : "come") back. \(what), and wait:\(mounts.joined())
                     \(Remedy.planRecovery(excluding: [], waits: true)) \(fileArgument)
                 Only if that is impossible:
 
