@@ -35,6 +35,7 @@ def test_a_late_disk_is_named_and_waited_for(site, fstab):
     assert "rebuild" not in output and "GONE" not in output.upper().replace("GONE FOR GOOD", ""), output
     for command in ("member rebuild kv2", "apply"):
         assert "/srv/disk is not mounted" in site.run(f"covey {command} --yes", status=3)
+    assert "Free some space" not in site.run("covey restart kv1", status=3)
     late.run(["systemctl", "start", UNIT], check=False)
     if fstab:
         site.add_spare()

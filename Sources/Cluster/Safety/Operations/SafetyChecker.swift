@@ -143,8 +143,8 @@ package struct SafetyChecker: Sendable {
             (host.freeBytes, host.diskBytes, host.syncTime) = (measured.diskFree, measured.diskSize, known ?? measured.syncTime)
             // A test that has failed without a result is not a fast disk.
             if measured.syncTime == 0 {
-                host.diskError =
-                    measured.checks.first { ["disk.writable", "disk.fdatasync"].contains($0.name) && $0.verdict == .fail }?.evidence
+                let names = ["disk.writable", "disk.fdatasync", HealthProblem.missingMount.rawValue]
+                host.diskError = measured.checks.first { names.contains($0.name) && $0.verdict == .fail }?.evidence.reported
             }
             return host
         } catch {

@@ -271,7 +271,8 @@ package struct SafetyCheckContext: Sendable, Equatable {
             // Require a fifth of the disk to be free, but cap that at twice the quota, which is enough on a large disk.
             let share = min(host.diskBytes / 5, UInt64(clamping: inventory.quotaBytes) * 2)
             let needed = max(UInt64(clamping: store) * 2, share)
-            if host.freeBytes < needed {
+            // A disk without a size has not been measured.
+            if host.freeBytes < needed, host.diskBytes > 0 || host.diskError == nil {
                 complaints.append("\(name) has \(size(host.freeBytes)) free, \(size(needed)) are needed")
             }
             if let error = host.diskError { complaints.append("\(name) cannot write to its disk: \(error)") }
@@ -282,9 +283,11 @@ package struct SafetyCheckContext: Sendable, Equatable {
                     "fdatasync on \(name) takes \(time / 1_000_000) ms, at most \(slowest / 1_000_000) ms are allowed")
             }
         }
+        let advice =
+            facts.hosts.values.contains { $0.diskError != nil } ? "For advice, run" : "Free some space, or find what keeps the disk busy"
         return verdict(
             .disk, complaints, good: "enough space on all hosts, fdatasync at most \(worst / 1_000_000) ms",
-            "Free some space, or find what keeps the disk busy: \(Remedy.show(.preflight))")
+            "\(advice): \(Remedy.show(.preflight))")
     }
 
     private func size(_ bytes: UInt64) -> String { SizeLiteral.format(Int64(clamping: bytes / (1 << 20) * (1 << 20))) }

@@ -95,7 +95,9 @@ struct Doctor {
             found = checks(ClusterReport(source: session.coordinator.source, view, file: file.path, now: session.runtime.wall))
             // The findings and the network checks cover these.
             probes.removeAll { ["agent", HealthProblem.foreignData.rawValue].contains($0.check.name) }
-            probes.removeAll { $0.check.name == "disk.space" && view.ledger?.member(named: $0.host) != nil }
+            probes.removeAll {
+                ["disk.space", HealthProblem.missingMount.rawValue].contains($0.check.name) && view.ledger?.member(named: $0.host) != nil
+            }
         }
         found += probes
         if let reason = view.record?.pauseReason, !reason.isEmpty {
