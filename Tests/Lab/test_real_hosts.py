@@ -81,6 +81,25 @@ def test_a_recovery_plan_waits_for_disks_that_are_late(site):
     site.expect_intact()
 
 
+def test_directories_that_were_made_with_umask_077(site):
+    for host in site.hosts:
+        sh(host, "umask 077; mkdir -p /srv/disk/covey")
+    site.describe(None, "backup: {targets: {near: /srv/backup}}")
+    site.edit("storage: {", "storage: {dataDir: /srv/disk/covey/main, ")
+    assert "may not enter /srv/disk," in site.run("covey apply", status=3)
+    site.edit("dataDir: /srv/disk/covey/main, ", "")
+    site.run("covey apply")
+    advice = re.search(r"install -d [^\n]*/srv/backup", site.run("covey backup now", status=ANY_STATUS))[0]
+    for host in site.hosts:
+        sh(host, advice)
+    site.run("covey backup now")
+    site.create()
+
+    sh(site.hosts[1], f"systemctl stop {UNIT}; rm -r /var/lib/covey/main; chmod 700 /var/lib/covey")
+    site.run("covey member rebuild kv2 --yes")
+    site.expect_intact()
+
+
 def test_a_dead_member_stays_until_its_successor_can_listen(site):
     site.describe()
     site.add_spare()

@@ -99,6 +99,8 @@ package struct MemberFiles {
             try machine.chownToServer(directory)
             try machine.makeParentTraversable(of: directory)
         }
+        // systemd creates the default directory, but not the access to a new disk that is mounted above it.
+        if !isOwn, try machine.exists(FileSystem.parent(of: data)) { try machine.makeParentTraversable(of: data) }
     }
 
     /// The quarantine and recoveries rename the directory of a separate log.

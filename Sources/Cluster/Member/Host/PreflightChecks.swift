@@ -54,7 +54,7 @@ package struct PreflightChecks {
         }
         // The check `disk.space` reports an error.
         if let space = machine.disk.space(at: parent) { (response.diskFree, response.diskSize) = (space.freeBytes, space.sizeBytes) }
-        if machine.backend.name == "systemd" { checks += [units] + linkedStateDirectory() }
+        if machine.backend.name == "systemd" { checks += [units] + linkedStateDirectory() + closedDirectory(above: data) }
         checks.append(executableMountCheck())
         if !request.binary.isEmpty {
             let version = response.engineVersion
@@ -255,6 +255,23 @@ package struct PreflightChecks {
         } catch {
             return [check("data.link", .fail, "\(error)")]
         }
+    }
+
+    /// The agent opens the parent of the data to the server's user. Directories above that may hold other things, and are left alone.
+    private func closedDirectory(above data: String) -> [AgentPB.Check] {
+        // A server that runs may have access through an ACL.
+        guard let owner = machine.serverOwner, !isInUse(data) else { return [] }
+        var path = FileSystem.parent(of: data)
+        while case let above = FileSystem.parent(of: path), above.count > machine.paths.root.count + 1, above != path {
+            path = above
+            do throws(SystemError) {
+                guard let status = try machine.disk.statusIfExists(path) else { continue }
+                let bit: UInt32 = status.user == owner.user ? 0o100 : status.group == owner.group ? 0o010 : 0o001
+                guard status.mode & bit == 0 else { continue }
+                return [check("data.access", .fail, "the server's user may not enter \(path), which is above the data")]
+            } catch { return [check("data.access", .fail, "\(error)")] }
+        }
+        return []
     }
 
     private var units: AgentPB.Check {

@@ -25,6 +25,7 @@ struct CheckRemedies {
             "if it belongs to this cluster, \(Remedy.apply) adds the record; if no server uses it and it is not needed: "
                 + "mv \(data) \(data).old"
         case "data.link": "remove the link, and mount the disk there or set spec.storage.dataDir to the link's target"
+        case "data.access": "run chmod a+x on that directory, which does not reveal its entries"
         case "releases.exec": "server binaries are run from there: mount -o remount,exec that file system, and correct /etc/fstab"
         case "listen.address": "correct it in \(file.path), or if the host is behind NAT, set spec.network.listen: 0.0.0.0"
         case "systemd.bus": "the agent must reach systemd over the system bus"
