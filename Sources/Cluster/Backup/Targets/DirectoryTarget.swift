@@ -80,9 +80,13 @@ package final class DirectoryTarget: PrunableTarget {
 
     private func checkRoot() throws(TargetError) {
         guard try onDisk({ () throws(SystemError) in try FileSystem.exists(root) }) else {
-            throw error(.setup, "the directory \(root) does not exist; mount the share, or create it: install -d -m 0700 \(root)")
+            throw error(
+                .setup, "the directory \(root) does not exist; mount the share, or create it: install -d -o \(user) -m 0700 \(root)")
         }
     }
+
+    /// On a host, this is the backup worker's user, and not that of the person who follows the advice.
+    private var user: String { unsafe getpwuid(getuid()).map { unsafe String(cString: $0.pointee.pw_name) } ?? String(getuid()) }
 
     private func makeDirectories(of name: String) throws(TargetError) {
         var path = root
@@ -106,7 +110,8 @@ package final class DirectoryTarget: PrunableTarget {
         switch error.code {
         case ENOSPC, EDQUOT: self.error(.full, "\(error); free some space there, or keep fewer backups")
         case ENOENT: self.error(.missing, "\(error)")
-        case EACCES, EPERM, EROFS: self.error(.refused, "\(error)")
+        case EACCES: self.error(.refused, "\(error); user \(user) must be able to enter \(root), and to write to it")
+        case EPERM, EROFS: self.error(.refused, "\(error)")
         case EIO, ESTALE, ENOTCONN, EHOSTDOWN, ETIMEDOUT: self.error(.unreachable, "\(error)")
         default: self.error(.failed, "\(error)")
         }
