@@ -171,9 +171,10 @@ final class SSHRouter: ConnectionRouter {
 
     /// SSH is mentioned if it may be the only route, and has failed for a reason of its own.
     private static func explaining(_ direct: SystemError, _ tunnel: SSHTunnel?, _ route: Route?) -> SystemError {
-        guard case .failed(let failure, _)? = tunnel?.state,
-            route?.ssh.usesJumpHost == true || direct.code != ECONNREFUSED && failure.cause != .unreachable
-        else { return direct }
+        guard case .failed(let failure, _)? = tunnel?.state else { return direct }
+        // ssh knows no address for a connection through a proxy, which the user's configuration may name.
+        let usesProxy = route?.ssh.usesJumpHost == true || failure.text.contains("UNKNOWN port 65535")
+        guard usesProxy || direct.code != ECONNREFUSED && failure.cause != .unreachable else { return direct }
         let reason = failure.text.split(whereSeparator: \.isWhitespace).joined(separator: " ")
         return SystemError(direct.call, direct.subject, code: direct.code, detail: "\(direct.reason), and over SSH: \(reason)")
     }
