@@ -92,6 +92,37 @@ def test_a_peer_network_that_loses_large_packets_gets_no_clients(site):
     site.run("covey op resume")
     site.create()
 
+    members = site.member_ids()
+    sh(site.extra, "ip address add 10.74.0.4/24 dev eth0")
+    site.add_spare(f"{site.extra.address}, peerAddress: 10.74.0.4")
+    site.extra.drop_large_packets(over=1400, sources=peers)
+    for command, status in (("apply", 3), ("host preflight", 1), ("member replace kv2 kv4 --yes", 3)):
+        assert "small packets arrive, but large ones do not" in site.run(f"covey {command}", status=status)
+    assert site.member_ids() == members
+    site.extra.heal()
+    site.run("covey member replace kv2 kv4 --yes")
+
+
+def test_names_that_only_the_hosts_files_have(site):
+    names = [*NAMES, "kv4.example.test"]
+    lines = [f"{host.address} {name}\n" for host, name in zip(site.all_hosts, names)]
+    site.set_own_names("".join(lines))
+    for host, name, line in zip(site.all_hosts, names, lines):
+        site.set_names(host, "".join(lines[:3]).replace(line, "") + f"127.0.1.1 {name}\n")
+    site.describe(NAMES)
+    site.create()
+
+    site.add_spare(names[3])
+    output = site.run("covey apply", status=3)
+    assert "make the name resolve on every host" in output and "firewall" not in output, output
+    for host in site.hosts:
+        host.run(["tee", "-a", "/etc/hosts"], input=lines[3])
+    site.run("covey apply")
+
+    site.add_virtual_ip(site.hosts[1], 200)
+    output = site.run("covey host preflight", status=1)
+    assert f"{NAMES[1]} resolves to 127.0.1.1" in output and "look for a virtual IP" in output, output
+
 
 def test_a_name_server_that_is_down_is_not_taken_for_an_unknown_name(site):
     site.set_zone(zone(host.address for host in site.hosts))

@@ -147,7 +147,9 @@ extension AgentProcess: HostNetwork {
         return .init(certificate: leaf, acceptedCAs: theirs.trusted.certificates.map(\.subject))
     }
 
-    func routeProblem(to address: String, _ port: Int) -> String? { reach(address) == nil ? "no route to host" : nil }
+    func routeProblem(to address: String, _ port: Int) -> HandshakeProbe.Failure? {
+        reach(address) == nil ? .init(description: "no route to host") : nil
+    }
     func resolutionNote(_ address: String) -> String { "" }
 
     func checkCanListen(_ address: String, _ port: Int) throws(SystemError) {

@@ -92,7 +92,7 @@ final class TestNetwork: HostNetwork, @unchecked Sendable {
         do throws(PKIError) { return .init(certificate: try presented(), acceptedCAs: []) } catch { throw .init(description: "\(error)") }
     }
 
-    func routeProblem(to address: String, _ port: Int) -> String? { system.routeProblem(to: address, port) }
+    func routeProblem(to address: String, _ port: Int) -> HandshakeProbe.Failure? { system.routeProblem(to: address, port) }
     func resolutionNote(_ address: String) -> String { system.resolutionNote(address) }
     func checkCanListen(_ address: String, _ port: Int) throws(SystemError) { try system.checkCanListen(address, port) }
 

@@ -62,7 +62,9 @@ package struct PortMonitor: Sendable {
             return [Symptom(.portBlocked, on: source, .degraded, text, remedies)]
         }
         if reachable == 0, role == .peer {
-            let text = "new connections to the peer port of every member fail, so a member that restarts cannot rejoin. Check the firewalls"
+            let text =
+                "new connections to the peer port of every member fail, so a member that restarts cannot rejoin. "
+                + "Check the firewalls and the MTU"
             return [Symptom(.portBlocked, .atRisk, text, remedies)]
         }
 

@@ -27,7 +27,7 @@ package protocol HostNetwork: Sendable {
     func handshake(_ probe: HandshakeProbe, _ address: String, _ port: Int, name: String) throws(HandshakeProbe.Failure)
         -> HandshakeProbe.PeerInfo
     /// Why the port cannot be reached; nil if it can. A refused connection counts as reachable; a firewall or a missing route does not.
-    func routeProblem(to address: String, _ port: Int) -> String?
+    func routeProblem(to address: String, _ port: Int) -> HandshakeProbe.Failure?
     /// What a name resolves to on this host, for failure messages, because hosts may resolve it differently. Empty for an IP address.
     func resolutionNote(_ address: String) -> String
     /// Throws if a server could not listen there.
@@ -43,7 +43,8 @@ extension HostNetwork {
     package func reach(_ target: AgentPB.ProbeTarget, with probe: HandshakeProbe?) -> AgentPB.Handshake {
         let (address, port) = (target.address, Int(clamping: target.port))
         if target.role == ConnectivityProber.portRole {
-            return AgentPB.Handshake(failure: routeProblem(to: address, port).map { $0 + resolutionNote(address) } ?? "")
+            guard let problem = routeProblem(to: address, port) else { return AgentPB.Handshake() }
+            return AgentPB.Handshake(failure: problem.description + resolutionNote(address), cause: problem.cause)
         }
         guard let probe else { return AgentPB.Handshake(failure: "unknown port role \"\(target.role)\"") }
         do throws(HandshakeProbe.Failure) {
@@ -52,7 +53,13 @@ extension HostNetwork {
             let peer = try handshake(probe, address, port, name: target.name.isEmpty ? address : target.name)
             return AgentPB.Handshake(
                 serial: Hexadecimal.encode(peer.certificate.serial), notAfter: peer.certificate.notAfter, roundTrip: peer.roundTrip)
-        } catch { return AgentPB.Handshake(failure: error.description + resolutionNote(address), cause: error.cause) }
+        } catch {
+            guard target.role != ConnectivityProber.packetsRole || error.cause == .largePackets else { return AgentPB.Handshake() }
+            // A peer that has closed the connection may have refused its source, which follows from this host's own name.
+            let isClosedByPeer = error.cause == .other && !error.isTimeout
+            let note = resolutionNote(isClosedByPeer ? probe.source ?? address : address)
+            return AgentPB.Handshake(failure: error.description + note, cause: error.cause)
+        }
     }
 }
 
@@ -67,9 +74,11 @@ package struct LinuxNetwork: HostNetwork {
         try probe.inspectPeerWithRetries(address, port, name: name)
     }
 
-    package func routeProblem(to address: String, _ port: Int) -> String? {
+    package func routeProblem(to address: String, _ port: Int) -> HandshakeProbe.Failure? {
         do throws(SystemError) { close(try Socket.open(address, port, timeout: UInt64(Self.connectSeconds) * 1_000_000_000)) } catch {
-            return error.code == ECONNREFUSED ? nil : error.code == ETIMEDOUT ? "no response within \(Self.connectSeconds) s" : error.reason
+            var failure = HandshakeProbe.Failure(error)
+            if failure.isTimeout { failure.description = "no response within \(Self.connectSeconds) s" }
+            return failure.isRefused ? nil : failure
         }
         return nil
     }

@@ -18,8 +18,12 @@ package struct MaintenanceSteps: Sendable {
     package static func run(_ action: MaintenanceAction, _ coordinator: Coordinator, _ view: ClusterView) async throws(OperationError) {
         if case .replace(let hosts?) = action, let ledger = view.ledger {
             coordinator.agents.exclude(view.unreachable.keys)
-            if hosts.new != hosts.old { try await coordinator.checkCanStartMembers(on: [hosts.new], coordinator.inventory) }
             let dead = ledger.members.map(\.name).filter { view.members[$0]?.isHealthy != true }
+            if hosts.new != hosts.old {
+                try await coordinator.checkCanStartMembers(on: [hosts.new], coordinator.inventory)
+                let staying = ledger.members.map(\.name).filter { !dead.contains($0) && $0 != hosts.old && view.agents[$0] != nil }
+                try await coordinator.checkCanJoin(hosts.new, members: staying)
+            }
             let context = SafetyCheckContext(
                 inventory: coordinator.inventory, ledger: ledger, joining: [hosts.new], leaving: dead,
                 checks: [.quorum, .hash, .disk, .version])

@@ -26,8 +26,11 @@ enum HandshakeQuery: AgentQuery {
             // etcd lets the kernel choose its source address, so the probe must, too.
             let source = inventory?.engine.binary == nil || target.host == name ? own : nil
             let probe: HandshakeProbe? =
-                target.role == ConnectivityProber.agentRole
-                ? .ofAgent(paths) : CARole(rawValue: target.role).map { .of($0, paths.tls, from: source) }
+                switch target.role {
+                case ConnectivityProber.agentRole: .ofAgent(paths)
+                case ConnectivityProber.packetsRole: HandshakeProbe(trustedCA: "", certificate: "", key: "", verifies: false)
+                default: CARole(rawValue: target.role).map { .of($0, paths.tls, from: source) }
+                }
             return await environment.runtime.offload { environment.network.reach(target, with: probe) }
         }
         return AgentPB.ProbeTLSResponse(handshakes: handshakes)

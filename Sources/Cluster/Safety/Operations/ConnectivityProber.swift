@@ -22,6 +22,8 @@ package struct ConnectivityProber: Sendable {
     package static let agentRole = "agent"
     /// The role of a port on which nothing may listen yet. Only the route there and back is checked.
     package static let portRole = "port"
+    /// The role of a member's peer port for a host that has no certificate for it. Only the loss of large packets is a failure.
+    package static let packetsRole = "packets"
 
     private let agents: AgentPool
     private let inventory: Inventory
@@ -90,7 +92,30 @@ package struct ConnectivityProber: Sendable {
     package func connectivity(members: [Inventory.Host], joining: [Inventory.Host]) async -> SafetyFacts.Connectivity {
         guard members.count + joining.count > 1 else { return SafetyFacts.Connectivity() }
         async let ports = probePorts(members + joining)
-        let results = await probeTLS(among: members) + ports
+        async let packets = probePeerNetwork(from: joining, to: members)
+        return await confirm(await probeTLS(among: members) + ports + packets)
+    }
+
+    /// Tries only the connections between a host without a member and the hosts of running members.
+    package func probe(_ new: Inventory.Host, joining members: [Inventory.Host]) async -> [Result] {
+        let all = await probePorts(members + [new]).filter { $0.from == new.name || $0.target.host == new.name }
+        return all + (await probePeerNetwork(from: [new], to: members))
+    }
+
+    /// The probes of the agents' ports say nothing about large packets on a separate network for peers.
+    package func probePeerNetwork(from hosts: [Inventory.Host], to members: [Inventory.Host]) async -> [Result] {
+        let results = await hosts.concurrentMap { from in
+            let separate = members.filter { $0.name != from.name && [$0, from].contains { $0.peerAddress != $0.address } }
+            let targets = separate.map {
+                AgentPB.ProbeTarget(host: $0.name, address: $0.peerAddress, port: UInt64($0.peerPort), role: Self.packetsRole)
+            }
+            return await probe(from: from.name, targets)
+        }
+        return results.joined().filter { $0.handshake.cause == .largePackets }
+    }
+
+    /// Repeats the failed attempts.
+    package func confirm(_ results: [Result]) async -> SafetyFacts.Connectivity {
         var connectivity = SafetyFacts.Connectivity(tried: results.count)
         for failed in results where !failed.handshake.failure.isEmpty {
             guard let failure = await probe(from: failed.from, [failed.target]).first?.handshake.failure, !failure.isEmpty else { continue }

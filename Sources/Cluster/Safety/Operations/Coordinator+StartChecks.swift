@@ -17,6 +17,15 @@ extension AgentPB.DescribeRequest {
 }
 
 extension Coordinator {
+    /// For an agent's replacement, which the operators' wider check of all connections must not hold up.
+    func checkCanJoin(_ name: String, members: [String]) async throws(OperationError) {
+        guard let new = inventory.hosts.first(where: { $0.name == name }) else { return }
+        let prober = ConnectivityProber(agents, inventory)
+        let messages = await prober.confirm(prober.probe(new, joining: inventory.hosts.filter { members.contains($0.name) })).messages
+        guard !messages.isEmpty else { return }
+        throw OperationError(.refused, text: "HOSTS: \(messages.joined(separator: "; ")). For advice, run: \(Remedy.show(.preflight))")
+    }
+
     func checkCanStartMembers(on names: [String], _ inventory: Inventory) async throws(OperationError) {
         let failures = try await inventory.hosts.filter { names.contains($0.name) }.concurrently {
             [agents] host -> [(String, AgentPB.Check)] in

@@ -26,7 +26,7 @@ extension Subcommand {
                 """,
             options: CommonOptions.standard + CommonOptions.membership + [
                 CommonOptions.soak, Option("detailed-exitcode", .bool, "With --dry-run: exit code 10 when there is something to do."),
-                HostInstaller.option, Option("skip-preflight", .bool, "Create the cluster even if its hosts fail `covey host preflight`."),
+                HostInstaller.option, Option("skip-preflight", .bool, "Use new hosts even if they fail `covey host preflight`."),
                 Option(
                     "successor", .bool, "With a recovery kit: confirm that the cluster is dead, and give an empty one its identity."),
                 Option("save-plan", .text, "Like --dry-run, and write the plan to this file."),
@@ -48,6 +48,7 @@ extension ClusterCommand {
             } catch { throw OperationError(error) }
             return try reloaded().run { command, session throws(OperationError) in
                 try await command.checkHostsOfNewCluster(session)
+                try await command.checkNewSpares(session, except: adding)
                 return try await command.apply(session, adding: adding, removing: removing)
             }
         }
@@ -65,6 +66,24 @@ extension ClusterCommand {
         guard found.contains(where: { $0.check.verdict == .fail }) else { return }
         throw OperationError(
             .refused, text: "the hosts failed the checks above, so no cluster was created. Fix that, or add --skip-preflight")
+    }
+
+    /// A spare that cannot reach the members would be found out only when it is needed. The plan checks the hosts that become members.
+    private func checkNewSpares(_ session: OperatorSession, except adding: [String]) async throws(OperationError) {
+        guard inventory.supervisor == .systemd, let known = session.reader.record, !flag("skip-preflight") else { return }
+        let spares = inventory.hosts.filter { host in
+            host.role == .spare && !adding.contains(host.name) && !known.hosts.contains { $0.name == host.name }
+        }
+        guard !spares.isEmpty else { return }
+        let view = await session.reader.observe(.health)
+        let members = inventory.hosts.filter { view.members[$0.name]?.isHealthy == true && view.agents[$0.name] != nil }
+        let prober = ConnectivityProber(session.agents, inventory)
+        var results: [ConnectivityProber.Result] = []
+        for spare in spares where view.agents[spare.name] != nil { results += await prober.probe(spare, joining: members) }
+        guard await !prober.confirm(results).failures.isEmpty else { return }
+        session.console.show(ClusterPreflight(file: file).connectivityChecks(of: results).summary)
+        throw OperationError(
+            .refused, text: "a new spare failed the checks above, so the cluster was not changed. Fix that, or add --skip-preflight")
     }
 
     /// Plans and executes the changes with the command's options, and returns the exit code.

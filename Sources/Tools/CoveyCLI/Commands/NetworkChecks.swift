@@ -50,7 +50,11 @@ struct NetworkChecks {
             let ports = failed.map { String($0.target.port) }.joined(separator: ", ")
             return failed.first.map { "\(from) cannot reach \(to) on port \(ports) (\($0.handshake.failure))" }
         }
-        let remedy = "check the firewalls and routes between \(one) and \(other), then: \(Remedy.show(.connections))"
+        let lacksName = probes.contains { probe in
+            probe.handshake.cause == .unknownName && directions.contains { $0 == probe.from && $1 == probe.target.host }
+        }
+        let advice = lacksName ? ClusterPreflight.nameAdvice : "check the firewalls and routes between \(one) and \(other)"
+        let remedy = "\(advice), then: \(Remedy.show(.connections))"
         if !failures.isEmpty {
             let evidence = "the link between \(one) and \(other) is broken: \(failures.joined(separator: "; "))"
             return AgentPB.Check(name: name, verdict: .fail, evidence: evidence, remedy: remedy)

@@ -15,7 +15,7 @@ extension Subcommand {
         Command(
             "preflight", CommonOptions.inventory, "check whether the hosts can run members", options: CommonOptions.standard)
     ) { command, session in
-        await ClusterPreflight(file: command.file).run(session, session.reader.observe(.hosts)).printOutcome(asJSON: command.values.asJSON)
+        await ClusterPreflight(file: command.file).run(session, session.reader.observe(.health)).printOutcome(asJSON: command.values.asJSON)
     }
 }
 
@@ -26,16 +26,28 @@ struct ClusterPreflight {
     func run(_ session: OperatorSession, _ view: ClusterView) async -> [(host: String, check: AgentPB.Check)] {
         let reachable = inventory.hosts.filter { view.agents[$0.name] != nil }
         let checks = await hostChecks(session, view)
-        let results = await ConnectivityProber(session.agents, inventory).probePorts(reachable)
-        return checks + reachable.flatMap { host in connectivityChecks(results.filter { $0.from == host.name }).map { (host.name, $0) } }
+        let prober = ConnectivityProber(session.agents, inventory)
+        let members = reachable.filter { view.members[$0.name]?.isHealthy == true && view.agents[$0.name]?.needsMove != true }
+        var results = await prober.probePorts(reachable)
+        results += await prober.probeTLS(among: members).filter { $0.target.role == CARole.peer.rawValue }
+        results += await prober.probePeerNetwork(from: reachable.filter { !members.contains($0) }, to: members)
+        return checks + connectivityChecks(of: results)
+    }
+
+    func connectivityChecks(of results: [ConnectivityProber.Result]) -> [(host: String, check: AgentPB.Check)] {
+        inventory.hosts.flatMap { host in connectivityChecks(results.filter { $0.from == host.name }).map { (host.name, $0) } }
     }
 
     /// Of the connections from one host.
     private func connectivityChecks(_ results: [ConnectivityProber.Result]) -> [AgentPB.Check] {
         guard !results.isEmpty else { return [] }
-        let kinds = [(ConnectivityProber.agentRole, "agents.handshake"), (ConnectivityProber.portRole, "ports.reach")]
+        let kinds = [
+            (ConnectivityProber.agentRole, "agents.handshake"), (ConnectivityProber.portRole, "ports.reach"),
+            (CARole.peer.rawValue, "peers.handshake"), (ConnectivityProber.packetsRole, "peers.packets"),
+        ]
         let checks = kinds.flatMap { role, name -> [AgentPB.Check] in
             let own = results.filter { $0.target.role == role }
+            guard !own.isEmpty else { return [] }
             let failed = Dictionary(grouping: own.filter { !$0.handshake.failure.isEmpty }, by: remedy)
             guard !failed.isEmpty else { return [AgentPB.Check(name: name, evidence: "\(own.count) of \(own.count)")] }
             return failed.sorted { $0.key < $1.key }.map { remedy, failures in
@@ -46,12 +58,16 @@ struct ClusterPreflight {
         return checks + [roundTripCheck(results)].compactMap(\.self)
     }
 
+    static let nameAdvice = "make the name resolve on every host, with DNS or /etc/hosts"
+
     private func remedy(for result: ConnectivityProber.Result) -> String {
-        guard result.target.role == ConnectivityProber.agentRole else {
-            return "open the client and peer ports between all hosts, in both directions (firewall, routes)"
-        }
-        return switch result.handshake.cause {
-        case .unknownName: "add the name to DNS, or to /etc/hosts on every host"
+        switch result.handshake.cause {
+        case .unknownName: Self.nameAdvice
+        case _ where result.target.role == ConnectivityProber.portRole:
+            "open the client and peer ports between all hosts, in both directions (firewall, routes)"
+        case .other where result.target.role == CARole.peer.rawValue:
+            "members accept \(result.from) only from its advertised address: look for a virtual IP there, and let its own name resolve to "
+                + "that address; otherwise see: \(Remedy.show(.connections).command(file: file.path))"
         case .noRoute, .refused: "open port \(result.target.port) between all hosts, in both directions (firewall, routes)"
         case .largePackets: "lower the MTU of the hosts' interfaces to that of the path, or let ICMP \"fragmentation needed\" through"
         default: "check that the address leads to \(result.target.host), and see: \(Remedy.show(.certificates).command(file: file.path))"
