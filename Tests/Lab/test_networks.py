@@ -61,6 +61,18 @@ def test_names_that_have_only_ipv6_addresses(site):
     site.exercise()
 
 
+def test_names_whose_ipv6_addresses_are_firewalled(site):
+    names = zone(f"fd73::1{number}" for number in (1, 2, 3)) + zone(host.address for host in site.hosts)
+    for number, host in enumerate(site.hosts, 1):
+        sh(host, f"ip address add fd73::1{number}/64 dev eth0 nodad; echo 'precedence fc00::/7 200' > /etc/gai.conf")
+        host.drop("iifname != lo meta nfproto ipv6 tcp dport 2377-2380")
+        site.set_names(host, names)
+    site.set_own_names(names)
+    site.describe(NAMES)
+    site.create()
+    site.exercise()
+
+
 def test_peers_have_a_network_of_their_own(site):
     site.describe()
     for number, host in enumerate(site.hosts, 1):

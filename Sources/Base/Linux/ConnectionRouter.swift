@@ -43,6 +43,8 @@ package final class PreparedConnection: Sendable, Equatable {
 
     deinit { if case .success(let descriptor) = outcome.withLock({ $0 }) { close(descriptor) } }
 
+    var isConnected: Bool { outcome.withLock { if case .success = $0 { true } else { false } } }
+
     /// A socket can be taken once.
     package func take() throws(SystemError) -> Int32 {
         let taken = outcome.withLock { outcome in

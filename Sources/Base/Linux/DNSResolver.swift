@@ -8,7 +8,9 @@ import Glibc
 package final class DNSResolver {
     package typealias LookupResult = Result<[SocketAddress], SystemError>
 
-    private struct Name: Hashable {
+    private static let connectTimeout: UInt64 = 3_000_000_000
+
+    private struct Name: Hashable, Sendable {
         var host: String
         var port: String
     }
@@ -23,10 +25,23 @@ package final class DNSResolver {
     deinit { queue?.close() }
 
     /// `done` is called immediately for a literal address, and in a later loop iteration for a name that needs a lookup.
-    package func resolve(host: String, port: String, _ done: @escaping (LookupResult) -> Void) {
-        if let router = ConnectionRouting.router(for: host), let port = Int(port) { return connect(host, port, through: router, done) }
+    ///
+    /// If the name has several remote addresses, they race as in `Socket.open`, and the first result stands for the winner's connection.
+    package func resolve(host: String, port: String, from source: SourceAddress? = nil, _ done: @escaping (LookupResult) -> Void) {
+        if let router = ConnectionRouting.router(for: host), let port = Int(port) {
+            return connect(host, port, done) { () throws(SystemError) in try router.connect(host, port, timeout: Self.connectTimeout) }
+        }
         if let address = SocketAddress.literal(host: host, port: port) { return done(.success([address])) }
-        let name = Name(host: host, port: port)
+        lookUp(Name(host: host, port: port)) { [weak self] response in
+            guard let self, let port = Int(port), case .success(let addresses) = response, addresses.count(where: { !$0.isHostLocal }) > 1
+            else { return done(response) }
+            connect(host, port, alternatives: addresses, done) { () throws(SystemError) in
+                try Socket.race(addresses, timeout: Self.connectTimeout, from: source)
+            }
+        }
+    }
+
+    private func lookUp(_ name: Name, _ done: @escaping (LookupResult) -> Void) {
         if let waiting = pending[name] {
             if let known = known[name] { return done(.success(known)) }
             pending[name] = waiting + [done]
@@ -35,18 +50,23 @@ package final class DNSResolver {
         pending[name] = [done]
         run({ () -> LookupResult in
             do throws(SystemError) {
-                return .success(try SocketAddress.resolve(host: host, port: port))
+                return .success(try SocketAddress.resolve(host: name.host, port: name.port))
             } catch { return .failure(error) }
         }) { [weak self] response in self?.resolved(name, response) }
     }
 
-    /// Each attempt has its own thread, so that a host which is down delays no other.
-    private func connect(_ host: String, _ port: Int, through router: any ConnectionRouter, _ done: @escaping (LookupResult) -> Void) {
+    /// Each attempt has its own thread, so that a host which is down delays no other. The `alternatives` follow a connection, for
+    /// clients that find the server behind it unusable.
+    private func connect(
+        _ host: String, _ port: Int, alternatives: [SocketAddress] = [], _ done: @escaping (LookupResult) -> Void,
+        _ open: @escaping @Sendable () throws(SystemError) -> Int32
+    ) {
         let mailbox = loop.mailbox
         let box = EventLoopBound(done)
         BackgroundThread.detach(name: "connect") {
-            let prepared = PreparedConnection { () throws(SystemError) in try router.connect(host, port, timeout: 3_000_000_000) }
-            mailbox.post { box.value(.success([SocketAddress(prepared, host: host, port: port)])) }
+            let prepared = PreparedConnection(open)
+            let addresses = [SocketAddress(prepared, host: host, port: port)] + (prepared.isConnected ? alternatives : [])
+            mailbox.post { box.value(.success(addresses)) }
         }
     }
 

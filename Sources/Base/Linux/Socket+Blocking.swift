@@ -9,35 +9,59 @@ extension Socket {
         return try openDirectly([host], port, timeout: timeout, from: source)
     }
 
-    /// Tries all addresses of these hosts in turn. A refusal is reported in preference to other errors, because it shows that there is
-    /// a route.
+    /// Tries these hosts in turn.
     package static func openDirectly(_ hosts: [String], _ port: Int, timeout: UInt64, from source: SourceAddress? = nil) throws(SystemError)
         -> Int32
     {
         let end = Clock.monotonic() + timeout
         var failure = SystemError("connect", hosts.last ?? "", code: EADDRNOTAVAIL)
         for (position, host) in hosts.enumerated() {
-            var addresses: [SocketAddress] = []
-            do throws(SystemError) { addresses = try SocketAddress.resolve(host: host, port: String(port)) } catch {
-                if position == 0 { failure = error }
-            }
-            for (index, address) in addresses.enumerated() {
-                let share = (end - min(end, Clock.monotonic())) / UInt64(addresses.count - index + hosts.count - 1 - position)
-                do throws(SystemError) { return try open(address, timeout: share, from: source) } catch {
-                    if failure.code != ECONNREFUSED { failure = error }
-                }
+            do throws(SystemError) {
+                let addresses = try SocketAddress.resolve(host: host, port: String(port))
+                return try race(addresses, timeout: (end - min(end, Clock.monotonic())) / UInt64(hosts.count - position), from: source)
+            } catch {
+                if position == 0 || failure.code != ECONNREFUSED && error.call != SocketAddress.lookupCall { failure = error }
             }
         }
         throw failure
     }
 
-    private static func open(_ address: SocketAddress, timeout: UInt64, from source: SourceAddress?) throws(SystemError) -> Int32 {
-        let descriptor = try connect(address, from: source)
-        var entry = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
-        let isReady = unsafe poll(&entry, 1, Int32(clamping: timeout / 1_000_000 + 1)) == 1
-        let code = isReady ? pendingError(descriptor) : ETIMEDOUT
-        guard code != 0 else { return descriptor }
-        close(descriptor)
-        throw SystemError("connect", address.description, code: code)
+    /// How long an address is tried before the next one is tried as well, in nanoseconds (RFC 8305).
+    private static let headStart: UInt64 = 250_000_000
+
+    /// Returns the first connection that any of the addresses accepts, so that one whose packets are dropped delays the others only briefly.
+    /// A refusal is reported in preference to other errors, because it shows that there is a route.
+    static func race(_ addresses: [SocketAddress], timeout: UInt64, from source: SourceAddress?) throws(SystemError) -> Int32 {
+        let end = Clock.monotonic() + timeout
+        var waiting = addresses[...]
+        var running: [(descriptor: Int32, address: SocketAddress)] = []
+        defer { for attempt in running { close(attempt.descriptor) } }
+        var failure = SystemError("connect", code: EADDRNOTAVAIL)
+        func note(_ error: SystemError) { if failure.code != ECONNREFUSED { failure = error } }
+        while !waiting.isEmpty || !running.isEmpty {
+            if let address = waiting.popFirst() {
+                do throws(SystemError) { running.append((try connect(address, from: source), address)) } catch {
+                    note(error)
+                    continue
+                }
+            }
+            let left = end - min(end, Clock.monotonic())
+            var entries = running.map { pollfd(fd: $0.descriptor, events: Int16(POLLOUT), revents: 0) }
+            let wait = waiting.isEmpty ? left : min(left, headStart)
+            guard unsafe poll(&entries, nfds_t(entries.count), Int32(clamping: wait / 1_000_000 + 1)) >= 0 || errno == EINTR else {
+                throw SystemError("poll")
+            }
+            for index in entries.indices.reversed() where entries[index].revents != 0 {
+                let attempt = running.remove(at: index)
+                let code = pendingError(attempt.descriptor)
+                guard code != 0 else { return attempt.descriptor }
+                close(attempt.descriptor)
+                note(SystemError("connect", attempt.address.description, code: code))
+            }
+            guard Clock.monotonic() >= end, waiting.isEmpty, let slow = running.first else { continue }
+            note(SystemError("connect", slow.address.description, code: ETIMEDOUT))
+            break
+        }
+        throw failure
     }
 }

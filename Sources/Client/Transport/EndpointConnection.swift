@@ -77,7 +77,7 @@ final class EndpointConnection: GRPCClientConnectionOwner {
         let host = endpoint.host
         resolver.resolve(host: host, port: endpoint.port) { [weak self] response in
             self?.resolved(
-                response.mapError { GRPCClientConnection.dialError("tcp", "lookup \(host): \($0.call)") })
+                response.mapError { GRPCClientConnection.dialError("tcp", "lookup \(host): \($0.reason)") })
         }
     }
 

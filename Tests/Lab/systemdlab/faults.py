@@ -80,9 +80,11 @@ class Faults:
     def drop_large_packets(self, over=900, sources=()):
         """As on a path whose MTU is too small: connections open, but carry only short messages."""
         addresses = f"ip saddr {{ {', '.join(other.address for other in sources)} }}" if sources else ""
-        self._nft(
-            "add table inet lab; add chain inet lab in { type filter hook input priority -300; }; "
-            f"add rule inet lab in iifname != lo {addresses} meta length > {over} drop")
+        self.drop(f"iifname != lo {addresses} meta length > {over}")
+
+    def drop(self, condition):
+        """Drops the incoming packets that match this nftables expression."""
+        self._nft(f"add table inet lab; add chain inet lab in {{ type filter hook input priority -300; }}; add rule inet lab in {condition} drop")
 
     def move_away(self, milliseconds, loss=0):
         """For the rest of the lab's life, delays the host's packets in each direction, and drops a share of them."""

@@ -61,7 +61,7 @@ final class HTTP1ClientConnection: EventHandler {
             addresses = [address]
             return connect()
         }
-        client.resolver.resolve(host: origin.host, port: origin.port) { [weak self] response in
+        client.resolver.resolve(host: origin.host, port: origin.port, from: client.limits.ownAddress) { [weak self] response in
             guard let self, state == .resolving else { return }
             switch response {
             case .success(let addresses):
