@@ -147,16 +147,9 @@ def test_a_name_server_that_is_down_is_not_taken_for_an_unknown_name(site):
 
 def test_hosts_behind_nat_that_cannot_reach_their_own_address(site):
     public = [f"198.51.100.{number}" for number in (1, 2, 3)]
-    site.route("sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.br0.send_redirects=0; ip route add 198.51.100.0/24 dev br0")
-    rules = "add table ip nat; add chain ip nat source { type nat hook postrouting priority 100; }; "
-    rules += "add rule ip nat source ct status dnat masquerade; "
-    for chain in ("prerouting", "output"):
-        rules += f"add chain ip nat {chain} {{ type nat hook {chain} priority -100; }}; "
-        for host, address in zip(site.hosts, public):
-            rules += f"add rule ip nat {chain} ip daddr {address} ip saddr != {host.address} dnat to {host.address}; "
-    site.route(f"nft '{rules}'")
+    site.put_behind_nat(site.hosts, public)
     for host in site.hosts:
-        sh(host, f"ip route add 198.51.100.0/24 via {site.lab.operator_address}; install -d -m 0777 /srv/backup")
+        sh(host, "install -d -m 0777 /srv/backup")
     site.describe(public, "backup: {targets: {near: /srv/backup}}")
     output = site.run("covey apply", status=3)
     assert output.count("is not an address of this host") == 3 and "spec.network.listen: 0.0.0.0" in output, output
@@ -167,6 +160,22 @@ def test_hosts_behind_nat_that_cannot_reach_their_own_address(site):
     site.run("covey backup now && covey certs rotate-ca agent --yes && covey certs rotate-ca peer --yes")
     site.exercise()
     assert "HEALTHY" in site.hosts[0].text("covey", "status")
+
+
+def test_a_spare_whose_source_is_not_its_address_costs_no_member(site):
+    spare, public = site.extra, "198.51.100.4"
+    site.put_behind_nat([spare], [public])
+    site.describe(None, "network: {listen: 0.0.0.0}")
+    site.add_spare(public)
+    site.create()
+    members = site.member_ids()
+    site.hosts[1].power_loss()
+    assert "make that address its peerAddress" in site.run("covey member replace kv2 kv4 --yes", status=4)
+    assert site.member_ids() == members and f"remote-addr={spare.address}" in site.hosts[0].text("journalctl", "-u", UNIT)
+
+    site.edit(f"address: {public}", f"address: {public}, peerAddress: {spare.address}")
+    site.run("covey op abort --yes; covey member replace kv2 kv4 --yes")
+    assert len(set(site.member_ids()) - set(members)) == 1
 
 
 def test_ssh_through_a_bastion_is_enough_for_every_command(site):

@@ -99,6 +99,19 @@ class Site:
         """Runs a script on the machine that connects the hosts, which is also the operator's."""
         run(self.lab.wrap_command(["sh", "-ec", script]))
 
+    def put_behind_nat(self, hosts, addresses):
+        """The addresses are in 198.51.100.0/24. No host reaches its own."""
+        self.route("sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.br0.send_redirects=0; ip route add 198.51.100.0/24 dev br0")
+        rules = "add table ip nat; add chain ip nat source { type nat hook postrouting priority 100; }; "
+        rules += "add rule ip nat source ct status dnat masquerade; "
+        for chain in ("prerouting", "output"):
+            rules += f"add chain ip nat {chain} {{ type nat hook {chain} priority -100; }}; "
+            for host, address in zip(hosts, addresses):
+                rules += f"add rule ip nat {chain} ip daddr {address} ip saddr != {host.address} dnat to {host.address}; "
+        self.route(f"nft '{rules}'")
+        for host in self.all_hosts:
+            sh(host, f"ip route add 198.51.100.0/24 via {self.lab.operator_address}")
+
     def add_virtual_ip(self, host, number):
         """As some failover managers do, it also becomes the source of the host's connections."""
         address = f"{self.lab.network}.{number}"

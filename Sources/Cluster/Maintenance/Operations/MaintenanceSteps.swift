@@ -63,7 +63,10 @@ package struct MaintenanceSteps: Sendable {
     // MARK: Replacement
 
     private func decide(_ hosts: Replacement) async throws {
-        if hosts.new != hosts.old { try await prepare(hosts.new) }
+        if hosts.new != hosts.old {
+            try await prepare(hosts.new)
+            try await operation.checkIsAccepted(hosts.new, ignoring: [hosts.old])
+        }
         // The hosts' votes are a few seconds old, and the member may just have returned.
         let id = operation.record.membership?.member(named: hosts.old)?.memberID ?? 0
         let view = await operation.probeMembers(isDetailed: true)

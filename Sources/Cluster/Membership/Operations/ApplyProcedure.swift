@@ -343,6 +343,7 @@ package final class ApplyProcedure: Procedure {
                 try await SafetyChecker(operation).compareHosts([name] + (reference.map { [$0] } ?? []), operation.inventory)
                 if let reference { try await AgentReplacer(operation).align(name, with: reference) }
                 try await certificates.provision([name])
+                try await operation.checkIsAccepted(name, ignoring: plan.leaving + plan.leftOut + plan.moving)
                 try await ReleaseDistributor(operation).stageAndActivate([name])
             }
         case .add(let name):

@@ -125,8 +125,7 @@ struct Bootstrap: Sendable {
         let hosts = operation.inventory.hosts.filter { running.contains($0.name) }
         let prober = ConnectivityProber(operation.agents, operation.inventory)
         // A member does not respond on its client port until there is a quorum.
-        let results = await prober.probeTLS(among: hosts).filter { $0.target.role == CARole.peer.rawValue }
-        return lines + (await prober.confirm(results).messages)
+        return lines + (await prober.peerProblems(from: hosts.map(\.name), to: hosts))
     }
 
     /// Writes through each member, and compares their data.

@@ -14,6 +14,12 @@ package struct ConnectivityProber: Sendable {
         package init(from: String, target: AgentPB.ProbeTarget, handshake: AgentPB.Handshake) {
             (self.from, self.target, self.handshake) = (from, target, handshake)
         }
+
+        /// For a peer port that has accepted the connection, but not the handshake.
+        package func sourceAdvice(_ cluster: String) -> String {
+            "members accept \(from) only from its advertised address. If `journalctl -u covey-server@\(cluster)` on \(target.host) shows a "
+                + "rejected connection from another one, look for a virtual IP, NAT or 127.0.1.1 on \(from), or make that address its peerAddress"
+        }
     }
 
     /// The most targets in one request. Each needs a thread on the host.
@@ -112,6 +118,17 @@ package struct ConnectivityProber: Sendable {
             return await probe(from: from.name, targets)
         }
         return results.joined().filter { $0.handshake.cause == .largePackets }
+    }
+
+    /// Connects to the peer ports of `members` as the members on `hosts` would, and returns the lines that explain any failure.
+    package func peerProblems(from hosts: [String], to members: [Inventory.Host]) async -> [String] {
+        let results = await hosts.concurrentMap { from in
+            await probe(from: from, members.filter { $0.name != from }.flatMap { ports(of: $0) }.filter { $0.role == CARole.peer.rawValue })
+        }
+        let failed = results.joined().filter { !$0.handshake.failure.isEmpty }
+        let messages = await confirm(failed).messages
+        guard !messages.isEmpty, let closed = failed.first(where: { $0.handshake.cause == .other }) else { return messages }
+        return messages + [closed.sourceAdvice(inventory.name)]
     }
 
     /// Repeats the failed attempts.

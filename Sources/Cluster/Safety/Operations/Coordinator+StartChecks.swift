@@ -49,3 +49,15 @@ extension Coordinator {
         if !lines.isEmpty { throw OperationError(.refused, text: lines.joined(separator: "\n")) }
     }
 }
+
+extension OpenOperation {
+    /// A host that has its certificates can show that the members will accept it, whatever happens to its packets on the way.
+    func checkIsAccepted(_ name: String, ignoring ignored: [String]) async throws(OperationError) {
+        guard !overrides.checks.contains(SafetyCheck.certificates.rawValue) else { return }
+        let view = await probeMembers()
+        let members = inventory.hosts.filter { !ignored.contains($0.name) && view.members[$0.name]?.isHealthy == true }
+        let problems = await ConnectivityProber(agents, inventory).peerProblems(from: [name], to: members)
+        guard !problems.isEmpty else { return }
+        throw OperationError(.stopped, text: "\(name) could not join, so no member was removed for it: \(problems.joined(separator: "; "))")
+    }
+}

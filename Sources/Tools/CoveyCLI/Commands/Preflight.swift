@@ -65,9 +65,7 @@ struct ClusterPreflight {
         case .unknownName: Self.nameAdvice
         case _ where result.target.role == ConnectivityProber.portRole:
             "open the client and peer ports between all hosts, in both directions (firewall, routes)"
-        case .other where result.target.role == CARole.peer.rawValue:
-            "members accept \(result.from) only from its advertised address: look for a virtual IP there, and let its own name resolve to "
-                + "that address; otherwise see: \(Remedy.show(.connections).command(file: file.path))"
+        case .other where result.target.role == CARole.peer.rawValue: result.sourceAdvice(inventory.name)
         case .noRoute, .refused: "open port \(result.target.port) between all hosts, in both directions (firewall, routes)"
         case .largePackets: "lower the MTU of the hosts' interfaces to that of the path, or let ICMP \"fragmentation needed\" through"
         default: "check that the address leads to \(result.target.host), and see: \(Remedy.show(.certificates).command(file: file.path))"
