@@ -189,6 +189,8 @@ def test_ssh_through_a_bastion_is_enough_for_every_command(site):
             echo 'umask 077' >> ~admin/.bashrc
             systemctl restart ssh""")
     site.describe(options=f"--jump admin@{bastion.address}")
+    adopt = f"covey adopt https://{site.hosts[0].address}:2379 -f other.yaml --ssh-user admin --ssh-jump admin@{bastion.address}"
+    assert "If that is covey, install it there" in site.run(adopt, status=1)
     assert "there is no terminal to ask for it" in site.run("covey apply", status=3)
     askpass = site.directory / "askpass"
     askpass.write_text("#!/bin/sh\necho wrong\n")

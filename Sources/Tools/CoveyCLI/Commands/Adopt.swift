@@ -10,6 +10,7 @@ import Advice
 import CLI
 import CoveyClient
 import Crypto
+import Glibc
 import IO
 import Inventory
 import JSON
@@ -127,8 +128,8 @@ private struct AdoptCommand {
     }
 
     private func members(_ ssh: SSHTransport, _ existing: Inventory?) throws -> [AdoptionDraft.Member] {
-        let hosts = endpoints.compactMap { try? URLList.parseOne($0.contains("://") ? $0 : "https://" + $0) }.filter { !$0.isUnix }.map {
-            url in
+        let urls = endpoints.compactMap { try? URLList.parseOne($0.contains("://") ? $0 : "https://" + $0) }.filter { !$0.isUnix }
+        let hosts = urls.map { url in
             let listed = existing?.hosts.first { $0.address == url.host }
             return listed ?? Inventory.Host(name: "endpoint", address: url.host, clientPort: 0, peerPort: 0)
         }
@@ -141,8 +142,15 @@ private struct AdoptCommand {
         Task {
             do throws(ClientError) { responses.push(.success(try await client.members())) } catch { responses.push(.failure(error)) }
         }
-        let found = try responses.takeAll()?.first?.get() ?? []
+        let response = responses.takeAll()?.first
         client.close()
+        // The client reports only its deadline if there is no route, directly or over SSH.
+        if case .failure? = response, let url = urls.first, let port = Int(url.port) {
+            do throws(SystemError) { close(try Socket.open(url.host, port, timeout: 10_000_000_000)) } catch {
+                throw OperationError(text: "cannot connect to \(url.host) port \(port): \(error.reason)")
+            }
+        }
+        let found = try response?.get() ?? []
         let members = found.map {
             AdoptionDraft.Member(name: $0.name, peerURLs: $0.peerURLs, clientURLs: $0.clientURLs, isLearner: $0.isLearner)
         }
