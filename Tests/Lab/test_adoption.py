@@ -10,6 +10,7 @@ from drills.adoption import ETCD, ETCD_DATA
 from drills.backups import enable_backups
 from drills.cluster import NAME, UNIT
 from drills.migration import migrate
+from drills.site import sh
 from drills.suites import ADOPTED, runs_on, under_load
 from harness.checks import expect
 from systemdlab.processes import until
@@ -128,4 +129,19 @@ def test_an_adopted_member_that_lost_its_data_is_rebuilt_under_coveys_unit(testb
     fleet.operate("member", "rebuild", host.name, "--yes")
     states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
     expect(states == ("active", "inactive"), f"{host.name}: {UNIT} and {ETCD} are {states}")
+    fleet.wait_status_healthy()
+
+
+@under_load
+@pytest.mark.qualify("drills-etcd")
+def test_an_adopted_member_does_not_start_below_a_missing_mount(testbed, adopted):
+    fleet = testbed.cluster
+    host = next(host for host in fleet.hosts if host.property(ETCD, "ActiveState") == "active")
+    mount = f"mount --bind /srv/disk {ETCD_DATA}"
+    sh(host, f"systemctl stop {ETCD}; mv {ETCD_DATA} /srv/disk; install -d -o etcd {ETCD_DATA}; {mount}; systemctl start {ETCD}")
+    until(lambda: "40-covey-mounts" in host.property(ETCD, "DropInPaths"), 30, "the mount is not remembered", pause=1)
+    sh(host, f"systemctl stop {ETCD}; umount {ETCD_DATA}; systemctl start {ETCD} || true")
+    assert host.property(ETCD, "AssertResult") == "no" and sh(host, f"ls {ETCD_DATA}") == ""
+    until(lambda: "is not mounted" in host.run(["covey", "status"], check=False).stdout, 30, "the mount is not named", pause=1)
+    sh(host, mount)
     fleet.wait_status_healthy()

@@ -1,5 +1,5 @@
 // An adopted member runs under a unit that Covey did not install, such as Debian's etcd.service. The agent monitors, stops and starts that
-// unit, but writes none of its settings.
+// unit, but writes none of its server's settings.
 //
 //     adopted     /var/lib/covey-agent/NAME/unit names the unit
 //     to Covey    the unit is stopped and fenced, the server's user gets the data, and covey-server@NAME takes over

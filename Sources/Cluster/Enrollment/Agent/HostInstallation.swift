@@ -132,6 +132,10 @@ enum HostInstallation {
                 "\(InstallationLayout.releases)/versions\(instance.suffix)",
             ]
             let dropIns = try FileSystem.names(in: units).filter { $0.hasPrefix("covey-") && $0.hasSuffix("@\(cluster).service.d") }
+            // A member that has been migrated no longer names its former unit.
+            for name in try FileSystem.names(in: units) where name.hasSuffix(".service.d") && others.isEmpty {
+                try FileSystem.remove("\(units)/\(name)/\(DataMounts.adoptedDropInName)")
+            }
             try host.moveStateAside()
             // The identity goes last, so that an interrupted run can be repeated.
             for path in generated + dropIns.map({ "\(units)/\($0)" }) + [paths.identity] where try FileSystem.entryExists(path) {

@@ -1,5 +1,5 @@
 // Remembers which mounts hold a member's data, because the directory below a failed mount looks like lost data (ADR 54). The memory is a
-// drop-in of the server's unit, so systemd does not start the server without them either.
+// drop-in of the server's unit, so systemd does not start the server without them either. An adopted member's unit gets a copy.
 
 import IO
 import Inventory
@@ -8,6 +8,7 @@ import Rules
 
 package struct DataMounts {
     static let dropInName = "40-mounts.conf"
+    package static let adoptedDropInName = "40-covey-mounts.conf"
     private static let assertion = "AssertPathIsMountPoint="
 
     private let machine: Machine
@@ -19,11 +20,18 @@ package struct DataMounts {
     /// Nil if no mount is missing. `data` replaces the inventory's data directory.
     package func problem(_ inventory: Inventory?, data: String? = nil) throws(SystemError) -> String? {
         guard let mounted = try machine.backend.mountPoints() else { return nil }
-        if let missing = try remembered().first(where: { !mounted.contains($0) }) {
-            return "\(missing) is not mounted. The data is on that file system, and is used again as soon as it is mounted. If it is "
-                + "gone for good, mount a new disk there, or delete \(machine.displayPath(dropIn))"
-        }
         let directories = try directories(inventory, data: data)
+        if let missing = try remembered().first(where: { !mounted.contains($0) }) {
+            // A static pod starts without the mount, and would keep using the directory that the mount hides.
+            if MountTable.isPath(directories[0], within: missing), try machine.disk.exists(directories[0] + "/member") {
+                return
+                    "\(missing) is not mounted, and there is OTHER DATA below the mount point, in \(machine.displayPath(directories[0])). "
+                    + "If a server runs on that, stop it before you mount the disk. To do without the mount, delete "
+                    + "\(machine.displayPath(dropIn))"
+            }
+            return "\(missing) is not mounted. The data is on that file system, and is used again as soon as it is mounted. If it is "
+                + "gone for good, mount a new disk there, or delete \(machine.displayPath(dropIn)) and its line in /etc/fstab"
+        }
         guard try !machine.disk.exists(directories[0] + "/member") else { return nil }
         let lines = try machine.disk.textOrEmpty(machine.paths.root + "/etc/fstab").split(separator: "\n")
         let listed = lines.map { $0.split(whereSeparator: \.isWhitespace) }.filter { $0.count > 1 && !$0[0].hasPrefix("#") }.map { fields in
@@ -53,6 +61,24 @@ package struct DataMounts {
             try machine.disk.write(Array(text.utf8), to: dropIn, mode: 0o644)
             try machine.backend.reload()
         }
+        try machine.perform { try updateAdoptedUnit() }
+    }
+
+    /// Without its data, such a unit would start a new, empty cluster. A unit that runs other things as well is left alone.
+    private func updateAdoptedUnit() throws {
+        guard let unit = try AdoptedUnitRegistry(machine.paths.agent, on: machine.disk).name(machine.cluster),
+            !Inventory.Host.sharedUnits.contains(unit)
+        else { return }
+        let path = "\(machine.paths.root)/etc/systemd/system/\(unit).d/\(Self.adoptedDropInName)"
+        let wanted = try machine.disk.readIfExists(dropIn)
+        guard try machine.disk.readIfExists(path) != wanted else { return }
+        if let wanted {
+            try machine.disk.makeDirectories(FileSystem.parent(of: path), mode: 0o755)
+            try machine.disk.write(wanted, to: path, mode: 0o644)
+        } else {
+            try machine.disk.remove(path)
+        }
+        try machine.backend.reload()
     }
 
     private func remembered() throws(SystemError) -> [String] {
