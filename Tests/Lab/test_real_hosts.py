@@ -106,6 +106,10 @@ def test_a_dead_member_stays_until_its_successor_can_listen(site):
     site.create()
     members = site.member_ids()
     site.hosts[1].power_loss()
+    unit = "/etc/systemd/system/var-lib-covey-main.mount"
+    site.extra.run(["tee", unit], input="[Mount]\nWhat=/dev/missing\nWhere=/var/lib/covey/main\n")
+    assert f"although {unit} lists it" in site.run("covey member replace kv2 kv4 --yes", status=3)
+    sh(site.extra, f"rm {unit}")
     sh(site.extra, "systemd-run --unit other systemd-socket-activate --listen 2380 cat")
     until(lambda: ":2380" in site.extra.text("ss", "-ltn"), 30, "the other process does not listen")
     assert "kv4 cannot listen on port 2380" in site.run("covey member replace kv2 kv4 --yes", status=3)

@@ -173,7 +173,13 @@ package struct Drift {
         } else if !unit.isEnabled {
             found.append("the server unit is not enabled, so it will not start at boot")
         }
-        if unit.active == "inactive" || unit.active == "failed" { found.append("the server is stopped") }
+        if unit.active == "inactive" || unit.active == "failed" {
+            // No command can start a server that waits for its disk.
+            guard machine.fileErrors.reporting(else: nil, { try DataMounts(machine).problem(machine.inventory) }) == nil else {
+                return found
+            }
+            found.append("the server is stopped")
+        }
         let timer = "\(machine.paths.root)\(Self.units)/timers.target.wants/covey-health@\(machine.cluster).timer"
         if machine.backend.name == "systemd", found.isEmpty, !machine.disk.isAccessible(timer) {
             found.append("the health check timer is disabled")

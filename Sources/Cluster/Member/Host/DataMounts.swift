@@ -33,14 +33,32 @@ package struct DataMounts {
                 + "gone for good, mount a new disk there, or delete \(machine.displayPath(dropIn)) and its line in /etc/fstab"
         }
         guard try !machine.disk.exists(directories[0] + "/member") else { return nil }
-        let lines = try machine.disk.textOrEmpty(machine.paths.root + "/etc/fstab").split(separator: "\n")
-        let listed = lines.map { $0.split(whereSeparator: \.isWhitespace) }.filter { $0.count > 1 && !$0[0].hasPrefix("#") }.map { fields in
-            "/" + fields[1].split(separator: "/").joined(separator: "/")
-        }
-        for path in holding(directories, among: listed) where try !mounted.contains(resolved(path)) {
-            return "\(path) is not mounted, although /etc/fstab lists it, and the data belongs there"
+        let listed = try configuredMounts()
+        for path in holding(directories, among: Array(listed.keys)) where try !mounted.contains(resolved(path)) {
+            return "\(path) is not mounted, although \(listed[path] ?? "") lists it, and the data belongs there"
         }
         return nil
+    }
+
+    /// The file that configures each mount point.
+    private func configuredMounts() throws(SystemError) -> [String: String] {
+        func lines(_ path: String) throws(SystemError) -> [Substring] {
+            try machine.disk.textOrEmpty(machine.paths.root + path).split(separator: "\n")
+        }
+        func normalized(_ path: Substring) -> String { "/" + path.split(separator: "/").joined(separator: "/") }
+        var found: [String: String] = [:]
+        for fields in try lines("/etc/fstab").map({ $0.split(whereSeparator: \.isWhitespace) }) where fields.count > 1 {
+            if !fields[0].hasPrefix("#") { found[normalized(fields[1])] = "/etc/fstab" }
+        }
+        let units = "/etc/systemd/system"
+        for name in try machine.disk.namesIfExists(in: machine.paths.root + units) where name.hasSuffix(".mount") {
+            // A masked unit is a link to /dev/null.
+            guard try machine.disk.statusIfExists("\(machine.paths.root)\(units)/\(name)")?.isRegularFile == true else { continue }
+            for line in try lines("\(units)/\(name)") where line.hasPrefix("Where=") {
+                found[normalized(line.dropFirst("Where=".count))] = "\(units)/\(name)"
+            }
+        }
+        return found
     }
 
     package func require(_ inventory: Inventory?) throws(AgentError) {
@@ -92,8 +110,12 @@ package struct DataMounts {
         try [data ?? machine.paths.data(inventory), machine.paths.separateLog(inventory)].compactMap(\.self).map(resolved)
     }
 
+    /// The innermost mount point of each directory.
     private func holding(_ directories: [String], among mountPoints: [String]) -> [String] {
-        Set(mountPoints).filter { point in point != "/" && directories.contains { MountTable.isPath($0, within: point) } }.sorted()
+        let innermost = directories.compactMap { directory in
+            mountPoints.filter { $0 != "/" && MountTable.isPath(directory, within: $0) }.max { $0.count < $1.count }
+        }
+        return Set(innermost).sorted()
     }
 
     /// Follows the links of a path that may not exist.
