@@ -59,6 +59,20 @@ def test_a_late_disk_is_named_and_waited_for(site, fstab):
     site.expect_intact()
 
 
+def test_a_coordinated_reboot_waits_for_a_late_disk(site):
+    for host in site.hosts:
+        sh(host, f"mkdir /var/lib/covey/disk /srv/disk; {MOUNT}")
+    site.describe()
+    site.edit("storage: {", "storage: {dataDir: /srv/disk/etcd, ")
+    site.create()
+    with site.shell.start("covey host reboot kv2") as reboot:
+        assert any("/srv/disk is not mounted" in line for line in reboot.stdout)
+        sh(site.hosts[1], MOUNT)
+        output = reboot.communicate(timeout=300)[0]
+    assert reboot.returncode == 0, output
+    site.expect_intact()
+
+
 def test_a_recovery_plan_waits_for_disks_that_are_late(site):
     for host in site.hosts:
         sh(host, f"mkdir /var/lib/covey/disk /srv/disk; {MOUNT}")

@@ -184,16 +184,22 @@ package final class OpenOperation: Sendable {
         while !(await condition()) {
             let now = runtime.monotonic
             var unit: AgentPB.UnitState?
+            var cause = ""
             if let host, now >= nextPoll || now >= end {
                 nextPoll = now + 1_000_000_000
-                unit = await self.unit(of: host)
-                if let unit, let why = startup.failureReason(unit) {
+                // The agent may be restarting, and is asked again.
+                let report = try? await agents.observe(host, policy: .probe)
+                let unmounted = report?.problems.first { $0.name == HealthProblem.missingMount.rawValue }
+                unit = report?.unit
+                cause = unmounted.map { "; \($0.evidence.reported)" } ?? unit?.lastLogSuffix ?? ""
+                // The agent starts the server when its disk arrives.
+                if let unit, unmounted == nil, let why = startup.failureReason(unit) {
                     throw OperationError(.stopped, text: "\(what): \(why)", cause: unit.hasDifferentData ? .dataDiffers : .crashLoop)
                 }
             }
-            guard now < end else { throw OperationError(.stopped, text: "\(what) (waited \(seconds) s)\(unit?.lastLogSuffix ?? "")") }
+            guard now < end else { throw OperationError(.stopped, text: "\(what) (waited \(seconds) s)\(cause)") }
             if runtime.isInterrupted { throw OperationError(.stopped, text: "interrupted while waiting: \(what) yet") }
-            var why = "\(what) yet" + (unit.map { "; the server is \($0.summary)\($0.lastLogSuffix)" } ?? "")
+            var why = "\(what) yet" + (unit.map { "; the server is \($0.summary)\(cause)" } ?? "")
             if let host, unit != nil, reporter.isDue(at: now), let progress = await snapshotProgress(of: host) { why += "; \(progress)" }
             if host == nil || unit != nil, let line = reporter.line(why, at: now) {
                 console.log(line)
