@@ -220,6 +220,21 @@ def test_a_clone_becomes_a_spare_without_the_originals_member(site):
     site.expect_intact()
 
 
+def test_the_agent_of_a_clone_does_not_act_under_the_originals_name(site):
+    names = [f"{host.name}.example.test" for host in site.hosts]
+    site.set_zone("".join(f"{host.address} {name}\n" for host, name in zip(site.hosts, names)))
+    site.describe(names)
+    site.create()
+    original, clone = site.hosts[2], site.extra
+    take_snapshot(original)
+    original.boot()
+    site.wait_until_healthy()
+    use_snapshot(clone, of=original)
+    clone.boot()
+    until(lambda: "this host is a copy of kv3" in clone.text("journalctl", "-u", AGENT), 60, "the clone's agent runs", pause=1)
+    site.expect_intact()
+
+
 def test_one_host_and_then_all_are_rolled_back_to_a_snapshot(site):
     site.describe()
     site.create()

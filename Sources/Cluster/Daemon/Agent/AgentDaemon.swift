@@ -1,6 +1,7 @@
 // `covey agent`, the daemon on each host. It serves requests on port 2378, runs the controllers, and reports to systemd.
 
 import Advice
+import Crypto
 import Glibc
 import Host
 import IO
@@ -106,7 +107,23 @@ final class AgentDaemon {
         page = settings.page == "off" ? nil : AgentStatusPage(loop, directories, host)
     }
 
+    /// An agent with a name, or behind NAT, can listen on any machine, so a clone's agent would act as the original.
+    private func checkIsNoCopy() throws {
+        let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 2_000_000_000, usesHTTP2: true, verifies: false)
+        for address in SourceAddress.addresses(of: host.address) where !address.isHostLocal && !Socket.isLocalAddress(address.host) {
+            // Without a response nothing is known, and a host must be able to start alone.
+            guard let shown = try? probe.handshake(address.host, host.port, name: host.name, confirmed: false),
+                shown.clusterUID == host.uid, shown.commonName == AgentIdentity.commonName(host.name)
+            else { continue }
+            throw AgentError(
+                .failed,
+                "this host is a copy of \(host.name), whose agent runs at \(address.host). Switch it off, or list it under another name, and "
+                    + "run on the operator's machine: \(Remedy.enroll(host: "HOST"))")
+        }
+    }
+
     private func serve() throws -> Int32 {
+        if !AddressText.isIP(host.address) || host.listenAddress != nil { try checkIsNoCopy() }
         if let local = host.listenAddress { ConnectionRouting.use(OwnAddressRouter(host.address, to: AddressText.reaching(local))) }
         let address = try listenAddress(port: host.port)
         do throws(SystemError) {
