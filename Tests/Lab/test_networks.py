@@ -143,6 +143,23 @@ def test_a_name_server_that_is_down_is_not_taken_for_an_unknown_name(site):
     site.hosts[0].run(["tee", "/etc/resolv.conf"], input="nameserver 127.0.0.1\n")
     output = site.run("covey host preflight", status=1)
     assert "Temporary failure in name resolution" in output and "no such host" not in output, output
+    site.wait_for_status("name resolution")
+
+
+def test_agents_remove_no_member_for_a_spare_that_cannot_resolve_names(site):
+    names = [*NAMES, "kv4.example.test"]
+    site.set_zone("".join(f"{host.address} {name}\n" for host, name in zip(site.all_hosts, names)))
+    site.describe(NAMES)
+    site.edit("policy: {", "policy: {autoReplace: on, replaceAfter: 20s, ")
+    site.add_spare(names[3])
+    site.create()
+    members = site.member_ids()
+    site.extra.run(["tee", "/etc/resolv.conf"], input="nameserver 127.0.0.1\n")
+    site.hosts[1].power_loss()
+    site.wait_for_status("kv4 cannot reach", 180)
+    assert site.member_ids() == members
+    site.extra.run(["tee", "/etc/resolv.conf"], input=f"nameserver {site.lab.operator_address}\n")
+    until(lambda: len(set(site.member_ids()) - set(members)) == 1, 180, "kv2 is not replaced", pause=2)
 
 
 def test_hosts_behind_nat_that_cannot_reach_their_own_address(site):

@@ -254,13 +254,18 @@ extension ClusterReport {
                 // A replacement needs a quorum.
                 var remedies = [start] + (votersHealthy < quorum ? [] : replacement)
                 var text = "\(name) may be down, or cut off from this machine"
+                var offersEnrollment = false
                 if health?.isUnknown != false, let peer = view.hosts(connectedTo: member.memberID).first {
                     text =
                         "\(name) does not respond to this machine, but \(peer) is still connected to its member. "
                         + "Check the firewalls and the MTU, and whether its agent runs"
                     // A working member need not be replaced because its agent does not start.
-                    remedies.insert(.enroll(host: name), at: 1)
+                    offersEnrollment = true
+                } else if let reason = view.unreachable[name], reason.contains("certificate"), !view.agents.isEmpty {
+                    text = "\(name) responds, but not with the certificates of this cluster's agents (\(reason))"
+                    offersEnrollment = true
                 }
+                if offersEnrollment, !remedies.contains(.enroll(host: name)) { remedies.insert(.enroll(host: name), at: 1) }
                 advise(.hostUnreachable, on: name, text, remedies)
                 continue
             }
@@ -400,7 +405,8 @@ extension ClusterReport {
         {
             advise(.memberIsolated, on: name, "the server on \(name) runs, but has no connection to the other members", [first])
         } else if agent.unit?.active == "active", health?.facts?.leaderID == 0, view.leader != nil {
-            let text = "the server on \(name) runs, but the leader's messages do not reach it. Check its firewall and its MTU"
+            let text =
+                "the server on \(name) runs, but the leader's messages do not reach it. Check its firewall\(inventory.hosts.nameAdvice) and its MTU"
             advise(.memberIsolated, on: name, text, [first])
         }
         advise(on: name, "if \(name) does not recover", [first, .apply, .rebuild(host: name)])

@@ -52,19 +52,20 @@ package struct PortMonitor: Sendable {
         let blocked = serving.filter { !witnesses($0, role).isEmpty && view.agents[$0.host.name]?.needsMove != true }
         let reachable = serving.count - blocked.count
         let remedies = [Remedy.show(.connections)]
+        let names = rows.map(\.host).nameAdvice
         guard !blocked.isEmpty else { return [] }
 
         let sources = Set(blocked.flatMap { witnesses($0, role) })
         if let source = sources.first, sources.count == 1, blocked.count > 1, reachable == 1 {
             let text =
                 "new connections from \(source) to the \(role.rawValue) ports of all other members fail. No other host reports that, "
-                + "so check the firewall\(role == .peer ? ", the source address" : "") and the MTU of \(source) first"
+                + "so check the firewall\(names)\(role == .peer ? ", the source address" : "") and the MTU of \(source) first"
             return [Symptom(.portBlocked, on: source, .degraded, text, remedies)]
         }
         if reachable == 0, role == .peer {
             let text =
                 "new connections to the peer port of every member fail, so a member that restarts cannot rejoin. "
-                + "Check the firewalls and the MTU"
+                + "Check the firewalls\(names) and the MTU"
             return [Symptom(.portBlocked, .atRisk, text, remedies)]
         }
 
@@ -76,7 +77,7 @@ package struct PortMonitor: Sendable {
             let hasMargin = reachable > (isCutOff ? rows.count(where: \.isVoter) / 2 + 1 : 1)
             let text =
                 "\(host.name) serves, but new connections to its \(role.rawValue) port \(host.port(role)) fail from \(others). "
-                + "Check its firewall, its MTU and its server's log"
+                + "Check its firewall\(names), its MTU and its server's log"
             return Symptom(.portBlocked, on: host.name, hasMargin ? .degraded : .atRisk, text, remedies)
         }
         guard reachable == 0 else { return found }
@@ -103,4 +104,9 @@ extension AgentPB.ObserveResponse {
 extension Inventory.Host {
     package func address(_ role: CARole) -> String { role == .client ? address : peerAddress }
     package func port(_ role: CARole) -> Int { role == .client ? clientPort : peerPort }
+}
+
+extension [Inventory.Host] {
+    /// An item for a list of things to check when connections fail.
+    var nameAdvice: String { flatMap { [$0.address, $0.peerAddress] }.allSatisfy(AddressText.isIP) ? "" : ", name resolution" }
 }

@@ -128,8 +128,12 @@ package struct ConnectivityProber: Sendable {
         }
         let failed = results.joined().filter { !$0.handshake.failure.isEmpty }
         let messages = await confirm(failed).messages
-        guard !messages.isEmpty, let closed = failed.first(where: { $0.handshake.cause == .other }) else { return messages }
-        return messages + [closed.sourceAdvice(inventory.name)]
+        guard !messages.isEmpty else { return [] }
+        let advice = [
+            failed.first { $0.handshake.cause == .other }?.sourceAdvice(inventory.name),
+            failed.first { $0.handshake.cause == .refused }.map { "the member on \($0.target.host) runs, so check its firewall" },
+        ]
+        return messages + advice.compactMap(\.self)
     }
 
     /// Repeats the failed attempts.
