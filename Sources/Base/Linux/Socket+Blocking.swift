@@ -29,7 +29,7 @@ extension Socket {
     /// How long an address is tried before the next one is tried as well, in nanoseconds (RFC 8305).
     private static let headStart: UInt64 = 250_000_000
 
-    /// Returns the first connection that any of the addresses accepts, so that one whose packets are dropped delays the others only briefly.
+    /// Returns the first connection that any of the addresses accepts, so that one that drops packets delays the others only briefly.
     /// A refusal is reported in preference to other errors, because it shows that there is a route.
     static func race(_ addresses: [SocketAddress], timeout: UInt64, from source: SourceAddress?) throws(SystemError) -> Int32 {
         let end = Clock.monotonic() + timeout

@@ -117,8 +117,8 @@ final class AgentDaemon {
             else { continue }
             throw AgentError(
                 .failed,
-                "this host is a copy of \(host.name), whose agent runs at \(address.host). Switch it off, or list it under another name, and "
-                    + "run on the operator's machine: \(Remedy.enroll(host: "HOST"))")
+                "this host is a copy of \(host.name), whose agent runs at \(address.host). Switch it off, or list it under another name, "
+                    + "and run on the operator's machine: \(Remedy.enroll(host: "HOST"))")
         }
     }
 

@@ -406,7 +406,8 @@ extension ClusterReport {
             advise(.memberIsolated, on: name, "the server on \(name) runs, but has no connection to the other members", [first])
         } else if agent.unit?.active == "active", health?.facts?.leaderID == 0, view.leader != nil {
             let text =
-                "the server on \(name) runs, but the leader's messages do not reach it. Check its firewall\(inventory.hosts.nameAdvice) and its MTU"
+                "the server on \(name) runs, but the leader's messages do not reach it. "
+                + "Check its firewall\(inventory.hosts.nameAdvice) and its MTU"
             advise(.memberIsolated, on: name, text, [first])
         }
         advise(on: name, "if \(name) does not recover", [first, .apply, .rebuild(host: name)])
