@@ -305,7 +305,9 @@ package struct ClusterReport: Sendable, Equatable {
             drift.append("this inventory differs from the one in effect; \(evidence.applyCommand) applies it")
         }
         if ledger.state == .pending {
-            worsen(.bootstrap, .unknown, "the bootstrap has not finished; if it was interrupted, \(evidence.applyCommand) continues it")
+            // An open operation has its own advice.
+            let advice = evidence.hasOpenOperation ? "" : "; if it was interrupted, \(evidence.applyCommand) continues it"
+            worsen(.bootstrap, .unknown, "the bootstrap has not finished\(advice)")
         }
     }
 
