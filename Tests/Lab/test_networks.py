@@ -87,6 +87,9 @@ def test_peers_have_a_network_of_their_own(site):
     for host in site.hosts[:2]:
         sh(host, f"ip route replace {site.hosts[2].address} dev eth0")
     sh(site.hosts[2], "ip route add 10.74.0.0/24 dev eth0")
+    site.hosts[2].close_port(2380)
+    assert "cannot reach kv3 port 2380" in site.run("covey apply --yes", status=3)
+    site.hosts[2].heal()
     assert "move kv3 to its new address" in site.run("covey apply --yes")
     site.expect_intact()
 

@@ -254,6 +254,9 @@ package final class ApplyProcedure: Procedure {
         }
         try coordinator.checking { try view.checkCanStartServer(on: plan.joining) }
         if plan.kind == .change { try await coordinator.checkCanStartMembers(on: plan.joining, target.inventory) }
+        if !isResuming, !plan.moving.isEmpty, !options.overrides.checks.contains(SafetyCheck.certificates.rawValue) {
+            try await coordinator.checkCanMove(plan.moving, target.inventory, view)
+        }
         if !isResuming { try await coordinator.checkBackupTargetsAreFree(target, view, isDryRun: isDryRun) }
         try CertificateProvisioner.checkCanProvision(plan.joining + plan.moving, target.inventory, view, coordinator.environment)
         if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {

@@ -26,6 +26,18 @@ extension Coordinator {
         throw OperationError(.refused, text: "HOSTS: \(messages.joined(separator: "; ")). For advice, run: \(Remedy.show(.preflight))")
     }
 
+    /// Checks the routes to and from the new addresses of members, while they still work at their old ones.
+    func checkCanMove(_ moving: [String], _ inventory: Inventory, _ view: ClusterView) async throws(OperationError) {
+        let prober = ConnectivityProber(agents, inventory)
+        let results = await prober.probePorts(inventory.voters.filter { view.agents[$0.name] != nil }).filter {
+            $0.target.role == ConnectivityProber.portRole && (moving.contains($0.from) || moving.contains($0.target.host))
+        }
+        let messages = await prober.confirm(results).messages
+        guard !messages.isEmpty else { return }
+        throw OperationError(
+            .refused, text: "HOSTS: \(messages.joined(separator: "; ")).\nFor advice, run: \(Remedy.show(.preflight).command(file: file))")
+    }
+
     func checkCanStartMembers(on names: [String], _ inventory: Inventory) async throws(OperationError) {
         let failures = try await inventory.hosts.filter { names.contains($0.name) }.concurrently {
             [agents] host -> [(String, AgentPB.Check)] in
