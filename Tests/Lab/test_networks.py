@@ -165,6 +165,19 @@ def test_agents_remove_no_member_for_a_spare_that_cannot_resolve_names(site):
     until(lambda: len(set(site.member_ids()) - set(members)) == 1, 180, "kv2 is not replaced", pause=2)
 
 
+def test_names_that_lead_through_nat(site):
+    public = [f"198.51.100.{number}" for number in (1, 2, 3)]
+    site.put_behind_nat(site.hosts, public)
+    site.set_zone(zone(public))
+    for host, name in zip(site.hosts, NAMES):
+        site.set_names(host, f"127.0.1.1 {name}\n")
+    site.describe(NAMES)
+    assert "spec.network.listen: 0.0.0.0" in site.run("covey apply", status=3)
+    site.edit("spec:\n", "spec:\n  network: {listen: 0.0.0.0}\n")
+    site.create()
+    site.exercise()
+
+
 def test_hosts_behind_nat_that_cannot_reach_their_own_address(site):
     public = [f"198.51.100.{number}" for number in (1, 2, 3)]
     site.put_behind_nat(site.hosts, public)

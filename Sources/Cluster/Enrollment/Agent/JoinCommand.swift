@@ -130,7 +130,7 @@ struct JoinCommand {
         var host = host
         let hasAddress = hasAddress(host.address)
         if hasAddress == true { host.listenAddress = nil }
-        guard hasAddress == false, host.listenAddress == nil, AddressText.isIP(host.address) else { return host }
+        guard hasAddress == false, host.listenAddress == nil else { return host }
         throw Refusal(description: Inventory.Host.advice(onForeignAddress: host.address))
     }
 

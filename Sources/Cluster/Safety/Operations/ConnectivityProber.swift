@@ -19,7 +19,7 @@ package struct ConnectivityProber: Sendable {
         package func sourceAdvice(_ cluster: String) -> String {
             "members accept \(from) only from its advertised address. If `journalctl -u covey-server@\(cluster)` on \(target.host) shows a "
                 + "rejected connection from another one, look for a virtual IP, NAT or 127.0.1.1 on \(from), "
-                + "or make that address its peerAddress"
+                + "or make that address its peerAddress (docs/how-to/networks.md)"
         }
     }
 
