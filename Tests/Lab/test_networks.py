@@ -124,8 +124,9 @@ def test_names_that_only_the_hosts_files_have(site):
     site.set_own_names("".join(lines))
     for host, name, line in zip(site.all_hosts, names, lines):
         site.set_names(host, "".join(lines[:3]).replace(line, "") + f"127.0.1.1 {name}\n")
-    site.describe(NAMES)
-    site.create()
+    site.describe(NAMES, "network: {listen: 0.0.0.0}")
+    assert "behind NAT" not in site.create()
+    assert "skip-client-san" not in site.hosts[0].text("cat", "/etc/covey/main/server.yaml")
 
     site.add_spare(names[3])
     output = site.run("covey apply", status=3)
@@ -174,7 +175,7 @@ def test_names_that_lead_through_nat(site):
     site.describe(NAMES)
     assert "spec.network.listen: 0.0.0.0" in site.run("covey apply", status=3)
     site.edit("spec:\n", "spec:\n  network: {listen: 0.0.0.0}\n")
-    site.create()
+    assert site.create().count("it is behind NAT") == 3
     site.exercise()
 
 

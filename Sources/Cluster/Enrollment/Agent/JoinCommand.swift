@@ -125,11 +125,11 @@ struct JoinCommand {
         return found.isEmpty ? nil : found.contains { Socket.isLocalAddress($0.host) }
     }
 
-    /// Keeps the listen address only if this host is behind NAT.
+    /// Keeps the listen address only if this host is known to be behind NAT, because its member then admits peers from any source.
     static func locate(_ host: HostRecord) throws -> HostRecord {
         var host = host
         let hasAddress = hasAddress(host.address)
-        if hasAddress == true { host.listenAddress = nil }
+        if hasAddress != false { host.listenAddress = nil }
         guard hasAddress == false, host.listenAddress == nil else { return host }
         throw Refusal(description: Inventory.Host.advice(onForeignAddress: host.address))
     }

@@ -27,6 +27,9 @@ package struct PreflightChecks {
         guard !request.cluster.isEmpty else { return response }
         let parent = parentOfData(request)
         var checks = [clock, swap]
+        if machine.host.listenAddress != nil {
+            checks.append(check("peers.source", .warn, "it is behind NAT, so its member cannot tell a peer from a clone of its machine"))
+        }
         let data = machine.paths.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(machine.cluster)" : request.dataDirectory)
         // Nothing below a missing mount is measured, or written to.
         if let problem = try machine.perform({ try DataMounts(machine).problem(machine.inventory, data: data) }) {

@@ -26,6 +26,8 @@ struct CheckRemedies {
                 + "mv \(data) \(data).old"
         case "data.link": "remove the link, and mount the disk there or set spec.storage.dataDir to the link's target"
         case "data.access": "run chmod a+x on that directory, which does not reveal its entries"
+        case "peers.source": "never boot a clone of a member's machine where it can reach this host"
+        case "data.sandbox": "replace the link with a bind mount, or use a path below /var/lib, /srv or /mnt"
         case "releases.exec": "server binaries are run from there: mount -o remount,exec that file system, and correct /etc/fstab"
         case "listen.address": "correct it in \(file.path), or if the host is behind NAT, set spec.network.listen: 0.0.0.0"
         case "systemd.bus": "the agent must reach systemd over the system bus"
