@@ -175,6 +175,9 @@ def test_the_sandbox_is_no_source_of_false_diagnoses(site):
 
     site.edit("  backup: {targets: {near: /var/tmp/backups}}\n", "")
     site.edit("/home/etcd", "/srv/disk/etcd")
+    sh(site.hosts[0], "mkdir /home/big; ln -s /home/big /srv/disk")
+    assert "/srv/disk/etcd leads to /home/big/etcd" in site.run("covey apply", status=3)
+    sh(site.hosts[0], "rm /srv/disk")
     for host in site.hosts:
         sh(host, f"mkdir /var/lib/covey/disk /srv/disk; {MOUNT}; mount -o remount,bind,ro /srv/disk")
     output = site.run("covey apply", status=3)

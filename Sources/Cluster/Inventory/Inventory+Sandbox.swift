@@ -3,7 +3,7 @@
 
 import BackupModel
 
-extension Inventory {
+package enum ServiceSandbox {
     private static let hiddenDirectories: [(directories: [String], reason: String)] = [
         (["/home", "/root", "/run/user"], "cannot see home directories"),
         (["/tmp", "/var/tmp"], "have temporary directories of their own, which are deleted when they stop"),
@@ -11,18 +11,23 @@ extension Inventory {
     ]
     private static let readOnlyDirectories = ["/usr", "/etc", "/boot", "/efi"]
 
+    /// Why the services cannot use a path without links; nil if they can.
+    package static func obstacle(to path: String, isWritten: Bool) -> String? {
+        func isWithin(_ directory: String) -> Bool { (path + "/").hasPrefix(directory + "/") }
+        let readOnly = readOnlyDirectories.first { isWritten && isWithin($0) }.map { "cannot write to \($0)" }
+        return (hiddenDirectories.first { $0.directories.contains(where: isWithin) }?.reason ?? readOnly).map { "Covey's services \($0)" }
+    }
+}
+
+extension Inventory {
     /// Leaves out the settings that `current` has as well, so that they block no repair.
     package func sandboxProblems(besides current: Inventory? = nil) -> [InventoryProblem] {
         guard supervisor == .systemd else { return [] }
         let known = current?.pathsOnHosts.map(\.path) ?? []
         return pathsOnHosts.filter { !known.contains($0.path) }.compactMap { key, path, isWritten in
-            func isWithin(_ directory: String) -> Bool { (path + "/").hasPrefix(directory + "/") }
-            let readOnly = Self.readOnlyDirectories.first { isWritten && isWithin($0) }.map { "cannot write to \($0)" }
-            guard let reason = Self.hiddenDirectories.first(where: { $0.directories.contains(where: isWithin) })?.reason ?? readOnly else {
-                return nil
-            }
+            guard let reason = ServiceSandbox.obstacle(to: path, isWritten: isWritten) else { return nil }
             return InventoryProblem(
-                at: place(key), key, "\(path) cannot be used, because Covey's services \(reason)",
+                at: place(key), key, "\(path) cannot be used, because \(reason)",
                 remedy: "use a path below /var/lib, /srv or /mnt, where that disk can also be mounted")
         }
     }

@@ -119,7 +119,7 @@ package struct DataMounts {
     }
 
     /// Follows the links of a path that may not exist.
-    private func resolved(_ path: String) throws(SystemError) -> String {
+    func resolved(_ path: String) throws(SystemError) -> String {
         var rest = path.split(separator: "/")[...]
         var done: [Substring] = []
         var links = 0

@@ -7,6 +7,7 @@ import Compatibility
 import Formats
 import Glibc
 import IO
+import Inventory
 import Linux
 import Rules
 
@@ -57,7 +58,9 @@ package struct PreflightChecks {
         }
         // The check `disk.space` reports an error.
         if let space = machine.disk.space(at: parent) { (response.diskFree, response.diskSize) = (space.freeBytes, space.sizeBytes) }
-        if machine.backend.name == "systemd" { checks += [units] + linkedStateDirectory() + closedDirectory(above: data) }
+        if machine.backend.name == "systemd" {
+            checks += [units] + linkedStateDirectory() + closedDirectory(above: data) + hiddenTarget(of: data)
+        }
         checks.append(executableMountCheck())
         if !request.binary.isEmpty {
             let version = response.engineVersion
@@ -275,6 +278,17 @@ package struct PreflightChecks {
             } catch { return [check("data.access", .fail, "\(error)")] }
         }
         return []
+    }
+
+    /// The inventory's validation cannot see where a link leads.
+    private func hiddenTarget(of data: String) -> [AgentPB.Check] {
+        do throws(SystemError) {
+            let target = try DataMounts(machine).resolved(data)
+            guard machine.paths.root.isEmpty, target != data, let reason = ServiceSandbox.obstacle(to: target, isWritten: true) else {
+                return []
+            }
+            return [check("data.sandbox", .fail, "\(data) leads to \(target), but \(reason)")]
+        } catch { return [check("data.sandbox", .fail, "\(error)")] }
     }
 
     private var units: AgentPB.Check {

@@ -49,7 +49,9 @@ extension Coordinator {
         let ports = failures.filter { $1.name.hasPrefix("port.") }.map { host, check in
             "\(host) cannot listen on port \(check.name.dropFirst(5)) of \(check.evidence)".reported
         }
-        let obstacles = ["listen.address", "releases.exec", "data.link", "data.access", HealthProblem.missingMount.rawValue]
+        let obstacles = [
+            "listen.address", "releases.exec", "data.link", "data.access", "data.sandbox", HealthProblem.missingMount.rawValue,
+        ]
         let others = failures.filter { obstacles.contains($1.name) }
         var lines = others.map { "HOSTS: \($0): \($1.evidence.reported)." }
         if !others.isEmpty { lines.append("For advice, run: \(Remedy.show(.preflight).command(file: file))") }
