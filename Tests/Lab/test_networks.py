@@ -205,7 +205,7 @@ def test_a_spare_whose_source_is_not_its_address_costs_no_member(site):
     members = site.member_ids()
     site.hosts[1].power_loss()
     assert "make that address its peerAddress" in site.run("covey member replace kv2 kv4 --yes", status=4)
-    assert site.member_ids() == members and f"remote-addr={spare.address}" in site.hosts[0].text("journalctl", "-u", UNIT)
+    assert site.member_ids() == members and f"refused {spare.address}" in site.hosts[0].text("journalctl", "-u", UNIT)
 
     site.edit(f"address: {public}", f"address: {public}, peerAddress: {spare.address}")
     site.run("covey op abort --yes; covey member replace kv2 kv4 --yes")
@@ -223,7 +223,7 @@ def test_ssh_through_a_bastion_is_enough_for_every_command(site):
             echo 'umask 077' >> ~admin/.bashrc
             systemctl restart ssh""")
     site.describe(options=f"--jump admin@{bastion.address}")
-    adopt = f"covey adopt https://{site.hosts[0].address}:2379 -f other.yaml --ssh-user admin --ssh-jump admin@{bastion.address}"
+    adopt = f"covey adopt http://{site.hosts[0].address}:2379 -f other.yaml --ssh-user admin --ssh-jump admin@{bastion.address}"
     assert "If that is covey, install it there" in site.run(adopt, status=1)
     assert "there is no terminal to ask for it" in site.run("covey apply", status=3)
     askpass = site.directory / "askpass"
