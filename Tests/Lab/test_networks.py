@@ -150,6 +150,20 @@ def test_a_name_server_that_is_down_is_not_taken_for_an_unknown_name(site):
     site.wait_for_status("name resolution")
 
 
+def test_members_rejoin_while_the_first_name_server_is_down(site):
+    site.set_zone(zone(host.address for host in site.hosts))
+    site.describe(NAMES)
+    site.create()
+    for host in site.hosts:
+        sh(host, f"""
+            ip neighbor add {site.lab.network}.53 lladdr 02:00:00:00:00:53 dev eth0
+            sed -i '1i nameserver {site.lab.network}.53' /etc/resolv.conf""")
+    sh(site.hosts[2], f"systemctl restart --no-block {AGENT} {UNIT}")
+    site.wait_until_healthy(180)
+    site.run("covey restart kv2")
+    site.expect_intact()
+
+
 def test_agents_remove_no_member_for_a_spare_that_cannot_resolve_names(site):
     names = [*NAMES, "kv4.example.test"]
     site.set_zone("".join(f"{host.address} {name}\n" for host, name in zip(site.all_hosts, names)))

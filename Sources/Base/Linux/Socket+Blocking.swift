@@ -9,16 +9,15 @@ extension Socket {
         return try openDirectly([host], port, timeout: timeout, from: source)
     }
 
-    /// Tries these hosts in turn.
+    /// Tries these hosts in turn. Lookups do not count toward the timeout.
     package static func openDirectly(_ hosts: [String], _ port: Int, timeout: UInt64, from source: SourceAddress? = nil) throws(SystemError)
         -> Int32
     {
-        let end = Clock.monotonic() + timeout
         var failure = SystemError("connect", hosts.last ?? "", code: EADDRNOTAVAIL)
         for (position, host) in hosts.enumerated() {
             do throws(SystemError) {
                 let addresses = try SocketAddress.resolve(host: host, port: String(port))
-                return try race(addresses, timeout: (end - min(end, Clock.monotonic())) / UInt64(hosts.count - position), from: source)
+                return try race(addresses, timeout: timeout / UInt64(hosts.count), from: source)
             } catch {
                 if position == 0 || failure.code != ECONNREFUSED && error.call != SocketAddress.lookupCall { failure = error }
             }

@@ -28,8 +28,20 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
     package static func resolve(host: String, port: String, passive: Bool = false) throws(SystemError)
         -> [SocketAddress]
     {
-        try resolve(host: host, port: port, flags: passive ? AI_PASSIVE : 0)
+        guard !passive, !host.isEmpty, let number = UInt16(port), literal(host: host, port: port) == nil else {
+            return try resolve(host: host, port: port, flags: passive ? AI_PASSIVE : 0)
+        }
+        let found = addresses.value(for: host) { Result { () throws(SystemError) in try resolve(host: host, port: "0", flags: 0) } }
+        return try found.get().map { address in
+            var address = address
+            address.storage[2...3] = [UInt8(number >> 8), UInt8(number & 0xff)]
+            address.description = address.describe()
+            return address
+        }
     }
+
+    private static let addresses = LookupCache<Result<[SocketAddress], SystemError>>()
+    private static let names = LookupCache<String?>()
 
     /// The addresses to listen on. As in Go, each wildcard address stands for all addresses of both families.
     package static func listening(host: String, port: String) throws(SystemError) -> [SocketAddress] {
@@ -106,7 +118,9 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
     }
 
     /// Does a reverse DNS lookup; nil if the address has no name. Blocks.
-    package func reverseName() -> String? {
+    package func reverseName() -> String? { Self.names.value(for: host) { lookUpName() } }
+
+    private func lookUpName() -> String? {
         var host = [CChar](repeating: 0, count: 1025)
         let result = unsafe withSockaddr { address, length in unsafe covey_host_name(address, length, &host, 1025) }
         guard result == 0 else { return nil }

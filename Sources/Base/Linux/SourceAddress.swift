@@ -8,6 +8,8 @@ package final class SourceAddress: Sendable {
     /// How long a slow DNS server may delay the first connection.
     private static let firstLookupWait: UInt64 = 1_000_000_000
 
+    private static let hiddenAddresses = LookupCache<[SocketAddress]>()
+
     private let host: String
     /// `expires` is `.max` for an IP address, and during a lookup.
     private let state: Mutex<(addresses: [SocketAddress], expires: UInt64)>
@@ -49,7 +51,7 @@ package final class SourceAddress: Sendable {
         var found = (try? SocketAddress.resolve(host: name, port: "0")) ?? []
         // Debian's /etc/hosts hides the address in DNS behind 127.0.1.1.
         if !found.isEmpty, found.allSatisfy(\.isHostLocal), name != "localhost", SocketAddress.literal(host: name, port: "0") == nil {
-            found += DNSQuery.addresses(of: name)
+            found += hiddenAddresses.value(for: name) { DNSQuery.addresses(of: name) }
         }
         return found.enumerated().filter { !found[..<$0.offset].contains($0.element) }.map(\.element)
     }
