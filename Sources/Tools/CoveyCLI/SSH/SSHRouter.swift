@@ -174,7 +174,9 @@ final class SSHRouter: ConnectionRouter {
         guard case .failed(let failure, _)? = tunnel?.state else { return direct }
         // ssh knows no address for a connection through a proxy, which the user's configuration may name.
         let usesProxy = route?.ssh.usesJumpHost == true || failure.text.contains("UNKNOWN port 65535")
-        guard usesProxy || direct.code != ECONNREFUSED && failure.cause != .unreachable else { return direct }
+        // A refusal on the SSH port shows that the host is up.
+        let hostResponds = failure.cause != .unreachable || failure.text.contains("Connection refused")
+        guard usesProxy || direct.code != ECONNREFUSED && hostResponds else { return direct }
         let reason = failure.text.split(whereSeparator: \.isWhitespace).joined(separator: " ")
         return SystemError(direct.call, direct.subject, code: direct.code, detail: "\(direct.reason), and over SSH: \(reason)")
     }
