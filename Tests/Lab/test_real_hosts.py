@@ -183,6 +183,8 @@ def test_the_sandbox_is_no_source_of_false_diagnoses(site):
     output = site.run("covey apply", status=3)
     assert "/srv/disk is mounted read-only" in output and "faster" not in output, output
     for host in site.hosts:
+        # Its sandbox now has a read-only copy of the mount.
+        sh(host, f"systemctl restart {AGENT}")
         agent = host.property(AGENT, "MainPID")
         sh(host, "mount -o remount,bind,rw /srv/disk")
         until(lambda: host.property(AGENT, "MainPID") not in (agent, "0") and host.property(AGENT, "ActiveState") == "active", 30, "no restart")

@@ -216,6 +216,12 @@ package struct PreflightChecks {
         // The directory's owner might want root to write to another file, so an existing link is replaced and never followed.
         var times: [UInt64] = []
         do throws(SystemError) {
+            // The agent's sandbox keeps a writable copy of a bind mount that is made read-only, but the server's will not.
+            if machine.backend.name == "systemd" {
+                let mounts = MountTable(parsing: try machine.disk.textOrEmpty(machine.paths.root + MountTable.ofHost))
+                let options = mounts.mount(of: try DataMounts(machine).resolved(directory))?.options ?? []
+                if options.contains("ro") { throw SystemError("write", directory, code: EROFS) }
+            }
             try machine.disk.write([], to: path, mode: 0o600)
             defer { bestEffort { try machine.disk.remove(path) } }
             let record = [UInt8](repeating: 0x5a, count: 2300)
