@@ -48,6 +48,8 @@ package struct HandshakeProbe: Sendable {
         /// Nothing listens on the port.
         package var isRefused = false
         package var isTimeout = false
+        /// The server's certificates have arrived.
+        var isAfterHandshake = false
         package var cause = AgentPB.Handshake.Cause.other
 
         package init(description: String, isLost: Bool = false, isRefused: Bool = false, isTimeout: Bool = false) {
@@ -85,14 +87,24 @@ package struct HandshakeProbe: Sendable {
         return try inspectPeer(host, port, name: name, confirmed: true)
     }
 
-    /// A server that hangs also causes a timeout, but it would not reject a few invalid bytes at once.
+    /// A server that hangs also causes a timeout, but it would not reject a few invalid bytes at once. One that is slow to admit a peer
+    /// rejects many bytes as quickly.
     private func explaining(_ failure: Failure, _ host: String, _ port: Int) -> Failure {
-        guard failure.isTimeout, failure.cause == .other, let descriptor = try? Socket.open(host, port, timeout: timeout) else {
-            return failure
+        /// Nil without a connection.
+        func isRejected(_ count: Int) -> Bool? {
+            guard let descriptor = try? Socket.open(host, port, timeout: timeout) else { return nil }
+            defer { close(descriptor) }
+            var wire = ProbeSocket(descriptor: descriptor, end: Clock.monotonic() + timeout / 3)
+            wire.cipher = [UInt8](repeating: 0x78, count: count)
+            do throws(Failure) {
+                try wire.send()
+                try wire.wait(POLLIN)
+            } catch { return !error.isTimeout }
+            return true
         }
-        defer { close(descriptor) }
-        let wire = ProbeSocket(descriptor: descriptor, end: Clock.monotonic() + timeout / 3)
-        guard StandardStreams.write(descriptor, Array("not TLS\n".utf8)), (try? wire.wait(POLLIN)) != nil else { return failure }
+        guard failure.isTimeout, failure.cause == .other, isRejected(8) == true,
+            !failure.isAfterHandshake || isRejected(Self.paddingBytes) == false
+        else { return failure }
         var explained = Failure(description: "small packets arrive, but large ones do not", isTimeout: true)
         explained.cause = .largePackets
         return explained
@@ -120,10 +132,11 @@ package struct HandshakeProbe: Sendable {
         do throws(SystemError) { descriptor = try Socket.open(host, port, timeout: timeout, from: source) } catch { throw Failure(error) }
         defer { close(descriptor) }
         var roundTrip = Clock.monotonic() - began
-        var wire = ProbeSocket(descriptor: descriptor, end: began + timeout)
+        var wire = ProbeSocket(descriptor: descriptor, end: Clock.monotonic() + timeout)
         let session = context.makeClientSession(host: name)
         session.start(cipher: &wire.cipher)
         while !session.isEstablished { try wire.exchange(session) }
+        wire.isAfterHandshake = true
         if confirmed {
             let padding = sendsLargePackets ? "X-Padding: \(String(repeating: "x", count: Self.paddingBytes))\r\n" : ""
             let request =
@@ -155,6 +168,7 @@ package struct HandshakeProbe: Sendable {
     private struct ProbeSocket {
         let descriptor: Int32
         var end: UInt64
+        var isAfterHandshake = false
         var cipher: [UInt8] = []
         var plain: [UInt8] = []
         private var buffer = [UInt8](repeating: 0, count: 16384)
@@ -197,7 +211,7 @@ package struct HandshakeProbe: Sendable {
             }
         }
 
-        private mutating func send() throws(Failure) {
+        mutating func send() throws(Failure) {
             var sent = 0
             while sent < cipher.count {
                 try wait(POLLOUT)
@@ -214,7 +228,9 @@ package struct HandshakeProbe: Sendable {
             let now = Clock.monotonic()
             var pollEntry = pollfd(fd: descriptor, events: Int16(events), revents: 0)
             guard now < end, unsafe poll(&pollEntry, 1, Int32((end - now) / 1_000_000) + 1) == 1 else {
-                throw Failure(description: "handshake timed out", isTimeout: true)
+                var failure = Failure(description: "handshake timed out", isTimeout: true)
+                failure.isAfterHandshake = isAfterHandshake
+                throw failure
             }
         }
     }
