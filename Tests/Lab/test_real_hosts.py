@@ -59,6 +59,26 @@ def test_a_late_disk_is_named_and_waited_for(site, fstab):
     site.expect_intact()
 
 
+def test_a_bind_mount_does_not_hide_a_late_disk(site):
+    disk = "mount --bind /var/lib/covey/disk /mnt/disk"
+    for host in site.hosts:
+        sh(host, f"""
+            mkdir /var/lib/covey/disk /mnt/disk /srv/etcd; echo '/mnt/disk /srv/etcd none bind,nofail 0 0' >> /etc/fstab
+            systemctl daemon-reload; {disk}; mount -a""")
+    site.describe()
+    site.edit("storage: {", "storage: {dataDir: /srv/etcd/main, ")
+    site.create()
+    members, late = site.member_ids(), site.hosts[1]
+    sh(late, f"systemctl stop {AGENT} {UNIT}; umount /srv/etcd /mnt/disk; mount -a; mount --make-private /srv/etcd; systemctl start {AGENT}")
+    site.wait_for_status("kv2: /mnt/disk is not mounted")
+    site.run("covey member rebuild kv2 --yes", status=3)
+    sh(late, disk)
+    site.wait_for_status("Run umount /srv/etcd first")
+    sh(late, "umount /srv/etcd; mount -a")
+    site.expect_intact()
+    assert site.member_ids() == members
+
+
 def test_a_coordinated_reboot_waits_for_a_late_disk(site):
     for host in site.hosts:
         sh(host, f"mkdir /var/lib/covey/disk /srv/disk; {MOUNT}")

@@ -34,31 +34,61 @@ package struct DataMounts {
         }
         guard try !machine.disk.exists(directories[0] + "/member") else { return nil }
         let listed = try configuredMounts()
-        for path in holding(directories, among: Array(listed.keys)) where try !mounted.contains(resolved(path)) {
-            return "\(path) is not mounted, although \(listed[path] ?? "") lists it, and the data belongs there"
+        for path in holding(try withSources(directories), among: Array(listed.keys)) where try !mounted.contains(resolved(path)) {
+            return "\(path) is not mounted, although \(listed[path]?.file ?? "") lists it, and the data belongs there"
+        }
+        for path in holding(directories, among: Array(listed.keys)) {
+            guard let source = listed[path]?.boundDirectory, ServiceSandbox.obstacle(to: source, isWritten: false) == nil,
+                let wanted = try machine.disk.statusIfExists(source), try wanted.device != machine.disk.status(path).device
+            else { continue }
+            return "\(path) was bound before the file system of \(source) was mounted. Run umount \(path) first"
         }
         return nil
     }
 
-    /// The file that configures each mount point.
-    private func configuredMounts() throws(SystemError) -> [String: String] {
+    private struct ConfiguredMount {
+        var file: String
+        /// The source of a bind mount.
+        var boundDirectory: String?
+    }
+
+    /// By mount point.
+    private func configuredMounts() throws(SystemError) -> [String: ConfiguredMount] {
+        var found: [String: ConfiguredMount] = [:]
         func lines(_ path: String) throws(SystemError) -> [Substring] {
             try machine.disk.textOrEmpty(machine.paths.root + path).split(separator: "\n")
         }
-        func normalized(_ path: Substring) -> String { "/" + path.split(separator: "/").joined(separator: "/") }
-        var found: [String: String] = [:]
-        for fields in try lines("/etc/fstab").map({ $0.split(whereSeparator: \.isWhitespace) }) where fields.count > 1 {
-            if !fields[0].hasPrefix("#") { found[normalized(fields[1])] = "/etc/fstab" }
+        func add(_ source: Substring, at point: Substring, options: Substring, file: String) {
+            func normalized(_ path: Substring) -> String { "/" + path.split(separator: "/").joined(separator: "/") }
+            let isBind = options.split(separator: ",").contains { $0 == "bind" || $0 == "rbind" }
+            found[normalized(point)] = ConfiguredMount(file: file, boundDirectory: isBind ? normalized(source) : nil)
+        }
+        for fields in try lines("/etc/fstab").map({ $0.split(whereSeparator: \.isWhitespace) }) {
+            guard fields.count > 1, !fields[0].hasPrefix("#") else { continue }
+            add(fields[0], at: fields[1], options: fields.dropFirst(3).first ?? "", file: "/etc/fstab")
         }
         let units = "/etc/systemd/system"
         for name in try machine.disk.namesIfExists(in: machine.paths.root + units) where name.hasSuffix(".mount") {
             // A masked unit is a link to /dev/null.
             guard try machine.disk.statusIfExists("\(machine.paths.root)\(units)/\(name)")?.isRegularFile == true else { continue }
-            for line in try lines("\(units)/\(name)") where line.hasPrefix("Where=") {
-                found[normalized(line.dropFirst("Where=".count))] = "\(units)/\(name)"
-            }
+            let settings = try lines("\(units)/\(name)")
+            func value(_ key: String) -> Substring { settings.last { $0.hasPrefix(key) }?.dropFirst(key.count) ?? "" }
+            add(value("What="), at: value("Where="), options: value("Options="), file: "\(units)/\(name)")
         }
         return found
+    }
+
+    /// Adds where the directories really are, because a bind mount also succeeds with the empty directory below a missing disk.
+    private func withSources(_ directories: [String]) throws(SystemError) -> [String] {
+        let listed = try configuredMounts()
+        var all = directories
+        for directory in directories {
+            guard let point = holding([directory], among: Array(listed.keys)).first, let source = listed[point]?.boundDirectory else {
+                continue
+            }
+            all.append(try resolved(source + directory.dropFirst(point.count)))
+        }
+        return all
     }
 
     package func require(_ inventory: Inventory?) throws(AgentError) {
@@ -70,7 +100,8 @@ package struct DataMounts {
     package func remember() throws(AgentError) {
         try machine.perform {
             guard let inventory = machine.inventory, let mounted = try machine.backend.mountPoints(), case let known = try remembered(),
-                known.allSatisfy(mounted.contains), case let current = holding(try directories(inventory), among: mounted), current != known
+                known.allSatisfy(mounted.contains), case let current = holding(try withSources(directories(inventory)), among: mounted),
+                current != known
             else { return }
             let text =
                 "# The mounts of the member's data. The agent writes this file.\n[Unit]\n"
