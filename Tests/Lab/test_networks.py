@@ -288,7 +288,10 @@ def test_all_problems_of_a_round_are_reported_at_once(site):
     sh(first, "echo 'Defaults noexec' > /etc/sudoers.d/00-hardened")
     site.set_names(second, f"{first.address} {NAMES[0]}\n")
     site.set_names(third, f"127.0.1.1 {NAMES[0]}\n{second.address} {NAMES[1]}\n")
+    sh(second, "systemctl stop dbus.socket dbus.service")
     output = site.run("covey apply", status=3)
+    assert "its system bus does not run" in output, output
+    sh(second, "systemctl start dbus")
     for cause in ("sudo's option noexec", f"cannot resolve {NAMES[2]}", f"resolves {NAMES[0]}, which is another host, to 127.0.1.1"):
         assert cause in output, output
     assert "not supported" not in output and [leftovers(host) for host in site.hosts] == [[]] * 3

@@ -45,6 +45,7 @@ struct HostInstaller: Sendable {
     private static let inspection = """
         echo "kernel $(uname -s)"; echo "architecture $(uname -m)"; echo "libc $(getconf GNU_LIBC_VERSION)"; \
         [ -d /run/systemd/system ] && echo "systemd $(systemctl --version)"; \
+        [ ! -d /run/systemd/system ] || busctl status > /dev/null 2>&1 || echo "bus missing"; \
         for path in \(places.joined(separator: " ")); do \
         parent=$path; while [ ! -e $parent ]; do parent=$(dirname $parent); done; \
         if [ ! -w $parent ]; then echo "$path is read-only"; \
@@ -108,6 +109,9 @@ struct HostInstaller: Sendable {
         let binary = candidates.first { $0.architecture == architecture }
         let isKept = facts["covey"].map { installed in binaries.isEmpty || binary.map { installed.hasPrefix($0.sha256) } == true } ?? false
         var problems = (isKept ? [] : Self.systemProblems(facts)) + networkProblems(host, facts, others: others)
+        if facts["bus"] != nil {
+            problems.append("its system bus does not run. Install the package dbus, and run: systemctl start dbus")
+        }
         if !isKept, binary == nil {
             problems.append("there is no binary for its architecture, \(architecture). Name one with --binary FILE")
         }
