@@ -42,6 +42,19 @@ def test_names_with_debians_hosts_file_survive_a_virtual_ip_and_a_new_address(si
     assert [third.property(unit, "MainPID") for unit in (AGENT, UNIT)] == processes
 
 
+def test_two_of_three_hosts_get_new_addresses(site):
+    site.describe()
+    site.create()
+    members = site.member_ids()
+    for number, host in enumerate(site.hosts[:2]):
+        old = host.address
+        host.change_address(f"{site.lab.network}.10{number}")
+        site.edit(f": {old}", f": {host.address}")
+    site.run("covey host enroll kv1 kv2; covey apply --yes")
+    site.expect_intact()
+    assert site.member_ids() == members
+
+
 def test_a_virtual_ip_does_not_keep_a_member_from_rejoining(site):
     site.describe()
     site.create()

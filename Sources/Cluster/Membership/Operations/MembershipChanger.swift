@@ -241,11 +241,14 @@ package struct MembershipChanger: Sendable {
         let host = try operation.host(name)
         let url = host.peerURL
         guard let id = operation.record.membership?.member(named: name)?.memberID else { return }
-        let needsRestart = await !operation.observe().runs(at: host)
+        let view = await operation.observe()
+        let needsRestart = !view.runs(at: host)
         // The certificates for its former address are revoked when the inventory takes effect.
         try await CertificateProvisioner(operation).provision([name], isForced: needsRestart)
         if needsRestart {
-            try await MemberRestarter(operation).prepareToStop(name)
+            // If a majority has moved, there is no margin to keep, and only this restart brings the quorum back.
+            let serves = await [view, operation.probeMembers()].contains { $0.members.values.contains(where: \.isHealthy) }
+            if serves { try await MemberRestarter(operation).prepareToStop(name) }
             try await operation.commit { record in record.membership?.update(name) { $0.peerURL = url } }
             try await MemberRestarter(operation).prepareToStart(name)
             try await hosts.render([name])
