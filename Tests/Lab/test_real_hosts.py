@@ -120,7 +120,10 @@ def test_directories_that_were_made_with_umask_077(site):
         sh(host, "umask 077; mkdir -p /srv/disk/covey")
     site.describe(None, "backup: {targets: {near: /srv/backup}}")
     site.edit("storage: {", "storage: {dataDir: /srv/disk/covey/main, ")
-    assert "may not enter /srv/disk," in site.run("covey apply", status=3)
+    sh(site.hosts[0], "chmod 750 /opt")
+    output = site.run("covey apply", status=3)
+    assert "may not enter /srv/disk," in output and "may not enter /opt," in output, output
+    sh(site.hosts[0], "chmod a+x /opt")
     site.edit("dataDir: /srv/disk/covey/main, ", "")
     site.run("covey apply")
     advice = re.search(r"install -d [^\n]*/srv/backup", site.run("covey backup now", status=ANY_STATUS))[0]

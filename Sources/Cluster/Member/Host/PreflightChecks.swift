@@ -59,7 +59,7 @@ package struct PreflightChecks {
         // The check `disk.space` reports an error.
         if let space = machine.disk.space(at: parent) { (response.diskFree, response.diskSize) = (space.freeBytes, space.sizeBytes) }
         if machine.backend.name == "systemd" {
-            checks += [units] + linkedStateDirectory() + closedDirectory(above: data) + hiddenTarget(of: data)
+            checks += [units] + linkedStateDirectory() + closedDirectories(above: data) + hiddenTarget(of: data)
         }
         checks.append(executableMountCheck())
         if !request.binary.isEmpty {
@@ -269,21 +269,23 @@ package struct PreflightChecks {
         }
     }
 
-    /// The agent opens the parent of the data to the server's user. Directories above that may hold other things, and are left alone.
-    private func closedDirectory(above data: String) -> [AgentPB.Check] {
+    /// The agent opens the parent of the data to the server's user. The other directories may hold other things, and are left alone.
+    private func closedDirectories(above data: String) -> [AgentPB.Check] {
         // A server that runs may have access through an ACL.
         guard let owner = machine.serverOwner, !isInUse(data) else { return [] }
-        var path = FileSystem.parent(of: data)
-        while case let above = FileSystem.parent(of: path), above.count > machine.paths.root.count + 1, above != path {
-            path = above
-            do throws(SystemError) {
-                guard let status = try machine.disk.statusIfExists(path) else { continue }
-                let bit: UInt32 = status.user == owner.user ? 0o100 : status.group == owner.group ? 0o010 : 0o001
-                guard status.mode & bit == 0 else { continue }
-                return [check("data.access", .fail, "the server's user may not enter \(path), which is above the data")]
-            } catch { return [check("data.access", .fail, "\(error)")] }
+        let watermarks = FileSystem.parent(of: FileSystem.parent(of: HostFileRenderer.ackWatermarkFile(machine.cluster)))
+        var paths: Set<String> = []
+        for var path in [FileSystem.parent(of: FileSystem.parent(of: data)), machine.paths.versions, machine.paths.root + watermarks] {
+            while path.count > machine.paths.root.count + 1, paths.insert(path).inserted { path = FileSystem.parent(of: path) }
         }
-        return []
+        return paths.subtracting([FileSystem.parent(of: data)]).sorted().compactMap { path in
+            do throws(SystemError) {
+                guard let status = try machine.disk.statusIfExists(path) else { return nil }
+                let bit: UInt32 = status.user == owner.user ? 0o100 : status.group == owner.group ? 0o010 : 0o001
+                return status.mode & bit != 0
+                    ? nil : check("data.access", .fail, "the server's user may not enter \(path), which has its files")
+            } catch { return check("data.access", .fail, "\(error)") }
+        }
     }
 
     /// The inventory's validation cannot see where a link leads.
