@@ -18,8 +18,8 @@ package struct ConnectivityProber: Sendable {
         /// For a peer port that has accepted the connection, but not the handshake.
         package func sourceAdvice(_ cluster: String) -> String {
             "members accept \(from) only from its advertised address. If `journalctl -u covey-server@\(cluster)` on \(target.host) shows a "
-                + "rejected connection from another one, look for a virtual IP, NAT or 127.0.1.1 on \(from), "
-                + "or make that address its peerAddress (docs/how-to/networks.md)"
+                + "refused connection from another one, look for a virtual IP, NAT, 127.0.1.1 or an IPv6 address that is not in DNS "
+                + "on \(from), or make that address its peerAddress (docs/how-to/networks.md)"
         }
     }
 
