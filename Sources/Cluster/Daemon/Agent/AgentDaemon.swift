@@ -109,17 +109,22 @@ final class AgentDaemon {
 
     /// An agent with a name, or behind NAT, can listen on any machine, so a clone's agent would act as the original.
     private func checkIsNoCopy() throws {
-        let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 2_000_000_000, usesHTTP2: true, verifies: false)
-        for address in SourceAddress.addresses(of: host.address) where !address.isHostLocal && !Socket.isLocalAddress(address.host) {
-            // Without a response nothing is known, and a host must be able to start alone.
-            guard let shown = try? probe.handshake(address.host, host.port, name: host.name, confirmed: false),
-                shown.clusterUID == host.uid, shown.commonName == AgentIdentity.commonName(host.name)
-            else { continue }
-            throw AgentError(
-                .failed,
-                "this host is a copy of \(host.name), whose agent runs at \(address.host). Switch it off, or list it under another name, "
-                    + "and run on the operator's machine: \(Remedy.enroll(host: "HOST"))")
+        let originals = BlockingQueue<String>()
+        BackgroundThread.detach(name: "copy-check") { [host] in
+            let probe = HandshakeProbe(trustedCA: "", certificate: "", key: "", limit: 2_000_000_000, usesHTTP2: true, verifies: false)
+            for address in SourceAddress.addresses(of: host.address) where !address.isHostLocal && !Socket.isLocalAddress(address.host) {
+                // Without a response nothing is known, and a host must be able to start alone.
+                let shown = try? probe.handshake(address.host, host.port, name: host.name, confirmed: false)
+                if shown?.clusterUID == host.uid, shown?.commonName == AgentIdentity.commonName(host.name) { originals.push(address.host) }
+            }
+            originals.close()
         }
+        // Name servers that are down must not hold up the start.
+        guard let original = originals.takeAll(atMost: 3_000_000_000)?.first else { return }
+        throw AgentError(
+            .failed,
+            "this host is a copy of \(host.name), whose agent runs at \(original). Switch it off, or list it under another name, "
+                + "and run on the operator's machine: \(Remedy.enroll(host: "HOST"))")
     }
 
     private func serve() throws -> Int32 {
