@@ -171,11 +171,9 @@ final class SSHRouter: ConnectionRouter {
 
     /// SSH is mentioned if it may be the only route, and has failed for a reason of its own.
     private static func explaining(_ direct: SystemError, _ tunnel: SSHTunnel?, _ route: Route?) -> SystemError {
-        guard case .failed(let failure, _)? = tunnel?.state else { return direct }
-        // ssh knows no address for a connection through a proxy, which the user's configuration may name.
-        let usesProxy = route?.ssh.usesJumpHost == true || failure.text.contains("UNKNOWN port 65535")
-        // A refusal on the SSH port shows that the host is up.
-        let hostResponds = failure.cause != .unreachable || failure.text.contains("Connection refused")
+        guard let tunnel, case .failed(let failure, _) = tunnel.state else { return direct }
+        let usesProxy = route?.ssh.usesJumpHost == true || tunnel.usedProxy
+        let hostResponds = failure.cause != .unreachable || tunnel.wasPortClosed
         guard usesProxy || direct.code != ECONNREFUSED && hostResponds else { return direct }
         let reason = failure.text.split(whereSeparator: \.isWhitespace).joined(separator: " ")
         return SystemError(direct.call, direct.subject, code: direct.code, detail: "\(direct.reason), and over SSH: \(reason)")

@@ -18,6 +18,12 @@ final class SSHTunnel: Sendable {
 
     let startedAt = Clock.monotonic()
     private let current = Mutex(State.starting)
+    private let errorOutput = Mutex("")
+
+    /// Known after a failure. ssh has no address for a connection through a proxy, which the user's configuration may name.
+    var usedProxy: Bool { errorOutput.withLock { $0.contains("UNKNOWN port 65535") } }
+    /// Known after a failure. A refusal shows that the host is up.
+    var wasPortClosed: Bool { errorOutput.withLock { $0.contains("Connection refused") } }
 
     var state: State { current.withLock { $0 } }
 
@@ -50,6 +56,7 @@ final class SSHTunnel: Sendable {
         }
         let outcome = process.map(PipedProcess.wait)
         let lines = errors.finish()
+        errorOutput.withLock { $0 = lines.joined(separator: "\n") }
         if multiplexer == nil { throw ssh.failure(host, try outcome.get(), lines) }
     }
 }
