@@ -48,7 +48,9 @@ extension ClusterCommand {
             } catch { throw OperationError(error) }
             return try reloaded().run { command, session throws(OperationError) in
                 try await command.checkHostsOfNewCluster(session)
-                try await command.checkNewSpares(session, except: adding)
+                if !command.flag("skip-preflight") {
+                    try await ClusterPreflight(file: command.file).checkNewSpares(session, except: adding)
+                }
                 return try await command.apply(session, adding: adding, removing: removing)
             }
         }
@@ -66,24 +68,6 @@ extension ClusterCommand {
         guard found.contains(where: { $0.check.verdict == .fail }) else { return }
         throw OperationError(
             .refused, text: "the hosts failed the checks above, so no cluster was created. Fix that, or add --skip-preflight")
-    }
-
-    /// A spare that cannot reach the members would be found out only when it is needed. The plan checks the hosts that become members.
-    private func checkNewSpares(_ session: OperatorSession, except adding: [String]) async throws(OperationError) {
-        guard inventory.supervisor == .systemd, let known = session.reader.record, !flag("skip-preflight") else { return }
-        let spares = inventory.hosts.filter { host in
-            host.role == .spare && !adding.contains(host.name) && !known.hosts.contains { $0.name == host.name }
-        }
-        guard !spares.isEmpty else { return }
-        let view = await session.reader.observe(.health)
-        let members = inventory.hosts.filter { view.members[$0.name]?.isHealthy == true && view.agents[$0.name] != nil }
-        let prober = ConnectivityProber(session.agents, inventory)
-        var results: [ConnectivityProber.Result] = []
-        for spare in spares where view.agents[spare.name] != nil { results += await prober.probe(spare, joining: members) }
-        guard await !prober.confirm(results).failures.isEmpty else { return }
-        session.console.show(ClusterPreflight(file: file).connectivityChecks(of: results).summary)
-        throw OperationError(
-            .refused, text: "a new spare failed the checks above, so the cluster was not changed. Fix that, or add --skip-preflight")
     }
 
     /// Plans and executes the changes with the command's options, and returns the exit code.

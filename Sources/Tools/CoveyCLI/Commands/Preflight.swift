@@ -34,7 +34,25 @@ struct ClusterPreflight {
         return checks + connectivityChecks(of: results)
     }
 
-    func connectivityChecks(of results: [ConnectivityProber.Result]) -> [(host: String, check: AgentPB.Check)] {
+    /// A spare that cannot reach the members would be found out only when it is needed. The plan checks the hosts that become members.
+    func checkNewSpares(_ session: OperatorSession, except adding: [String]) async throws(OperationError) {
+        guard inventory.supervisor == .systemd, let known = session.reader.record else { return }
+        let spares = inventory.hosts.filter { host in
+            host.role == .spare && !adding.contains(host.name) && !known.hosts.contains { $0.name == host.name }
+        }
+        guard !spares.isEmpty else { return }
+        let view = await session.reader.observe(.health)
+        let members = inventory.hosts.filter { view.members[$0.name]?.isHealthy == true && view.agents[$0.name] != nil }
+        let prober = ConnectivityProber(session.agents, inventory)
+        var results: [ConnectivityProber.Result] = []
+        for spare in spares where view.agents[spare.name] != nil { results += await prober.probe(spare, joining: members) }
+        guard await !prober.confirm(results).failures.isEmpty else { return }
+        session.console.show(connectivityChecks(of: results).summary)
+        throw OperationError(
+            .refused, text: "a new spare failed the checks above, so the cluster was not changed. Fix that, or add --skip-preflight")
+    }
+
+    private func connectivityChecks(of results: [ConnectivityProber.Result]) -> [(host: String, check: AgentPB.Check)] {
         inventory.hosts.flatMap { host in connectivityChecks(results.filter { $0.from == host.name }).map { (host.name, $0) } }
     }
 
