@@ -137,6 +137,17 @@ def test_directories_that_were_made_with_umask_077(site):
     site.expect_intact()
 
 
+def test_a_spare_that_cannot_enter_its_log_directory_costs_no_member(site):
+    site.describe()
+    site.edit("storage: {", "storage: {walDir: /srv/wal/covey/main, ")
+    site.add_spare()
+    sh(site.extra, "umask 077; mkdir -p /srv/wal/covey")
+    site.create()
+    assert "may not enter /srv/wal," in site.run("covey member replace kv1 kv4 --yes", status=3)
+    sh(site.extra, "chmod a+x /srv/wal")
+    site.run("covey member replace kv1 kv4 --yes")
+
+
 def test_a_dead_member_stays_until_its_successor_can_listen(site):
     site.describe()
     site.add_spare()

@@ -59,7 +59,8 @@ package struct PreflightChecks {
         // The check `disk.space` reports an error.
         if let space = machine.disk.space(at: parent) { (response.diskFree, response.diskSize) = (space.freeBytes, space.sizeBytes) }
         if machine.backend.name == "systemd" {
-            checks += [units] + linkedStateDirectory() + closedDirectories(above: data) + hiddenTarget(of: data)
+            let directories = [data] + [machine.paths.separateLog(machine.inventory)].compactMap(\.self)
+            checks += [units] + linkedStateDirectory() + closedDirectories(above: directories) + directories.flatMap(hiddenTarget)
         }
         checks.append(executableMountCheck())
         if !request.binary.isEmpty {
@@ -270,15 +271,16 @@ package struct PreflightChecks {
     }
 
     /// The agent opens the parent of the data to the server's user. The other directories may hold other things, and are left alone.
-    private func closedDirectories(above data: String) -> [AgentPB.Check] {
+    private func closedDirectories(above directories: [String]) -> [AgentPB.Check] {
         // A server that runs may have access through an ACL.
-        guard let owner = machine.serverOwner, !isInUse(data) else { return [] }
+        guard let owner = machine.serverOwner, !isInUse(directories[0]) else { return [] }
+        let parents = directories.map { FileSystem.parent(of: $0) }
         let watermarks = FileSystem.parent(of: FileSystem.parent(of: HostFileRenderer.ackWatermarkFile(machine.cluster)))
         var paths: Set<String> = []
-        for var path in [FileSystem.parent(of: FileSystem.parent(of: data)), machine.paths.versions, machine.paths.root + watermarks] {
+        for var path in parents + [machine.paths.versions, machine.paths.root + watermarks] {
             while path.count > machine.paths.root.count + 1, paths.insert(path).inserted { path = FileSystem.parent(of: path) }
         }
-        return paths.subtracting([FileSystem.parent(of: data)]).sorted().compactMap { path in
+        return paths.subtracting(parents).sorted().compactMap { path in
             do throws(SystemError) {
                 guard let status = try machine.disk.statusIfExists(path) else { return nil }
                 let bit: UInt32 = status.user == owner.user ? 0o100 : status.group == owner.group ? 0o010 : 0o001
