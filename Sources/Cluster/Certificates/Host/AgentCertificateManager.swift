@@ -101,7 +101,8 @@ package final class AgentCertificateManager {
 
     /// Why the agent's own port does not present, or does not accept, the certificate with this serial number; nil when it does both.
     private func verificationFailure(_ serial: String) -> String? {
-        let (host, probe) = (machine.host, HandshakeProbe.ofAgent(machine.paths).patient)
+        let host = machine.host
+        let probe = HandshakeProbe.ofAgent(machine.paths).patient
         do throws(HandshakeProbe.Failure) {
             let peer = try machine.environment.network.handshake(probe, host.address, host.port, name: host.address)
             let shown = Hexadecimal.encode(peer.certificate.serial)
