@@ -79,12 +79,16 @@ def test_a_bind_mount_does_not_hide_a_late_disk(site):
     assert site.member_ids() == members
 
 
-def test_a_coordinated_reboot_waits_for_a_late_disk(site):
+def create_on_own_disks(site):
     for host in site.hosts:
         sh(host, f"mkdir /var/lib/covey/disk /srv/disk; {MOUNT}")
     site.describe()
     site.edit("storage: {", "storage: {dataDir: /srv/disk/etcd, ")
     site.create()
+
+
+def test_a_coordinated_reboot_waits_for_a_late_disk(site):
+    create_on_own_disks(site)
     with site.shell.start("covey host reboot kv2") as reboot:
         assert any("/srv/disk is not mounted" in line for line in reboot.stdout)
         sh(site.hosts[1], MOUNT)
@@ -94,11 +98,7 @@ def test_a_coordinated_reboot_waits_for_a_late_disk(site):
 
 
 def test_a_recovery_plan_waits_for_disks_that_are_late(site):
-    for host in site.hosts:
-        sh(host, f"mkdir /var/lib/covey/disk /srv/disk; {MOUNT}")
-    site.describe()
-    site.edit("storage: {", "storage: {dataDir: /srv/disk/etcd, ")
-    site.create()
+    create_on_own_disks(site)
 
     def unmount(host):
         sh(host, f"systemctl stop {AGENT} {UNIT}; umount /srv/disk; systemctl start {AGENT}")
