@@ -32,7 +32,7 @@ extension Socket {
     /// A refusal is reported in preference to other errors, because it shows that there is a route.
     static func race(_ addresses: [SocketAddress], timeout: UInt64, from source: SourceAddress?) throws(SystemError) -> Int32 {
         let end = Clock.monotonic() + timeout
-        var waiting = addresses[...]
+        var waiting = (source?.ordered(addresses) ?? addresses)[...]
         var running: [(descriptor: Int32, address: SocketAddress)] = []
         defer { for attempt in running { close(attempt.descriptor) } }
         var failure = SystemError("connect", code: EADDRNOTAVAIL)

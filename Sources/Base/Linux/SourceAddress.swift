@@ -35,6 +35,12 @@ package final class SourceAddress: Sendable {
         return usable.count == 1 || destination.isHostLocal ? usable.first : nil
     }
 
+    /// Puts first the destinations that this host can reach from an address that it advertises.
+    func ordered(_ destinations: [SocketAddress]) -> [SocketAddress] {
+        let families = state.withLock { $0.addresses.filter { !$0.isHostLocal }.map(\.family) }
+        return destinations.filter { families.contains($0.family) } + destinations.filter { !families.contains($0.family) }
+    }
+
     /// The returned queue is closed when the lookup has ended.
     private func refresh() -> BlockingQueue<Void> {
         let done = BlockingQueue<Void>()
