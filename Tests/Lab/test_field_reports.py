@@ -56,6 +56,16 @@ def test_k0sctl_673_names_with_capitals(site):
     site.exercise()
 
 
+def test_docker_swarm_has_a_port_of_the_agent(site):
+    sh(site.hosts[2], "systemd-run --unit swarm systemd-socket-activate --listen 2377 cat")
+    until(lambda: ":2377" in site.hosts[2].text("ss", "-ltn"), 30, "the other process does not listen")
+    site.describe()
+    output = site.run("covey apply", status=3)
+    assert ":2377, which is used by systemd-socket-" in output and "spec.instance: 1" in output and "No host was changed" in output, output
+    site.edit("spec:\n", "spec:\n  instance: 1\n")
+    site.create()
+
+
 def test_patroni_1880_names_without_ipv6(site):
     site.set_own_names("".join(f"{host.address} {host.name}\n" for host in site.hosts))
     for host in site.hosts:

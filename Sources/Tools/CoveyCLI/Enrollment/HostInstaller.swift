@@ -40,8 +40,8 @@ struct HostInstaller: Sendable {
     /// What a host reports about its system, by name.
     private typealias Facts = [String: String]
 
-    /// The arguments are the host's address, and the names that it must resolve. A directory is usable if programs can be put into it and
-    /// run there.
+    /// The arguments are the host's address, the agent's ports, and the names that it must resolve. A directory is usable if programs can
+    /// be put into it and run there.
     private static let inspection = """
         echo "kernel $(uname -s)"; echo "architecture $(uname -m)"; echo "libc $(getconf GNU_LIBC_VERSION)"; \
         [ -d /run/systemd/system ] && echo "systemd $(systemctl --version)"; \
@@ -54,7 +54,9 @@ struct HostInstaller: Sendable {
         for path in \(InstallationLayout.allCases.map(\.binary).joined(separator: " ")); do \
         $path version > /dev/null 2>&1 && { [ -e /usr/lib/sysusers.d/covey.conf ] || [ -e /etc/sysusers.d/covey.conf ] || \
         systemctl cat covey-agent.service > /dev/null; } && echo "covey $(sha256sum < $path)"; [ -e $path ] && echo "binary $path"; done; \
-        [ ! -r /proc/net/fib_trie ] || grep -qx "[ |]*-- $1" /proc/net/fib_trie || echo "address foreign"; shift; \
+        [ ! -r /proc/net/fib_trie ] || grep -qx "[ |]*-- $1" /proc/net/fib_trie || echo "address foreign"; \
+        ss -Hltnp "( sport = :$2 or sport = :$3 )" 2> /dev/null | grep -v '"covey"' | \
+        while read -r _ _ _ socket _ users; do echo "socket:$socket by $(echo "$users" | cut -d '"' -f 2)"; done; shift 3; \
         for name in "$@"; do echo "name:$name is $(getent ahosts "$name" || getent hosts "$name")" | head -n 1; done; \
         . /etc/os-release; echo "system $PRETTY_NAME"
         """
@@ -97,7 +99,8 @@ struct HostInstaller: Sendable {
     }
 
     private func inspect(_ host: Inventory.Host, among hosts: [Inventory.Host]) throws -> Facts {
-        let output = try ssh.run(host, ["sh", "-c", Self.inspection, "sh", host.address] + Self.names(of: hosts, except: host))
+        let ports = [host.instance.agentPort, host.instance.metricsPort].map(String.init)
+        let output = try ssh.run(host, ["sh", "-c", Self.inspection, "sh", host.address] + ports + Self.names(of: hosts, except: host))
         let lines = String(decoding: output, as: UTF8.self).split(separator: "\n")
         let pairs = lines.map { $0.split(separator: " ", maxSplits: 1) }.filter { $0.count == 2 }
         return Dictionary(pairs.map { (String($0[0]), String($0[1]).reported) }) { first, _ in first }
@@ -108,7 +111,7 @@ struct HostInstaller: Sendable {
         let architecture = facts["architecture"] ?? "unknown"
         let binary = candidates.first { $0.architecture == architecture }
         let isKept = facts["covey"].map { installed in binaries.isEmpty || binary.map { installed.hasPrefix($0.sha256) } == true } ?? false
-        var problems = (isKept ? [] : Self.systemProblems(facts)) + networkProblems(host, facts, others: others)
+        var problems = (isKept ? [] : Self.systemProblems(facts)) + networkProblems(host, facts, others: others) + portProblems(host, facts)
         if facts["bus"] != nil {
             problems.append("its system bus does not run. Install the package dbus, and run: systemctl start dbus")
         }
@@ -164,6 +167,16 @@ struct HostInstaller: Sendable {
                 guard AddressText.isLoopback(String(address)) else { return nil }
                 return "it resolves \(name), which is another host, to \(address). Remove that name from this line of its /etc/hosts"
             }
+    }
+
+    private func portProblems(_ host: Inventory.Host, _ facts: Facts) -> [String] {
+        let listensEverywhere = !AddressText.isIP(host.address) || ListenAddresses(of: host, in: inventory).behindNAT != nil
+        let conflicting = ["*", "0.0.0.0", "[::]", host.address, "[\(host.address)]"].map { "socket:\($0):" }
+        return facts.filter { key, _ in key.hasPrefix("socket:") && (listensEverywhere || conflicting.contains(where: key.hasPrefix)) }
+            .map { key, owner in
+                "the agent needs \(String(key.dropFirst("socket:".count)).reported), which is used \(owner). Stop that program, or move all of "
+                    + "Covey's default ports by 100 with spec.instance: \(host.instance.number + 1)"
+            }.sorted()
     }
 
     private func upload(_ binary: Binary, to host: Inventory.Host, _ layout: InstallationLayout) throws {
