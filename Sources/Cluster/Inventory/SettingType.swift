@@ -101,7 +101,8 @@ package struct StringValidationRule: Sendable {
     }
 
     /// An IP address or a DNS name, without a port.
-    static let address = StringValidationRule("address", allowed: "an IP address or a DNS name, without a port") {
+    static let address = StringValidationRule("address", allowed: "an IP address, or a DNS name without underscores, a final dot or a port")
+    {
         AddressText.isIP($0) || AddressText.isDNSName($0)
     }
 

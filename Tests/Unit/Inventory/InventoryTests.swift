@@ -103,7 +103,8 @@ import Testing
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: {zone: a}}}",
-            "c.yaml:2:21: error: spec.hosts.kv1.address: is missing; it must be an IP address or a DNS name, without a port"),
+            "c.yaml:2:21: error: spec.hosts.kv1.address: is missing; it must be an IP address, or a DNS name without underscores, "
+                + "a final dot or a port"),
         Case(
             "metadata: {name: main}\nspec:\n  hosts:\n    kv1: 10.0.0.1\n    kv1: 10.0.0.2\n",
             "c.yaml:5:5: error: spec.hosts.kv1: is given twice; the first is in line 4"),
