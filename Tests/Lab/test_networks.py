@@ -50,7 +50,9 @@ def test_two_of_three_hosts_get_new_addresses(site):
         old = host.address
         host.change_address(f"{site.lab.network}.10{number}")
         site.edit(f": {old}", f": {host.address}")
-    site.run("covey host enroll kv1 kv2; covey apply --yes")
+    site.run("covey host enroll kv1 kv2")
+    assert "covey apply" in site.run("covey recover plan", status=3)
+    site.run("covey apply --yes")
     site.expect_intact()
     assert site.member_ids() == members
 
@@ -82,6 +84,17 @@ def test_names_whose_ipv6_addresses_are_firewalled(site):
         site.set_names(host, names)
     site.set_own_names(names)
     site.describe(NAMES)
+    site.create()
+    site.exercise()
+
+
+def test_a_host_that_has_ipv6_although_its_name_has_not(site):
+    names = [f"{host.name}.example.test" for host in site.hosts]
+    for number, host in enumerate(site.hosts, 1):
+        sh(host, f"ip address add fd73::1{number}/64 dev eth0 nodad; echo 'precedence fc00::/7 200' > /etc/gai.conf")
+    records = [(host.address, name) for host, name in zip(site.hosts, names)] + [("fd73::11", names[0]), ("fd73::12", names[1])]
+    site.set_zone("".join(f"{address} {name}\n" for address, name in records))
+    site.describe(names)
     site.create()
     site.exercise()
 

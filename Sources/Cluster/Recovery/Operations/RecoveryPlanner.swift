@@ -111,6 +111,9 @@ package struct RecoveryPlanner: Sendable {
                         "If the cause in its journal cannot be repaired",
                         .planRecovery(excluding: coordinator.agents.excluded.sorted() + crashing))
                 }
+                if coordinator.agents.excluded.isEmpty, case let moved = assessment.voters.filter(\.isCutOff).map(\.name), !moved.isEmpty {
+                    throw Refusal("QUORUM", "\(what): only the address of \(moved.joined(separator: ", ")) has changed", "Run", .apply)
+                }
                 throw start.isEmpty
                     ? Refusal(
                         "QUORUM", "\(what): enough members are running, but they cannot reach each other",
