@@ -164,6 +164,38 @@ def test_a_dead_member_stays_until_its_successor_can_listen(site):
     assert site.member_ids() == members
 
 
+def test_a_start_that_systemd_has_queued_is_named_and_costs_no_member(site):
+    site.describe()
+    site.add_spare()
+    site.create()
+    members, late = site.member_ids(), site.hosts[1]
+    for host in (late, site.extra):
+        waiting = "[Unit]\nBefore=network-online.target\n[Service]\nType=oneshot\nExecStart=/bin/sleep infinity\n"
+        host.run(["tee", "/etc/systemd/system/wait-online.service"], input=waiting)
+        sh(host, "systemctl stop network-online.target; systemctl start --no-block wait-online")
+    sh(late, f"systemctl stop {UNIT}; systemctl start --no-block {UNIT}")
+    site.wait_for_status("[unit.queued] the server on kv2 is queued, while systemd waits for wait-online.service")
+    assert "systemd waits for wait-online.service" in site.run("covey member replace kv2 kv4 --yes", status=3)
+    sh(late, "systemctl stop wait-online")
+    site.expect_intact()
+    assert site.member_ids() == members
+
+
+def test_a_spare_that_cannot_start_the_unit_costs_no_member(site):
+    site.describe()
+    site.add_spare()
+    site.create()
+    site.hosts[1].power_loss()
+    dropin = "/etc/systemd/system/covey-server@.service.d"
+    obstacles = {"[Service]\nSupplementaryGroups=missing": "step GROUP", "[Unit]\nRequires=missing.service": "missing.service"}
+    for setting, cause in obstacles.items():
+        sh(site.extra, f"mkdir -p {dropin}; echo '{setting}' > {dropin}/site.conf")
+        assert cause in site.run("covey member replace kv2 kv4 --yes", status=3)
+    sh(site.extra, f"rm -r {dropin}")
+    assert "covey-trial" not in sh(site.extra, "systemctl list-units --all; ls /run/systemd/system")
+    site.run("covey member replace kv2 kv4 --yes")
+
+
 def test_a_server_that_cannot_start_is_quoted_by_the_bootstrap(site):
     dropin = f"/etc/systemd/system/{UNIT}.d"
     sh(site.hosts[1], f"mkdir -p {dropin}; printf '[Service]\\nLimitFSIZE=1M\\n' > {dropin}/site.conf")

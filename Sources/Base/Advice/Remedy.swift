@@ -71,6 +71,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     case checkDisk(host: String)
     case mountDisks(host: String)
     case readKernelLog(host: String)
+    case listJobs(host: String)
     /// `instance` has the arguments that select the agent.
     case onAgent(AgentCommand, instance: [String] = [])
 
@@ -113,7 +114,9 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     /// Whether it repairs a host. Such causes are removed before a command is tried again.
     package var isOnHost: Bool {
         switch self {
-        case .startAgent, .restartServer, .reloadUnits, .findListeners, .synchronizeClock, .checkDisk, .mountDisks, .readKernelLog: true
+        case .startAgent, .restartServer, .reloadUnits, .findListeners, .synchronizeClock, .checkDisk, .mountDisks, .readKernelLog,
+            .listJobs:
+            true
         default: false
         }
     }
@@ -188,6 +191,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .checkDisk(let host): return "df -h /var/lib/covey /var/lib/covey-agent /etc/covey (on \(host))"
         case .mountDisks(let host): return "mount -a (on \(host))"
         case .readKernelLog(let host): return "journalctl -k -n 100 (on \(host))"
+        case .listJobs(let host): return "systemctl list-jobs (on \(host))"
         case .onAgent(let command, let instance): return (["covey agent"] + command.words + instance).joined(separator: " ")
         }
     }

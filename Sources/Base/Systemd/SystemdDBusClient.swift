@@ -66,6 +66,7 @@ package final class InhibitorLock {
     }
 
     private static let timeout: UInt64 = 25_000_000
+    private static let stopTimeMax: UInt64 = 10_000_000_000
     private static let unitInterface = "org.freedesktop.systemd1.Unit"
     private static let unknownUnitErrors = ["org.freedesktop.systemd1.NoSuchUnit", "org.freedesktop.DBus.Error.FileNotFound"]
 
@@ -101,6 +102,14 @@ package final class InhibitorLock {
             // A unit that is not loaded has no failures.
             if error.name != "org.freedesktop.systemd1.NoSuchUnit" { throw error }
         }
+    }
+
+    /// Stopping is asynchronous, so this waits for a failure that occurs on the way.
+    package func stopAndResetFailed(_ unit: String) throws(DBusError) {
+        try stop(unit)
+        let end = Clock.monotonic() + Self.stopTimeMax
+        while Clock.monotonic() < end, !["inactive", "failed"].contains(try activeState(unit)) { usleep(20_000) }
+        try resetFailed(unit)
     }
 
     package func enable(_ unit: String) throws(DBusError) { try files("EnableUnitFiles", [unit], force: true) }
@@ -157,6 +166,13 @@ package final class InhibitorLock {
     package func activeState(_ unit: String) throws(DBusError) -> String {
         guard let path = try loadedPath(of: unit) else { return "inactive" }
         return try activeState(at: path)
+    }
+
+    /// Nil unless the unit has a job that waits for others. Otherwise the units whose jobs are running.
+    package func jobsAhead(of unit: String) throws(DBusError) -> [String]? {
+        let jobs = try rows("ListJobs", signature: "usssoo")
+        guard jobs.contains(where: { $0[1] == unit && $0[3] == "waiting" }) else { return nil }
+        return jobs.filter { $0[3] == "running" }.map { $0[1] }.sorted()
     }
 
     /// Whether the service has had a process since the host has booted.
@@ -258,23 +274,7 @@ package final class InhibitorLock {
 
     /// The `who` of each inhibitor lock that is held.
     package func inhibitorOwners() throws(DBusError) -> [String] {
-        var error = unsafe sd_bus_error()
-        defer { unsafe sd_bus_error_free(&error) }
-        let reply = unsafe try send("ListInhibitors", of: .login1, { _ in 0 }, &error)
-        defer { unsafe sd_bus_message_unref(reply) }
-        var owners: [String] = []
-        var result = unsafe sd_bus_message_enter_container(reply, CChar(UInt8(ascii: "a")), "(ssssuu)")
-        while result >= 0 {
-            result = unsafe sd_bus_message_enter_container(reply, CChar(UInt8(ascii: "r")), "ssssuu")
-            if result == 0 { return owners }
-            var who: UnsafePointer<CChar>?
-            if result >= 0 { result = unsafe sd_bus_message_skip(reply, "s") }
-            if result >= 0 { result = unsafe sd_bus_message_read_basic(reply, CChar(UInt8(ascii: "s")), &who) }
-            if let who = unsafe who { owners.append(unsafe String(cString: who)) }
-            if result >= 0 { result = unsafe sd_bus_message_skip(reply, "ssuu") }
-            if result >= 0 { result = unsafe sd_bus_message_exit_container(reply) }
-        }
-        throw unsafe failure(result, error, "ListInhibitors")
+        try rows("ListInhibitors", of: .login1, signature: "ssssuu").map { $0[1] }
     }
 
     private func logindProperty(_ name: String, _ kind: Unicode.Scalar) throws(DBusError) -> UInt64 {
@@ -301,6 +301,33 @@ package final class InhibitorLock {
     private static func append(_ message: OpaquePointer, _ flag: Bool) -> Int32 {
         var value: Int32 = flag ? 1 : 0
         return unsafe sd_bus_message_append_basic(message, CChar(UInt8(ascii: "b")), &value)
+    }
+
+    /// Calls a method that returns an array of structures. Fields that are not strings are left empty.
+    private func rows(_ method: String, of service: Service = .systemd1, signature: String) throws(DBusError) -> [[String]] {
+        var error = unsafe sd_bus_error()
+        defer { unsafe sd_bus_error_free(&error) }
+        let reply = unsafe try send(method, of: service, { _ in 0 }, &error)
+        defer { unsafe sd_bus_message_unref(reply) }
+        var rows: [[String]] = []
+        var result = unsafe sd_bus_message_enter_container(reply, CChar(UInt8(ascii: "a")), "(\(signature))")
+        while result >= 0 {
+            result = unsafe sd_bus_message_enter_container(reply, CChar(UInt8(ascii: "r")), signature)
+            if result == 0 { return rows }
+            var row: [String] = []
+            for kind in signature where result >= 0 {
+                var text: UnsafePointer<CChar>?
+                if kind == "s" {
+                    result = unsafe sd_bus_message_read_basic(reply, CChar(UInt8(ascii: "s")), &text)
+                } else {
+                    result = unsafe sd_bus_message_skip(reply, String(kind))
+                }
+                row.append(unsafe text.map { unsafe String(cString: $0) } ?? "")
+            }
+            rows.append(row)
+            if result >= 0 { result = unsafe sd_bus_message_exit_container(reply) }
+        }
+        throw unsafe failure(result, error, method)
     }
 
     private func call(_ method: String, of service: Service = .systemd1, _ fill: (OpaquePointer) -> Int32) throws(DBusError) {

@@ -58,6 +58,9 @@ import Testing
         let cases = Set(source.matches(of: #/\n        case \.(\w+)/#).map(\.output.1))
         #expect(cases.count > 60)
         let others = cases.filter { !own.contains(".\($0)") }.sorted()
-        #expect(others == ["checkDisk", "findListeners", "mountDisks", "readKernelLog", "reloadUnits", "startAgent", "synchronizeClock"])
+        #expect(
+            others == [
+                "checkDisk", "findListeners", "listJobs", "mountDisks", "readKernelLog", "reloadUnits", "startAgent", "synchronizeClock",
+            ])
     }
 }

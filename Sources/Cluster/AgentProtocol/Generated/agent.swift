@@ -2517,11 +2517,12 @@ package enum AgentPB {
         package var measureDisk: Bool = false
         package var binary: String = ""
         package var portAddresses: [String] = []
+        package var triesStart: Bool = false
 
         package init() {}
         package init(
             cluster: String = "", ports: [UInt64] = [], address: String = "", dataDirectory: String = "", measureDisk: Bool = false,
-            binary: String = "", portAddresses: [String] = []
+            binary: String = "", portAddresses: [String] = [], triesStart: Bool = false
         ) {
             self.cluster = cluster
             self.ports = ports
@@ -2530,6 +2531,7 @@ package enum AgentPB {
             self.measureDisk = measureDisk
             self.binary = binary
             self.portAddresses = portAddresses
+            self.triesStart = triesStart
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2542,12 +2544,14 @@ package enum AgentPB {
                 case 5: try reader.read(&measureDisk)
                 case 6: try reader.read(&binary)
                 case 7: try reader.read(&portAddresses)
+                case 8: try reader.read(&triesStart)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(8, triesStart)
             writer.field(7, portAddresses)
             writer.field(6, binary)
             writer.field(5, measureDisk)
@@ -2567,6 +2571,7 @@ package enum AgentPB {
                 FieldDescriptor(5, "measure_disk", .bool),
                 FieldDescriptor(6, "binary", .string),
                 FieldDescriptor(7, "port_addresses", .string, .repeated),
+                FieldDescriptor(8, "tries_start", .bool),
             ])
     }
 
@@ -2747,12 +2752,13 @@ package enum AgentPB {
         package var hasDifferentData: Bool = false
         package var exitSignal: Int32 = 0
         package var failure: String = ""
+        package var queuedBehind: String = ""
 
         package init() {}
         package init(
             active: String = "", sub: String = "", status: String = "", mainProcess: Int32 = 0, restarts: UInt32 = 0, exitStatus: Int32 = 0,
             isEnabled: Bool = false, isMasked: Bool = false, lastError: String = "", hasDifferentData: Bool = false, exitSignal: Int32 = 0,
-            failure: String = ""
+            failure: String = "", queuedBehind: String = ""
         ) {
             self.active = active
             self.sub = sub
@@ -2766,6 +2772,7 @@ package enum AgentPB {
             self.hasDifferentData = hasDifferentData
             self.exitSignal = exitSignal
             self.failure = failure
+            self.queuedBehind = queuedBehind
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2783,12 +2790,14 @@ package enum AgentPB {
                 case 10: try reader.read(&hasDifferentData)
                 case 11: try reader.read(&exitSignal)
                 case 12: try reader.read(&failure)
+                case 13: try reader.read(&queuedBehind)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(13, queuedBehind)
             writer.field(12, failure)
             writer.field(11, exitSignal)
             writer.field(10, hasDifferentData)
@@ -2818,6 +2827,7 @@ package enum AgentPB {
                 FieldDescriptor(10, "has_different_data", .bool),
                 FieldDescriptor(11, "exit_signal", .int32),
                 FieldDescriptor(12, "failure", .string),
+                FieldDescriptor(13, "queued_behind", .string),
             ])
     }
 

@@ -38,6 +38,8 @@ package protocol ServiceBackend: BackupWorkerBackend {
     func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool
     /// The unit's files have changed.
     func reload() throws(SupervisorError)
+    /// Throws if the supervisor could not start a process as it would start the server. Leaves nothing behind.
+    func tryStart(_ cluster: String) throws(SupervisorError)
     /// Returns before the server has started; `state` reports the progress.
     func start(_ cluster: String) throws(SupervisorError)
     func stop(_ cluster: String) throws(SupervisorError)
@@ -69,6 +71,7 @@ extension ServiceBackend {
     package func missingParts() throws(SystemError) -> [String] { [] }
     package func mountPoints() throws(SystemError) -> [String]? { nil }
     package func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool { true }
+    package func tryStart(_ cluster: String) throws(SupervisorError) {}
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String] { [] }

@@ -55,7 +55,8 @@ package struct StartupMonitor: Sendable {
         first = first ?? unit.restarts
         down = unit.active == "inactive" || unit.active == "failed" ? down + 1 : 0
         if ends >= exitsMax { return "its server exited \(ends) times since it was started\(unit.lastLogSuffix)" }
-        return down >= Self.pollsDownMax ? "its server is \(unit.active), \(unit.ending)\(unit.lastLogSuffix)" : nil
+        guard down >= Self.pollsDownMax else { return nil }
+        return "its server is " + (unit.queuedBehind.isEmpty ? "\(unit.active), \(unit.ending)\(unit.lastLogSuffix)" : unit.summary)
     }
 }
 
@@ -67,5 +68,8 @@ extension AgentPB.UnitState {
     package var ending: String { exitSignal == 0 ? "exit \(exitStatus)" : "killed by signal \(exitSignal)" }
 
     /// `activating (auto-restart)`
-    package var summary: String { "\(active)\(sub.isEmpty || sub == active ? "" : " (\(sub))")" }
+    package var summary: String {
+        guard queuedBehind.isEmpty else { return "queued, while systemd waits for \(queuedBehind.reported)" }
+        return "\(active)\(sub.isEmpty || sub == active ? "" : " (\(sub))")"
+    }
 }

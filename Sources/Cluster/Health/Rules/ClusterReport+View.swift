@@ -513,6 +513,9 @@ extension ClusterView {
         if record?.drained.contains(name) == true {
             return symptom(.serverStopped, "is stopped, because the host is drained. After its maintenance")
         }
+        if let unit = agents[name]?.unit, !unit.queuedBehind.isEmpty {
+            return Symptom(.serverQueued, on: name, .healthy, "the server on \(name) is \(unit.summary)", [.listJobs(host: name)])
+        }
         let failure = agents[name]?.unit?.failure ?? ""
         return failure.isEmpty ? symptom(.serverStopped, "is stopped") : symptom(.serverFailed, "has failed (\(failure))")
     }

@@ -92,6 +92,7 @@ package struct FindingCode: Sendable, Hashable {
     static let hostUnreachable = FindingCode("host.unreachable", .serverState)
     static let hostRebooting = FindingCode("host.rebooting", .serverState)
     static let serverStopped = FindingCode("unit.stopped", .serverState)
+    static let serverQueued = FindingCode("unit.queued", .serverState)
     static let serverFailed = FindingCode("unit.failed", .serverState)
     static let memberHung = FindingCode("member.hung", .serverState)
     static let memberIsolated = FindingCode("member.isolated", .serverState)

@@ -27,13 +27,14 @@ package enum UnitFiles {
 
         """
 
-    static let server = """
+    package static let server = """
         # One member of a key-value cluster; the instance is the cluster's name.
         [Unit]
         Description=Key-value server, cluster %i
         Documentation=man:covey-server(8)
-        Wants=network-online.target time-sync.target
-        After=network-online.target time-sync.target
+        # Not time-sync.target: without an NTP server, that would keep the whole cluster down after a power cut.
+        Wants=network-online.target
+        After=network-online.target
         # A member that cannot start is retried forever, because the cluster needs it.
         StartLimitIntervalSec=0
         AssertPathExists=/etc/covey/%i/server.yaml

@@ -2,7 +2,6 @@
 
 import AgentProtocol
 import Crypto
-import Glibc
 import IO
 import Inventory
 import Linux
@@ -44,11 +43,13 @@ package final class SystemdBackend: ServiceBackend {
         let isFenced: Bool
         do throws(SystemError) { isFenced = try foreign.isFenced(unit) } catch { throw SupervisorError(description: "\(error)") }
         let status = try withBus { bus throws(DBusError) in try bus.status(unit) }
+        let mayBeQueued = status.loadState == "loaded" && status.mainProcess == 0
+        let ahead = mayBeQueued ? try withBus { bus throws(DBusError) in try bus.jobsAhead(of: unit) } : nil
         return AgentPB.UnitState(
             active: status.activeState, sub: status.subState, status: status.statusText,
             mainProcess: status.mainProcess,
             restarts: status.restarts, exitStatus: status.exitStatus, isEnabled: status.isEnabled,
-            isMasked: status.isMasked || isFenced, exitSignal: status.exitSignal)
+            isMasked: status.isMasked || isFenced, exitSignal: status.exitSignal, queuedBehind: ahead?.joined(separator: ", ") ?? "")
     }
 
     package func needsReload(_ cluster: String) throws(SupervisorError) -> Bool {
@@ -80,6 +81,12 @@ package final class SystemdBackend: ServiceBackend {
         guard let unit = try adoptedUnit(cluster), Inventory.Host.sharedUnits.contains(unit) else { return }
         throw SupervisorError(
             description: "the member runs under \(unit), which also runs other workloads: Covey monitors it but never starts or stops it")
+    }
+
+    package func tryStart(_ cluster: String) throws(SupervisorError) {
+        let failure: String?
+        do { failure = try TrialUnit(cluster: cluster).run() } catch { failure = "\(error)" }
+        if let failure { throw SupervisorError(description: failure) }
     }
 
     package func start(_ cluster: String) throws(SupervisorError) {
@@ -146,7 +153,7 @@ package final class SystemdBackend: ServiceBackend {
             } else {
                 try bus.stop(timer)
                 // A failure of the last check would otherwise stay in `systemctl --failed` forever.
-                try stopAndResetFailed("covey-health@\(cluster).service", bus)
+                try bus.stopAndResetFailed("covey-health@\(cluster).service")
             }
         }
     }
@@ -158,16 +165,6 @@ package final class SystemdBackend: ServiceBackend {
             try bus.start(service)
         }
     }
-
-    /// Stops a unit and clears its failure. Stopping is asynchronous, so this waits for a failure that occurs on the way.
-    private func stopAndResetFailed(_ unit: String, _ bus: SystemdDBusClient) throws(DBusError) {
-        try bus.stop(unit)
-        let end = Clock.monotonic() + Self.stopTimeMax
-        while Clock.monotonic() < end, !["inactive", "failed"].contains(try bus.activeState(unit)) { usleep(20_000) }
-        try bus.resetFailed(unit)
-    }
-
-    private static let stopTimeMax: UInt64 = 10_000_000_000
 
     package func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)

@@ -63,6 +63,10 @@ package struct PreflightChecks {
             checks += [units] + linkedStateDirectory() + closedDirectories(above: directories) + directories.flatMap(hiddenTarget)
         }
         checks.append(executableMountCheck())
+        // The other checks name their causes more precisely. A slow disk does not prevent a start.
+        if request.triesStart, !checks.contains(where: { $0.verdict == .fail && $0.name != "disk.fdatasync" }) {
+            checks += try trialStart()
+        }
         if !request.binary.isEmpty {
             let version = response.engineVersion
             checks.append(
@@ -299,6 +303,14 @@ package struct PreflightChecks {
             }
             return [check("data.sandbox", .fail, "\(data) leads to \(target), but \(reason)")]
         } catch { return [check("data.sandbox", .fail, "\(error)")] }
+    }
+
+    private func trialStart() throws(AgentError) -> [AgentPB.Check] {
+        guard machine.inventory?.adoptedUnit(of: machine.name) == nil, try machine.unit().mainProcess == 0 else { return [] }
+        do throws(SupervisorError) { try machine.backend.tryStart(machine.cluster) } catch {
+            return [check("unit.start", .fail, "a trial start of the server's unit has failed: \(error)")]
+        }
+        return []
     }
 
     private var units: AgentPB.Check {

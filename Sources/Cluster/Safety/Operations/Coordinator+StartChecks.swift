@@ -12,7 +12,8 @@ extension AgentPB.DescribeRequest {
         let listeners = ListenAddresses(of: host, in: inventory).listeners
         self.init(
             cluster: inventory.name, ports: (listeners.map(\.port) + [host.metricsPort]).map { UInt64($0) },
-            address: listeners[0].address, dataDirectory: inventory.dataDirectory, portAddresses: listeners.map(\.address))
+            address: listeners[0].address, dataDirectory: inventory.dataDirectory, portAddresses: listeners.map(\.address), triesStart: true
+        )
     }
 }
 
@@ -42,7 +43,7 @@ extension Coordinator {
         let failures = try await inventory.hosts.filter { names.contains($0.name) }.concurrently {
             [agents] host -> [(String, AgentPB.Check)] in
             let request = AgentPB.DescribeRequest(host, of: inventory)
-            let response: AgentPB.DescribeResponse = try await agents.call(host.name, RPC.Agent.describe, request, seconds: 30)
+            let response: AgentPB.DescribeResponse = try await agents.call(host.name, RPC.Agent.describe, request, seconds: 60)
             return response.checks.filter { $0.verdict == .fail }.map { (host.name, $0) }
         }.joined()
         // A server that cannot bind would be restarted until the other process ends, and then take its port.
@@ -50,7 +51,8 @@ extension Coordinator {
             "\(host) cannot listen on port \(check.name.dropFirst(5)) of \(check.evidence)".reported
         }
         let obstacles = [
-            "listen.address", "releases.exec", "data.link", "data.access", "data.sandbox", HealthProblem.missingMount.rawValue,
+            "listen.address", "releases.exec", "data.link", "data.access", "data.sandbox", "unit.start",
+            HealthProblem.missingMount.rawValue,
         ]
         let others = failures.filter { obstacles.contains($1.name) }
         var lines = others.map { "HOSTS: \($0): \($1.evidence.reported)." }

@@ -119,7 +119,7 @@ struct ClusterPreflight {
             request.measureDisk = true
             request.binary = inventory.installedBinary ?? ""
             do throws(OperationError) {
-                return .success(try await session.agents.call(host.name, RPC.Agent.describe, request, seconds: 30))
+                return .success(try await session.agents.call(host.name, RPC.Agent.describe, request, seconds: 60))
             } catch { return .failure(error) }
         }
         var found: [(host: String, check: AgentPB.Check)] = []

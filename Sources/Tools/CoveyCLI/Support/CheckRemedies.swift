@@ -28,6 +28,8 @@ struct CheckRemedies {
         case "data.access": "run chmod a+x on that directory, which does not reveal its entries"
         case "peers.source": "never boot a clone of a member's machine where it can reach this host"
         case "data.sandbox": "replace the link with a bind mount, or use a path below /var/lib, /srv or /mnt"
+        case "unit.start":
+            "on \(host), see systemctl list-jobs, the drop-ins of the server, and journalctl -u covey-trial@\(inventory.name)"
         case "releases.exec": "server binaries are run from there: mount -o remount,exec that file system, and correct /etc/fstab"
         case "listen.address": "correct it in \(file.path), or if the host is behind NAT, set spec.network.listen: 0.0.0.0"
         case "systemd.bus": "the agent must reach systemd over the system bus"
