@@ -89,12 +89,12 @@ def test_names_whose_ipv6_addresses_are_firewalled(site):
 
 
 def test_a_host_that_has_ipv6_although_its_name_has_not(site):
-    names = [f"{host.name}.example.test" for host in site.hosts]
+    names = zone(["fd73::11", "fd73::12"]) + zone(host.address for host in site.hosts)
     for number, host in enumerate(site.hosts, 1):
         sh(host, f"ip address add fd73::1{number}/64 dev eth0 nodad; echo 'precedence fc00::/7 200' > /etc/gai.conf")
-    records = [(host.address, name) for host, name in zip(site.hosts, names)] + [("fd73::11", names[0]), ("fd73::12", names[1])]
-    site.set_zone("".join(f"{address} {name}\n" for address, name in records))
-    site.describe(names)
+        site.set_names(host, names)
+    site.set_own_names(names)
+    site.describe(NAMES)
     site.create()
     site.exercise()
 

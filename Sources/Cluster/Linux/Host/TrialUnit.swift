@@ -59,6 +59,7 @@ struct TrialUnit {
     }
 
     private func start(_ bus: SystemdDBusClient) throws(DBusError) -> String? {
+        let earlier = setupErrors
         try bus.start(name)
         let end = Clock.monotonic() + Self.timeMax
         while true {
@@ -66,7 +67,7 @@ struct TrialUnit {
             let ahead = try bus.jobsAhead(of: name)
             switch try bus.activeState(name) {
             case "active": return nil
-            case "failed": return "exit \(try bus.status(name).exitStatus): \(JournalReader.lastMessage(of: name))"
+            case "failed": return "exit \(try bus.status(name).exitStatus): \(cause(after: earlier))"
             case "inactive" where ahead == nil: return "systemd has skipped it, because a dependency or a condition has failed"
             case _ where Clock.monotonic() < end: usleep(50_000)
             default:
@@ -74,6 +75,27 @@ struct TrialUnit {
                 return "it is queued, while systemd waits for \(ahead.joined(separator: ", "))"
             }
         }
+    }
+
+    /// What systemd has logged when it could not set up the unit's process, newest first.
+    private var setupErrors: [String] {
+        var messages: [String] = []
+        JournalReader.forEachNewestFirst(["UNIT=\(name)", "MESSAGE_ID=641257651c1b4ec9a8624d7a40a9e1e7"]) {
+            messages.append($0)
+            return true
+        }
+        return messages
+    }
+
+    /// The journal may get the message after the unit has failed.
+    private func cause(after earlier: [String]) -> String {
+        let end = Clock.monotonic() + 2_000_000_000
+        while Clock.monotonic() < end {
+            if case let errors = setupErrors, errors != earlier, let newest = errors.first { return newest }
+            usleep(50_000)
+        }
+        let output = JournalReader.lastMessage(of: name)
+        return output.isEmpty ? "see the journal of \(name)" : output
     }
 
     private func remove(_ bus: SystemdDBusClient) throws {
