@@ -191,7 +191,9 @@ def test_a_spare_that_cannot_start_the_unit_costs_no_member(site):
     for setting, cause in obstacles.items():
         sh(site.extra, f"mkdir -p {dropin}; echo '{setting}' > {dropin}/site.conf")
         assert cause in site.run("covey member replace kv2 kv4 --yes", status=3)
-    sh(site.extra, f"rm -r {dropin}")
+    sh(site.extra, f"rm -r {dropin}; mount -t tmpfs -o nr_inodes=1 full /var/log")
+    assert "No space left" in site.run("covey member replace kv2 kv4 --yes", status=3)
+    sh(site.extra, "umount /var/log")
     assert "covey-trial" not in sh(site.extra, "systemctl list-units --all; ls /run/systemd/system")
     site.run("covey member replace kv2 kv4 --yes")
 

@@ -10,7 +10,7 @@ struct TrialUnit {
     /// Well below the agent's watchdog interval, and the time that its callers wait.
     private static let timeMax: UInt64 = 20_000_000_000
 
-    /// Takes away what needs the member's files, what creates directories, and what reacts to a server that runs.
+    /// Takes away what needs the member's files, and what reacts to a server that runs. systemd still creates the empty directories.
     private static let overrides = """
         [Unit]
         Description=Trial start of the server of cluster %i
@@ -20,8 +20,6 @@ struct TrialUnit {
         RemainAfterExit=yes
         Restart=no
         WatchdogSec=0
-        StateDirectory=
-        LogsDirectory=
         ReadWritePaths=
         ExecStart=
         ExecStart=/bin/true
@@ -67,7 +65,7 @@ struct TrialUnit {
             let ahead = try bus.jobsAhead(of: name)
             switch try bus.activeState(name) {
             case "active": return nil
-            case "failed": return "exit \(try bus.status(name).exitStatus): \(cause(after: earlier))"
+            case "failed": return cause(after: earlier)
             case "inactive" where ahead == nil: return "systemd has skipped it, because a dependency or a condition has failed"
             case _ where Clock.monotonic() < end: usleep(50_000)
             default:
