@@ -176,7 +176,7 @@ def test_a_name_server_that_is_down_is_not_taken_for_an_unknown_name(site):
     site.wait_for_status("name resolution")
 
 
-def test_members_rejoin_while_the_first_name_server_is_down(site):
+def test_members_rejoin_and_join_while_the_first_name_server_is_down(site):
     site.set_zone(zone(host.address for host in site.hosts))
     site.describe(NAMES)
     site.create()
@@ -187,6 +187,7 @@ def test_members_rejoin_while_the_first_name_server_is_down(site):
     sh(site.hosts[2], f"systemctl restart --no-block {AGENT} {UNIT}")
     site.wait_until_healthy(180)
     site.run("covey restart kv2")
+    site.run("covey member rebuild kv1 --yes")
     site.expect_intact()
 
 

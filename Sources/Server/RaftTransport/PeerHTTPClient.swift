@@ -59,8 +59,14 @@ package struct PeerResponse: Sendable, Equatable {
 
 package struct PeerFailure: Error, Equatable, Sendable, CustomStringConvertible {
     package var description: String
+    package var isTimeout = false
 
     package init(description: String) { self.description = description }
+
+    fileprivate init(_ error: HTTPClientError) {
+        description = "\(error)"
+        if case .timeout = error { isTimeout = true }
+    }
 }
 
 package typealias PeerResult = Result<PeerResponse, PeerFailure>
@@ -137,7 +143,7 @@ package enum PeerHTTPClient {
         }
 
         func ended() { finish(.success(response)) }
-        func failed(_ error: HTTPClientError) { next(PeerFailure(description: "\(error)")) }
+        func failed(_ error: HTTPClientError) { next(PeerFailure(error)) }
 
         private func finish(_ result: PeerResult) {
             let done = done

@@ -228,7 +228,9 @@ package struct HandshakeProbe: Sendable {
             let now = Clock.monotonic()
             var pollEntry = pollfd(fd: descriptor, events: Int16(events), revents: 0)
             guard now < end, unsafe poll(&pollEntry, 1, Int32((end - now) / 1_000_000) + 1) == 1 else {
-                var failure = Failure(description: "handshake timed out", isTimeout: true)
+                // A member looks up the names in a peer's certificate before it responds.
+                let late = "no response after the handshake. If a name server is slow there, the next attempt will work"
+                var failure = Failure(description: isAfterHandshake ? late : "handshake timed out", isTimeout: true)
                 failure.isAfterHandshake = isAfterHandshake
                 throw failure
             }

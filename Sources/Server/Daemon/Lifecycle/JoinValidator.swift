@@ -31,6 +31,7 @@ final class JoinValidator {
     private(set) var version: ClusterVersion?
     /// The format of the member that responded.
     private(set) var dataFormat = DataFormat.newest
+    private var hasTimedOut = false
 
     init(
         _ loop: EventLoop, _ transport: PeerTransport, _ configuration: ServerConfiguration, _ cluster: CLI.InitialCluster,
@@ -58,6 +59,7 @@ final class JoinValidator {
             transport.fetch(PeerRequest([url], "/members?data-format=true", timeout: timeout)) { [self] result in
                 guard case .success(let response) = result, let remote = JoinValidator.remote(response) else {
                     if case .failure(let failure) = result {
+                        hasTimedOut = hasTimedOut || failure.isTimeout
                         log("failed to get cluster response", [("peer-url", url), ("error", "\(failure)")])
                     }
                     return next()
@@ -102,11 +104,11 @@ final class JoinValidator {
 
     /// Determines this member's ID and the cluster ID by querying the members of an existing cluster.
     func join(_ done: @escaping (Result<WALMemberIdentity, Failure>) -> Void) {
-        join(until: Linux.Clock.monotonic() + Self.timeout, done)
+        join(since: Linux.Clock.monotonic(), done)
     }
 
     /// A lagging member may not know of this one yet, so every member is queried repeatedly before a mismatch is reported.
-    private func join(until end: UInt64, _ done: @escaping (Result<WALMemberIdentity, Failure>) -> Void) {
+    private func join(since start: UInt64, _ done: @escaping (Result<WALMemberIdentity, Failure>) -> Void) {
         var misfit: Failure?
         var found: (RemoteClusterInfo, MemberID)?
         fetch(timeout: 10_000_000_000) { [self] remote in
@@ -124,19 +126,18 @@ final class JoinValidator {
                     done(.success(WALMemberIdentity(member: own, cluster: remote.id)))
                 }
             }
-            guard let misfit else {
-                return done(
-                    .failure(
-                        Failure(
-                            description: "cannot fetch cluster info from peer urls: "
-                                + "could not retrieve cluster information from the given URLs")))
+            let patience = hasTimedOut ? Self.timeoutOfSlowNetwork : misfit == nil ? 0 : Self.timeout
+            guard Linux.Clock.monotonic() < start + patience else {
+                let silence = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
+                return done(.failure(misfit ?? Failure(description: silence)))
             }
-            guard Linux.Clock.monotonic() < end else { return done(.failure(misfit)) }
-            loop.schedule(after: Self.pause) { [weak self] in self?.join(until: end, done) }
+            loop.schedule(after: Self.pause) { [weak self] in self?.join(since: start, done) }
         }
     }
 
     private static let timeout: UInt64 = 3_000_000_000
+    /// The first lookup of each name, here and on the members, can outlast a connection attempt. Only this process keeps the results.
+    private static let timeoutOfSlowNetwork: UInt64 = 60_000_000_000
     private static let pause: UInt64 = 200_000_000
 
     /// Finds this member in a list, if the list agrees with --initial-cluster.
