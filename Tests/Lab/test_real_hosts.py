@@ -59,22 +59,31 @@ def test_a_late_disk_is_named_and_waited_for(site, fstab):
     site.expect_intact()
 
 
-def test_a_bind_mount_does_not_hide_a_late_disk(site):
-    disk = "mount --bind /var/lib/covey/disk /mnt/disk"
+@pytest.mark.parametrize("point, source, between", [
+    ("/mnt/disk", "/mnt/disk", ""), ("/home", "/home/etcd", ""), ("/mnt/disk", "/data/etcd", "/data")])
+def test_a_bind_mount_does_not_hide_a_late_disk(site, point, source, between):
+    """The agent's sandbox hides /home."""
+    disk = f"mount --bind /var/lib/covey/disk {point}"
+    binds = [(point, between)] * bool(between) + [(source, "/srv/etcd")]
+    fstab = "".join(f"{origin} {target} none bind,nofail 0 0\n" for origin, target in binds)
     for host in site.hosts:
         sh(host, f"""
-            mkdir /var/lib/covey/disk /mnt/disk /srv/etcd; echo '/mnt/disk /srv/etcd none bind,nofail 0 0' >> /etc/fstab
-            systemctl daemon-reload; {disk}; mount -a""")
+            mkdir -p /var/lib/covey/disk/etcd {point}/etcd /srv/etcd {between}; cp -a {point}/. /var/lib/covey/disk
+            echo '{fstab}' >> /etc/fstab; systemctl daemon-reload; {disk}; mount -a""")
     site.describe()
     site.edit("storage: {", "storage: {dataDir: /srv/etcd/main, ")
     site.create()
     members, late = site.member_ids(), site.hosts[1]
-    sh(late, f"systemctl stop {AGENT} {UNIT}; umount /srv/etcd /mnt/disk; mount -a; mount --make-private /srv/etcd; systemctl start {AGENT}")
-    site.wait_for_status("kv2: /mnt/disk is not mounted")
+    sh(late, f"""
+        systemctl stop {AGENT} {UNIT}; umount /srv/etcd {between} {point}; mount -a
+        for path in /srv/etcd {between}; do mount --make-private $path; done; systemctl start {AGENT}""")
+    site.wait_for_status(f"kv2: {point} is not mounted")
     site.run("covey member rebuild kv2 --yes", status=3)
     sh(late, disk)
-    site.wait_for_status("Run umount /srv/etcd first")
-    sh(late, "umount /srv/etcd; mount -a")
+    for _, target in binds:
+        site.wait_for_status(f"Run umount {target} first")
+        site.run("covey member rebuild kv2 --yes", status=3)
+        sh(late, f"umount {target}; mount -a")
     site.expect_intact()
     assert site.member_ids() == members
 

@@ -3,6 +3,8 @@
 package struct MountTable: Sendable {
     package struct Mount: Sendable, Equatable {
         package var id: String
+        /// MAJOR:MINOR of its file system.
+        package var device: String
         package var path: String
         /// Those of this mount, not of its file system: `ro`, `noexec` and so on.
         package var options: Set<String>
@@ -17,7 +19,8 @@ package struct MountTable: Sendable {
         mounts = text.split(separator: "\n").map { $0.split(separator: " ") }.compactMap { fields in
             // An automount point stands for a mount that may never succeed.
             guard fields.count > 5, fields.drop(while: { $0 != "-" }).dropFirst().first != "autofs" else { return nil }
-            return Mount(id: String(fields[0]), path: String(fields[4]), options: Set(fields[5].split(separator: ",").map(String.init)))
+            let options = Set(fields[5].split(separator: ",").map(String.init))
+            return Mount(id: String(fields[0]), device: String(fields[2]), path: String(fields[4]), options: options)
         }
     }
 

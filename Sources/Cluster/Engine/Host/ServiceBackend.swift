@@ -33,7 +33,7 @@ package protocol ServiceBackend: BackupWorkerBackend {
     /// What Covey has installed for the supervisor and is gone: unit files, or the server's user.
     func missingParts() throws(SystemError) -> [String]
     /// Those of the host, outside the agent's sandbox. Nil if the supervisor cannot make a server depend on them.
-    func mountPoints() throws(SystemError) -> [String]?
+    func mounts() throws(SystemError) -> MountTable?
     /// Whether the server has been started since the host has booted.
     func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool
     /// The unit's files have changed.
@@ -69,7 +69,7 @@ package protocol ServiceBackend: BackupWorkerBackend {
 
 extension ServiceBackend {
     package func missingParts() throws(SystemError) -> [String] { [] }
-    package func mountPoints() throws(SystemError) -> [String]? { nil }
+    package func mounts() throws(SystemError) -> MountTable? { nil }
     package func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool { true }
     package func tryStart(_ cluster: String) throws(SupervisorError) {}
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}

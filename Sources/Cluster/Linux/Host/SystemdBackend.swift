@@ -67,7 +67,7 @@ package final class SystemdBackend: ServiceBackend {
         try InstalledUnits.missing().map(\.path) + (SystemAccount.ids("covey") == nil ? ["the user covey"] : [])
     }
 
-    package func mountPoints() throws(SystemError) -> [String]? { try MountTable(reading: MountTable.ofHost).mounts.map(\.path) }
+    package func mounts() throws(SystemError) -> MountTable? { try MountTable(reading: MountTable.ofHost) }
 
     package func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool {
         let unit = try unit(cluster)

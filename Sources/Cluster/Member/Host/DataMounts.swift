@@ -19,7 +19,8 @@ package struct DataMounts {
 
     /// Nil if no mount is missing. `data` replaces the inventory's data directory.
     package func problem(_ inventory: Inventory?, data: String? = nil) throws(SystemError) -> String? {
-        guard let mounted = try machine.backend.mountPoints() else { return nil }
+        guard let table = try machine.backend.mounts() else { return nil }
+        let mounted = table.mounts.map(\.path)
         let directories = try directories(inventory, data: data)
         if let missing = try remembered().first(where: { !mounted.contains($0) }) {
             // A static pod starts without the mount, and would keep using the directory that the mount hides.
@@ -37,9 +38,9 @@ package struct DataMounts {
         for path in holding(try withSources(directories), among: Array(listed.keys)) where try !mounted.contains(resolved(path)) {
             return "\(path) is not mounted, although \(listed[path]?.file ?? "") lists it, and the data belongs there"
         }
-        for path in holding(directories, among: Array(listed.keys)) {
-            guard let source = listed[path]?.boundDirectory, ServiceSandbox.obstacle(to: source, isWritten: false) == nil,
-                let wanted = try machine.disk.statusIfExists(source), try wanted.device != machine.disk.status(path).device
+        for path in holding(try withSources(directories), among: Array(listed.keys)) {
+            guard let source = listed[path]?.boundDirectory,
+                try table.mount(of: resolved(source))?.device != table.mount(of: resolved(path))?.device
             else { continue }
             return "\(path) was bound before the file system of \(source) was mounted. Run umount \(path) first"
         }
@@ -82,11 +83,14 @@ package struct DataMounts {
     private func withSources(_ directories: [String]) throws(SystemError) -> [String] {
         let listed = try configuredMounts()
         var all = directories
-        for directory in directories {
-            guard let point = holding([directory], among: Array(listed.keys)).first, let source = listed[point]?.boundDirectory else {
-                continue
+        for var directory in directories {
+            // A source can be a bind mount itself, or lie below its own mount point.
+            var points = Array(listed.keys)
+            while let point = holding([directory], among: points).first, let source = listed[point]?.boundDirectory {
+                points.removeAll { $0 == point }
+                directory = try resolved(source + directory.dropFirst(point.count))
+                all.append(directory)
             }
-            all.append(try resolved(source + directory.dropFirst(point.count)))
         }
         return all
     }
@@ -99,7 +103,8 @@ package struct DataMounts {
     /// Forgets nothing while a mount is missing.
     package func remember() throws(AgentError) {
         try machine.perform {
-            guard let inventory = machine.inventory, let mounted = try machine.backend.mountPoints(), case let known = try remembered(),
+            guard let inventory = machine.inventory, let mounted = try machine.backend.mounts()?.mounts.map(\.path),
+                case let known = try remembered(),
                 known.allSatisfy(mounted.contains), case let current = holding(try withSources(directories(inventory)), among: mounted),
                 current != known
             else { return }
