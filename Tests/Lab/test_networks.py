@@ -57,6 +57,26 @@ def test_two_of_three_hosts_get_new_addresses(site):
     assert site.member_ids() == members
 
 
+def test_two_hosts_exchange_their_addresses(site):
+    site.describe()
+    site.create()
+    members, (first, second, third) = site.member_ids(), site.hosts
+    one, other = first.address, third.address
+    for host, address in ((first, other), (third, one)):
+        sh(host, f"systemctl stop {AGENT} {UNIT}")
+        host.change_address(address)
+    site.route("ip neighbor flush all")
+    sh(second, "ip neighbor flush all")
+    for host in (first, third):
+        sh(host, f"systemctl start --no-block {AGENT} {UNIT}")
+    site.edit(f"kv1: {one}", f"kv1: {other}")
+    site.edit(f"kv3: {other}", f"kv3: {one}")
+    site.run("covey host enroll kv1 kv3")
+    site.run("covey apply --yes")
+    site.expect_intact()
+    assert site.member_ids() == members
+
+
 def test_a_virtual_ip_does_not_keep_a_member_from_rejoining(site):
     site.describe()
     site.create()

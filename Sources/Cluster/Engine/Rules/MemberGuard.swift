@@ -120,6 +120,9 @@ package struct MemberGuard {
 
     // MARK: The membership
 
+    /// For a member that is about to move, while another one takes its address. No two may have the same URL.
+    package static func temporaryPeerURL(of id: UInt64) -> String { "https://moving-\(hex16(id)).invalid:2380" }
+
     /// Checks a call before it is passed to the member. The call may be delayed beyond a takeover, so it must already have been decided in
     /// the record, or be harmless when it is late.
     package func check(_ request: AgentPB.ChangeClusterRequest, _ step: AuthorizedStep) throws(AgentError) {
@@ -132,6 +135,9 @@ package struct MemberGuard {
         case .addLearner: isAllowed = step.inventory.voters.contains { $0.peerURL == request.peerUrl }
         case .promote, .moveLeader: isAllowed = member?.isLeaving == false
         case .remove: isAllowed = member?.isLeaving ?? true && step.record.allows(.removeMember(name: "", id: request.memberId))
+        case .updatePeerUrl where request.peerUrl == Self.temporaryPeerURL(of: request.memberId):
+            let urls = [step.record.inventory.inventory, step.inventory].map { $0.hosts.first { $0.name == member?.name }?.peerURL }
+            isAllowed = urls[0] != urls[1]
         case .updatePeerUrl: isAllowed = member?.peerURL == request.peerUrl
         case .testWrite: isAllowed = membership.state == .pending || membership.isClosed
         case .enableAuthentication: isAllowed = step.inventory.enablesAuthentication

@@ -256,7 +256,8 @@ package struct MembershipChanger: Sendable {
         }
         // With one or two voters, the update needs the member itself.
         try await converge("member-update", "\(name) has not moved") { _, list in
-            list.contains { $0.id == id && $0.peerUrl == url } ? .done : .call(.updatePeerUrl, id: id, url: url)
+            guard let holder = list.first(where: { $0.peerUrl == url })?.id else { return .call(.updatePeerUrl, id: id, url: url) }
+            return holder == id ? .done : .call(.updatePeerUrl, id: holder, url: MemberGuard.temporaryPeerURL(of: holder))
         }
         try await hosts.waitUntilHealthy(name)
     }
