@@ -174,8 +174,8 @@ struct HostInstaller: Sendable {
         let conflicting = ["*", "0.0.0.0", "[::]", host.address, "[\(host.address)]"].map { "socket:\($0):" }
         return facts.filter { key, _ in key.hasPrefix("socket:") && (listensEverywhere || conflicting.contains(where: key.hasPrefix)) }
             .map { key, owner in
-                "the agent needs \(String(key.dropFirst("socket:".count)).reported), which is used \(owner). Stop that program, or move all of "
-                    + "Covey's default ports by 100 with spec.instance: \(host.instance.number + 1)"
+                "the agent needs \(String(key.dropFirst("socket:".count)).reported), which is used \(owner). Stop that program. A new "
+                    + "cluster can instead move all of its default ports by 100 with spec.instance: \(host.instance.number + 1)"
             }.sorted()
     }
 
