@@ -202,7 +202,10 @@ def test_a_spare_that_cannot_start_the_unit_costs_no_member(site):
         assert cause in site.run("covey member replace kv2 kv4 --yes", status=3)
     sh(site.extra, f"rm -r {dropin}; mount -t tmpfs -o nr_inodes=1 full /var/log")
     assert "No space left" in site.run("covey member replace kv2 kv4 --yes", status=3)
-    sh(site.extra, "umount /var/log")
+    sh(site.extra, "umount /var/log; systemd-run --unit=other systemd-socket-activate --listen 127.0.0.1:2381 cat")
+    assert "port.2381" in site.run("covey host preflight", status=1)
+    site.run("covey member replace kv2 kv4 --yes", status=3)
+    sh(site.extra, "systemctl stop other")
     assert "covey-trial" not in sh(site.extra, "systemctl list-units --all; ls /run/systemd/system")
     site.run("covey member replace kv2 kv4 --yes")
 

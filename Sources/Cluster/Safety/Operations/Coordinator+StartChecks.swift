@@ -12,8 +12,8 @@ extension AgentPB.DescribeRequest {
         let listeners = ListenAddresses(of: host, in: inventory).listeners
         self.init(
             cluster: inventory.name, ports: (listeners.map(\.port) + [host.metricsPort]).map { UInt64($0) },
-            address: listeners[0].address, dataDirectory: inventory.dataDirectory, portAddresses: listeners.map(\.address), triesStart: true
-        )
+            address: listeners[0].address, dataDirectory: inventory.dataDirectory,
+            portAddresses: listeners.map(\.address) + ["127.0.0.1"], triesStart: true)
     }
 }
 
