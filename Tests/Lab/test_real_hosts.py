@@ -206,6 +206,9 @@ def test_a_spare_that_cannot_start_the_unit_costs_no_member(site):
     assert "port.2381" in site.run("covey host preflight", status=1)
     site.run("covey member replace kv2 kv4 --yes", status=3)
     sh(site.extra, "systemctl stop other")
+    site.extra.drop("iifname != lo tcp dport { 2379, 2380 }", "reject")
+    assert "a firewall rejects" in site.run("covey member replace kv2 kv4 --yes", status=3)
+    site.extra.heal()
     assert "covey-trial" not in sh(site.extra, "systemctl list-units --all; ls /run/systemd/system")
     site.run("covey member replace kv2 kv4 --yes")
 

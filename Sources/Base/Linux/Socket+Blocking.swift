@@ -1,5 +1,6 @@
 // Opens connections on threads that may wait.
 
+import CLinux
 import Glibc
 
 extension Socket {
@@ -23,6 +24,19 @@ extension Socket {
             }
         }
         throw failure
+    }
+
+    /// Whether a connection is refused with an ICMP message, which only a firewall sends. A closed port responds with a reset.
+    package static func isRejectedByFirewall(_ address: SocketAddress) throws(SystemError) -> Bool {
+        let descriptor = try make(address)
+        defer { close(descriptor) }
+        set(descriptor, Int32(IPPROTO_IP), IP_RECVERR, 1)
+        set(descriptor, Int32(IPPROTO_IPV6), IPV6_RECVERR, 1)
+        _ = unsafe address.withSockaddr { unsafe covey_connect(descriptor, $0, $1) }
+        var entry = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
+        // The kernel sends one such message a second.
+        _ = unsafe poll(&entry, 1, 1_500)
+        return recv(descriptor, nil, 0, Int32(MSG_ERRQUEUE | MSG_DONTWAIT)) >= 0
     }
 
     /// How long an address is tried before the next one is tried as well, in nanoseconds (RFC 8305).

@@ -95,7 +95,7 @@ package enum Socket {
         return descriptor >= 0 && close(descriptor) == 0
     }()
 
-    private static func make(_ address: SocketAddress) throws(SystemError) -> Int32 {
+    static func make(_ address: SocketAddress) throws(SystemError) -> Int32 {
         let kind = Int32(SOCK_STREAM.rawValue) | Int32(SOCK_NONBLOCK.rawValue) | Int32(SOCK_CLOEXEC.rawValue)
         let descriptor = socket(address.family, kind, 0)
         guard descriptor >= 0 else { throw SystemError("socket", address.description) }

@@ -82,9 +82,10 @@ class Faults:
         addresses = f"ip saddr {{ {', '.join(other.address for other in sources)} }}" if sources else ""
         self.drop(f"iifname != lo {addresses} meta length > {over}")
 
-    def drop(self, condition):
+    def drop(self, condition, verdict="drop"):
         """Drops the incoming packets that match this nftables expression."""
-        self._nft(f"add table inet lab; add chain inet lab in {{ type filter hook input priority -300; }}; add rule inet lab in {condition} drop")
+        self._nft(
+            f"add table inet lab; add chain inet lab in {{ type filter hook input priority -300; }}; add rule inet lab in {condition} {verdict}")
 
     def move_away(self, milliseconds, loss=0):
         """For the rest of the lab's life, delays the host's packets in each direction, and drops a share of them."""

@@ -78,7 +78,10 @@ package struct LinuxNetwork: HostNetwork {
         do throws(SystemError) { close(try Socket.open(address, port, timeout: UInt64(Self.connectSeconds) * 1_000_000_000)) } catch {
             var failure = HandshakeProbe.Failure(error)
             if failure.isTimeout { failure.description = "no response within \(Self.connectSeconds) s" }
-            return failure.isRefused ? nil : failure
+            guard failure.isRefused else { return failure }
+            // If this cannot be told, the refusal still shows that there is a route.
+            let isRejected = try? SocketAddress.resolve(host: address, port: String(port)).allSatisfy(Socket.isRejectedByFirewall)
+            return isRejected == true ? HandshakeProbe.Failure(description: "a firewall rejects the connection") : nil
         }
         return nil
     }
