@@ -57,7 +57,7 @@ struct TrialUnit {
     }
 
     private func start(_ bus: SystemdDBusClient) throws(DBusError) -> String? {
-        let earlier = setupErrors
+        let earlier = JournalReader.lastMessage(of: name)
         try bus.start(name)
         let end = Clock.monotonic() + Self.timeMax
         while true {
@@ -75,25 +75,12 @@ struct TrialUnit {
         }
     }
 
-    /// What systemd has logged when it could not set up the unit's process, newest first.
-    private var setupErrors: [String] {
-        var messages: [String] = []
-        JournalReader.forEachNewestFirst(["UNIT=\(name)", "MESSAGE_ID=641257651c1b4ec9a8624d7a40a9e1e7"]) {
-            messages.append($0)
-            return true
-        }
-        return messages
-    }
-
     /// The journal may get the message after the unit has failed.
-    private func cause(after earlier: [String]) -> String {
+    private func cause(after earlier: String) -> String {
         let end = Clock.monotonic() + 2_000_000_000
-        while Clock.monotonic() < end {
-            if case let errors = setupErrors, errors != earlier, let newest = errors.first { return newest }
-            usleep(50_000)
-        }
-        let output = JournalReader.lastMessage(of: name)
-        return output.isEmpty ? "see the journal of \(name)" : output
+        while Clock.monotonic() < end, JournalReader.lastMessage(of: name) == earlier { usleep(50_000) }
+        let message = JournalReader.lastMessage(of: name)
+        return message.isEmpty ? "see the journal of \(name)" : message
     }
 
     private func remove(_ bus: SystemdDBusClient) throws {
