@@ -213,6 +213,19 @@ def test_a_spare_that_cannot_start_the_unit_costs_no_member(site):
     site.run("covey member replace kv2 kv4 --yes")
 
 
+def test_etcd_creates_its_log_in_a_separate_directory(site, etcd35):
+    for host in site.hosts:
+        host.put(f"{etcd35}/etcd", "/usr/local/bin/etcd", mode=0o755)
+    site.describe(None, "server: {engine: etcd, binary: /usr/local/bin/etcd}")
+    site.edit("storage: {", "storage: {walDir: /srv/wal/main, ")
+    site.create()
+    sh(site.hosts[1], "chown root /srv/wal; mkdir /srv/wal/other")
+    assert "chown covey /srv/wal" in site.run("covey member rebuild kv2 --yes", status=3)
+    sh(site.hosts[1], "chown covey /srv/wal")
+    site.run("covey member rebuild kv2 --yes")
+    site.expect_intact()
+
+
 def test_a_server_that_cannot_start_is_quoted_by_the_bootstrap(site):
     dropin = f"/etc/systemd/system/{UNIT}.d"
     sh(site.hosts[1], f"mkdir -p {dropin}; printf '[Service]\\nLimitFSIZE=1M\\n' > {dropin}/site.conf")

@@ -20,6 +20,12 @@ package enum ServiceSandbox {
 }
 
 extension Inventory {
+    /// etcd builds a new log beside its directory, and then renames it. So it must be able to write here.
+    package var parentOfEtcdLog: String? {
+        guard engine.binary != nil, let walDirectory else { return nil }
+        return "/" + walDirectory.split(separator: "/").dropLast().joined(separator: "/")
+    }
+
     /// Leaves out the settings that `current` has as well, so that they block no repair.
     package func sandboxProblems(besides current: Inventory? = nil) -> [InventoryProblem] {
         guard supervisor == .systemd else { return [] }

@@ -77,7 +77,7 @@ package enum HostFileRenderer {
         // If the disk were not mounted, the member would begin with an empty directory on another disk.
         out += "RequiresMountsFor=\(places.joined(separator: " "))\n"
         out += "\n[Service]\n"
-        let others = ownDirectories(inventory)
+        let others = ownDirectories(inventory).map { $0 == inventory.walDirectory ? inventory.parentOfEtcdLog ?? $0 : $0 }
         if !others.isEmpty { out += "ReadWritePaths=\(others.joined(separator: " "))\n" }
         out += "MemoryMin=\(inventory.memoryMinBytes)\n"
         if let upstream = inventory.engine.binary {

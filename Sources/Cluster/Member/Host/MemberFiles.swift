@@ -99,8 +99,28 @@ package struct MemberFiles {
             try machine.chownToServer(directory)
             try machine.makeParentTraversable(of: directory)
         }
+        if let parent = inventory.parentOfEtcdLog, inventory.adoptedUnit(of: machine.name) == nil,
+            MemberData(machine).read().state == .absent
+        {
+            if let problem = try Self.problem(withParentOfLog: inventory, machine) {
+                throw AgentError(.refused, "\(machine.name): \(problem)")
+            }
+            try machine.chownToServer(machine.paths.root + parent)
+        }
         // systemd creates the default directory, but not the access to a new disk that is mounted above it.
         if !isOwn, try machine.exists(FileSystem.parent(of: data)) { try machine.makeParentTraversable(of: data) }
+    }
+
+    /// The server's user is given that directory only if nothing else is in it.
+    static func problem(withParentOfLog inventory: Inventory, _ machine: Machine) throws(AgentError) -> String? {
+        guard let parent = inventory.parentOfEtcdLog, let own = inventory.walDirectory?.split(separator: "/").last else { return nil }
+        let path = machine.paths.root + parent
+        let names = try machine.perform { try machine.disk.namesIfExists(in: path) }
+        guard let other = names.first(where: { !$0.hasPrefix(own) && $0 != "lost+found" }),
+            let server = machine.serverOwner, try machine.perform({ try machine.disk.status(path).user }) != server.user
+        else { return nil }
+        return
+            "etcd must write to \(parent) to create its log, but that also has \(other.reported). To allow it, run: chown covey \(parent)"
     }
 
     /// The quarantine and recoveries rename the directory of a separate log.

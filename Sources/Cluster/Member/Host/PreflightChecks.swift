@@ -63,6 +63,9 @@ package struct PreflightChecks {
             checks += [units] + linkedStateDirectory() + closedDirectories(above: directories) + directories.flatMap(hiddenTarget)
         }
         checks.append(executableMountCheck())
+        if let inventory = machine.inventory, let problem = try MemberFiles.problem(withParentOfLog: inventory, machine) {
+            checks.append(check("data.log", request.triesStart ? .fail : .warn, problem))
+        }
         // The other checks name their causes more precisely. A slow disk does not prevent a start.
         if request.triesStart, !checks.contains(where: { $0.verdict == .fail && $0.name != "disk.fdatasync" }) {
             checks += try trialStart()
