@@ -10,11 +10,14 @@ final class PendingConnect: EventHandler {
     private let loop: EventLoop
     private let descriptor: Int32
     private var registration: EventLoop.Registration?
+    private var timer: TimerID?
     private let done: (SystemError?) -> Void
 
-    static func wait(_ loop: EventLoop, _ descriptor: Int32, _ done: @escaping (SystemError?) -> Void) throws(SystemError) {
+    static func wait(_ loop: EventLoop, _ descriptor: Int32, timeout: UInt64, _ done: @escaping (SystemError?) -> Void) throws(SystemError)
+    {
         let it = PendingConnect(loop, descriptor, done)
         it.registration = try loop.register(descriptor, readable: false, writable: true, it)
+        it.timer = loop.schedule(after: timeout) { it.finish(ETIMEDOUT) }
     }
 
     private init(_ loop: EventLoop, _ descriptor: Int32, _ done: @escaping (SystemError?) -> Void) {
@@ -24,9 +27,13 @@ final class PendingConnect: EventHandler {
     }
 
     func ready(readable: Bool, writable: Bool) {
-        if let registration { loop.deregister(registration) }
-        registration = nil
-        let code = Socket.pendingError(descriptor)
+        if let timer { loop.cancel(timer) }
+        finish(Socket.pendingError(descriptor))
+    }
+
+    private func finish(_ code: Int32) {
+        guard let registration = registration.take() else { return }
+        loop.deregister(registration)
         done(code == 0 ? nil : SystemError("connect", code: code))
     }
 }
@@ -51,8 +58,9 @@ final class ProxiedConnection {
     private static let chunkBytes = 65536
     private let loop: EventLoop
     private let sides: (SocketEnd, SocketEnd)
+    var closed: () -> Void = {}
 
-    static func start(_ loop: EventLoop, _ client: Int32, _ member: Int32) throws(SystemError) {
+    static func start(_ loop: EventLoop, _ client: Int32, _ member: Int32) throws(SystemError) -> ProxiedConnection {
         let it = ProxiedConnection(loop, client, member)
         it.sides.0.registration = try loop.register(client, it.sides.0)
         do throws(SystemError) { it.sides.1.registration = try loop.register(member, it.sides.1) } catch {
@@ -61,6 +69,7 @@ final class ProxiedConnection {
         }
         it.sides.0.pair = it
         it.sides.1.pair = it
+        return it
     }
 
     private init(_ loop: EventLoop, _ client: Int32, _ member: Int32) {
@@ -128,7 +137,7 @@ final class ProxiedConnection {
         return true
     }
 
-    private func close() {
+    func close() {
         for side in [sides.0, sides.1] {
             guard let registration = side.registration else { continue }
             side.registration = nil
@@ -136,5 +145,6 @@ final class ProxiedConnection {
             Glibc.close(side.descriptor)
             side.pair = nil
         }
+        closed()
     }
 }

@@ -1,12 +1,21 @@
-// Forwards each connection to a member, by weighted round-robin among the reachable members with the best priority. A member that refuses a
-// connection is skipped for the retry delay, unless all others refuse, too.
+// Forwards each connection to a member that its routing chooses, and to the next one if that fails.
 
 import CLI
 import Glibc
 import Linux
 import Primitives
 
-final class TCPProxy {
+/// Members are named HOST:PORT.
+package protocol ProxyRouting: AnyObject {
+    /// Nil if none is left.
+    func next(without tried: Set<String>) -> String?
+    func connected(to member: String)
+    func failed(_ member: String, _ error: String)
+    /// A connection is dropped for a reason that is no member's fault.
+    func dropped(_ error: String)
+}
+
+package final class TCPProxy {
     struct Target: Sendable, Equatable {
         var name: String
         var priority: Int
@@ -15,78 +24,109 @@ final class TCPProxy {
 
     private let loop: EventLoop
     private let resolver: DNSResolver
+    private let routing: any ProxyRouting
+    private let connectTimeout: UInt64
+    /// By member.
+    private var connections: [String: [ObjectIdentifier: ProxiedConnection]] = [:]
+
+    package init(_ loop: EventLoop, _ routing: any ProxyRouting, connectTimeout: UInt64) {
+        self.loop = loop
+        self.routing = routing
+        self.connectTimeout = connectTimeout
+        resolver = DNSResolver(loop)
+    }
+
+    package func accepted(_ client: Int32) {
+        Socket.prepare(client)
+        connect(client, tried: [])
+    }
+
+    /// The members to which connections are open.
+    package var connectedMembers: [String] { Array(connections.keys) }
+
+    package func disconnect(from member: String) { for connection in (connections[member] ?? [:]).values { connection.close() } }
+
+    private func connect(_ client: Int32, tried: Set<String>) {
+        guard let name = routing.next(without: tried) else {
+            Glibc.close(client)
+            return
+        }
+        let failed = { [weak self] (error: String) in
+            self?.routing.failed(name, error)
+            self?.connect(client, tried: tried.union([name]))
+        }
+        guard let (host, port) = HostPort.split(name) else { return failed("the endpoint is not of the form host:port") }
+        resolver.resolve(host: host, port: port) { [weak self] response in
+            guard let self else { return }
+            do throws(SystemError) {
+                guard let address = try response.get().first else { return failed("no such host") }
+                let member = try Socket.connect(address)
+                try PendingConnect.wait(loop, member, timeout: connectTimeout) { [weak self] failure in
+                    guard let failure else { return self?.join(client, member, name) ?? () }
+                    Glibc.close(member)
+                    failed("\(failure)")
+                }
+            } catch {
+                // Running out of file descriptors locally does not mean that the member is down.
+                guard [EMFILE, ENFILE].contains(error.code) else { return failed("\(error)") }
+                routing.dropped("\(error)")
+                Glibc.close(client)
+            }
+        }
+    }
+
+    private func join(_ client: Int32, _ member: Int32, _ name: String) {
+        routing.connected(to: name)
+        do throws(SystemError) {
+            let connection = try ProxiedConnection.start(loop, client, member)
+            let id = ObjectIdentifier(connection)
+            connections[name, default: [:]][id] = connection
+            connection.closed = { [weak self] in
+                self?.connections[name]?[id] = nil
+                if self?.connections[name]?.isEmpty == true { self?.connections[name] = nil }
+            }
+        } catch {
+            routing.dropped("\(error)")
+            Glibc.close(client)
+            Glibc.close(member)
+        }
+    }
+}
+
+/// The routing of etcd's gateway. A member that refuses a connection is skipped for the retry delay, unless all others refuse, too.
+final class StaticRouting: ProxyRouting {
+    private let loop: EventLoop
     private let retryDelay: UInt64
     private let report: (_ what: String, _ address: String, _ error: String) -> Void
-    private(set) var order: WeightedRoundRobin
+    private var order: WeightedRoundRobin
 
     init(
-        _ loop: EventLoop, _ targets: [Target], retryDelay: UInt64,
+        _ loop: EventLoop, _ targets: [TCPProxy.Target], retryDelay: UInt64,
         report: @escaping (_ what: String, _ address: String, _ error: String) -> Void
     ) {
         self.loop = loop
         self.retryDelay = retryDelay
         self.report = report
-        resolver = DNSResolver(loop)
         order = WeightedRoundRobin(targets)
     }
 
-    func accepted(_ client: Int32) {
-        Socket.prepare(client)
-        connect(client, tried: [])
+    private func indices(of names: Set<String>) -> [Int] { order.targets.indices.filter { names.contains(order.targets[$0].name) } }
+
+    func next(without tried: Set<String>) -> String? {
+        let excluded = Set(indices(of: tried))
+        return order.next(without: excluded).map { order.targets[$0].name }
     }
 
-    private func connect(_ client: Int32, tried: Set<Int>) {
-        guard let index = order.next(without: tried) else {
-            Glibc.close(client)
-            return
-        }
-        let name = order.targets[index].name
-        let tried = tried.union([index])
-        guard let (host, port) = HostPort.split(name) else {
-            return failed(index, client, tried, "the endpoint is not of the form host:port")
-        }
-        resolver.resolve(host: host, port: port) { [weak self] response in
-            guard let self else { return }
-            switch response {
-            case .failure(let error): failed(index, client, tried, "\(error)")
-            case .success(let addresses):
-                guard let address = addresses.first else { return failed(index, client, tried, "no such host") }
-                do throws(SystemError) {
-                    let member = try Socket.connect(address)
-                    try PendingConnect.wait(loop, member) { [weak self] failure in
-                        guard let self else { return }
-                        if let failure {
-                            Glibc.close(member)
-                            return failed(index, client, tried, "\(failure)")
-                        }
-                        order.markUp(index)
-                        join(client, member)
-                    }
-                } catch {
-                    // Running out of file descriptors locally does not mean that the member is down.
-                    guard [EMFILE, ENFILE].contains(error.code) else { return failed(index, client, tried, "\(error)") }
-                    report("cannot serve a connection", name, "\(error)")
-                    Glibc.close(client)
-                }
-            }
-        }
-    }
+    func connected(to member: String) { for index in indices(of: [member]) { order.markUp(index) } }
 
-    private func join(_ client: Int32, _ member: Int32) {
-        do throws(SystemError) { try ProxiedConnection.start(loop, client, member) } catch {
-            report("cannot serve a connection", "", "\(error)")
-            Glibc.close(client)
-            Glibc.close(member)
-        }
-    }
-
-    private func failed(_ index: Int, _ client: Int32, _ tried: Set<Int>, _ error: String) {
-        if order.markDown(index) {
-            report("deactivated endpoint", order.targets[index].name, error)
+    func failed(_ member: String, _ error: String) {
+        for index in indices(of: [member]) where order.markDown(index) {
+            report("deactivated endpoint", member, error)
             loop.schedule(after: retryDelay) { [weak self] in self?.order.markUp(index) }
         }
-        connect(client, tried: tried)
     }
+
+    func dropped(_ error: String) { report("cannot serve a connection", "", error) }
 }
 
 /// Smooth weighted round-robin within the best priority. Members that are down come last.

@@ -39,9 +39,10 @@ enum TCPProxyCommand {
             }
             let targets = try targets(values)
             guard !targets.isEmpty else { throw ConfigurationError(description: "no endpoints found") }
-            let proxy = TCPProxy(
+            let routing = StaticRouting(
                 loop, targets, retryDelay: UInt64(max(0, values.duration("retry-delay"))),
                 report: { logger.warn("\($0)", ["address": .text($1), "error": .text($2)]) })
+            let proxy = TCPProxy(loop, routing, connectTimeout: 30_000_000_000)
             guard let (host, port) = HostPort.split(values.text("listen-addr")) else {
                 throw ConfigurationError(description: "failed to validate listen address: \(values.text("listen-addr"))")
             }
