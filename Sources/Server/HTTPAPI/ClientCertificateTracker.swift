@@ -1,8 +1,8 @@
 // Tracks which clients connected to this member with a certificate, and which CA issued it. Before a CA is removed, the operator must know
 // that no client still depends on it, and only members can observe that.
 //
-// A client is identified by CA, subject and address, so renewing a certificate does not add an entry. The table is bounded. Evicting an
-// entry advances `completeSince`, the time since which the table is known to list every client.
+// There is one entry for each certificate and address. The table is bounded. Evicting an entry advances `completeSince`, the time since
+// which the table is known to list every client.
 
 import JSON
 import Primitives
@@ -25,6 +25,14 @@ package struct ClientCertificateTracker: Sendable {
         var ca: String
         var subject: String
         var host: String
+        var serial: [UInt8]
+
+        init(_ certificate: VerifiedClientCertificate, _ host: String) {
+            ca = certificate.ca
+            subject = certificate.subject
+            serial = certificate.serial
+            self.host = host
+        }
     }
 
     /// The table contains every client since this time, in seconds since 1970.
@@ -34,11 +42,14 @@ package struct ClientCertificateTracker: Sendable {
     private var free: [Int] = []
     private var entryIndexes: [ClientIdentity: Int] = [:]
 
+    /// The common names of the certificates with which the JSON gateway was called.
+    private var gatewayUsers: Set<String> = []
+
     package init(since now: Int64) { completeSince = now }
 
     /// Returns the entry's index; nil if the table is full and every entry has open connections.
     package mutating func began(_ certificate: VerifiedClientCertificate, from host: String, at now: Int64) -> Int? {
-        let key = ClientIdentity(ca: certificate.ca, subject: certificate.subject, host: host)
+        let key = ClientIdentity(certificate, host)
         if let place = entryIndexes[key] {
             entries[place]?.certificate = certificate
             entries[place]?.open += 1
@@ -69,12 +80,14 @@ package struct ClientCertificateTracker: Sendable {
         entries[number]?.last = now
     }
 
+    package mutating func usedGateway(_ commonName: String) { if gatewayUsers.count < Self.entriesMax { gatewayUsers.insert(commonName) } }
+
     private mutating func evictOldest() {
         let oldest = entryIndexes.values.filter { entries[$0]?.open == 0 }.min {
             (entries[$0]?.last ?? 0, $0) < (entries[$1]?.last ?? 0, $1)
         }
         guard let oldest, let entry = entries[oldest] else { return }
-        entryIndexes[ClientIdentity(ca: entry.certificate.ca, subject: entry.certificate.subject, host: entry.host)] = nil
+        entryIndexes[ClientIdentity(entry.certificate, entry.host)] = nil
         entries[oldest] = nil
         free.append(oldest)
         completeSince = max(completeSince, entry.last + 1)
@@ -100,6 +113,7 @@ package struct ClientCertificateTracker: Sendable {
     package func json(at now: Int64, for asker: String) -> JSONValue {
         .object([
             .init("now", .number(now)), .init("completeSince", .number(completeSince)), .init("requester", .string(asker)),
+            .init("gatewayUsers", .array(gatewayUsers.sorted().map { .string($0) })),
             .init(
                 "clients",
                 .array(
@@ -108,6 +122,8 @@ package struct ClientCertificateTracker: Sendable {
                             .init("ca", .string(entry.certificate.ca)), .init("subject", .string(entry.certificate.subject)),
                             .init("issuer", .string(entry.certificate.issuer)), .init("notAfter", .number(entry.certificate.notAfter)),
                             .init("address", .string(entry.host)), .init("open", .number(entry.open)), .init("last", .number(entry.last)),
+                            .init("serial", .string(Hexadecimal.encode(entry.certificate.serial))),
+                            .init("notBefore", .number(entry.certificate.notBefore)),
                         ])
                     })),
         ])

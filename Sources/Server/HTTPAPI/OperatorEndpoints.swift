@@ -1,7 +1,5 @@
-// Endpoints on the client port that only operators may call; `covey certs clients`, `covey top` and `covey release finalize` use them. An
-// operator
-// has a verified certificate with the common name `root`, the same name that authenticates a client as root. Host certificates do not
-// count, whatever name they carry.
+// Endpoints on the client port that only operators and agents may call. They have a verified certificate with the common name `root`, the
+// same name that authenticates a client as root.
 
 import HTTP1
 import JSON
@@ -26,6 +24,9 @@ package final class OperatorEndpoints: ClientCertificateObserver {
     /// Per-client load since the previous call. Set as soon as clients are served.
     package var load: () -> (nanoseconds: UInt64, clients: [ClientTrafficStats]) = { (0, []) }
 
+    /// Makes all clients reconnect, which shows the certificates that they would use from now on.
+    package var dismissClients: () -> Void = {}
+
     package struct StorageFormatError: Error, Equatable, CustomStringConvertible {
         package var description: String
         package init(description: String) { self.description = description }
@@ -43,6 +44,8 @@ package final class OperatorEndpoints: ClientCertificateObserver {
     }
 
     package func ended(_ number: Int) { clients.ended(number, at: now()) }
+
+    package func usedGateway(_ commonName: String) { clients.usedGateway(commonName) }
 
     package var counts: [String: (recent: Int, open: Int)] { clients.counts(at: now()) }
 
@@ -63,7 +66,10 @@ package final class OperatorEndpoints: ClientCertificateObserver {
                 return .text(400, "want {\"format\": NUMBER}\n")
             }
             return formatResponse(format(number))
-        case (_, "/covey/clients"), (_, "/covey/load"), (_, "/covey/storage-format"): return .methodNotAllowed()
+        case ("POST", "/covey/reconnect"):
+            dismissClients()
+            return .json("{}\n")
+        case (_, "/covey/clients"), (_, "/covey/load"), (_, "/covey/reconnect"), (_, "/covey/storage-format"): return .methodNotAllowed()
         default: return .notFound
         }
     }

@@ -304,15 +304,34 @@ package final class HTTPServer {
         invariant(!isDraining, "a server drains once")
         isDraining = true
         for connection in connections.all { connection.drain(status, isFinal: false) }
-        // Allow time for requests in flight to arrive. A client that has seen the GOAWAY starts no new calls on this connection.
         let timers = [
-            loop.schedule(after: min(200_000_000, timeout / 2)) {
+            loop.schedule(after: min(Self.arrivalTime, timeout / 2)) {
                 for connection in self.connections.all { connection.drain(status, isFinal: true) }
             },
             loop.schedule(after: timeout) { for connection in self.connections.all { connection.close() } },
         ]
         pendingDrain = (timers, done)
         finishDrainIfEmpty()
+    }
+
+    /// Time for requests in flight to arrive. A client that has seen a GOAWAY starts no new calls on its connection.
+    private static let arrivalTime: UInt64 = 200_000_000
+
+    /// Makes the present clients reconnect, as `drain` does, but the server goes on. Calls `done` when at most one of their connections is
+    /// left, which may be that of the caller, or after `timeout`.
+    package func dismissClients(timeout: UInt64 = 2_000_000_000, _ done: @escaping () -> Void = {}) {
+        loop.assertOwner()
+        let status = GRPCStatus(.unavailable, "the member asks its clients to reconnect")
+        // A connection keeps its identity when it moves to an I/O thread.
+        let dismissed = Set(connections.all.map(\.identity.firstSerial))
+        let end = loop.now + timeout
+        func remaining() -> [any ManagedConnection] { connections.all.filter { dismissed.contains($0.identity.firstSerial) } }
+        func wait() { if remaining().count <= 1 || loop.now >= end { done() } else { loop.schedule(after: 20_000_000) { wait() } } }
+        for connection in connections.all { connection.drain(status, isFinal: false) }
+        loop.schedule(after: Self.arrivalTime) {
+            for connection in remaining() { connection.drain(status, isFinal: true) }
+            wait()
+        }
     }
 
     private func finishDrainIfEmpty() {

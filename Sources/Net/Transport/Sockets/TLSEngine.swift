@@ -33,6 +33,8 @@ package protocol TLSEngine: AnyObject {
 extension TLSSession: TLSEngine {
     package var verifiedCertificate: VerifiedClientCertificate? {
         guard let peer = peer(), peer.isVerified, let leaf = peer.chain.first, let ca = peer.chain.last else { return nil }
-        return VerifiedClientCertificate(subject: leaf.subject, issuer: leaf.issuer, ca: ca.subject, notAfter: leaf.notAfter)
+        return VerifiedClientCertificate(
+            subject: leaf.subject, issuer: leaf.issuer, ca: ca.subject, serial: leaf.serial, notBefore: leaf.notBefore,
+            notAfter: leaf.notAfter)
     }
 }

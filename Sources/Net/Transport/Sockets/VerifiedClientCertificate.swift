@@ -5,11 +5,18 @@ package struct VerifiedClientCertificate: Sendable, Hashable {
     package var issuer: String
     /// The subject of the trusted CA at the end of the certificate's chain.
     package var ca: String
-    /// The certificate's expiry time, in seconds since 1970.
+    package var serial: [UInt8]
+    /// The certificate's validity, in seconds since 1970.
+    package var notBefore: Int64
     package var notAfter: Int64
 
-    package init(subject: String, issuer: String, ca: String, notAfter: Int64) {
-        (self.subject, self.issuer, self.ca, self.notAfter) = (subject, issuer, ca, notAfter)
+    package init(subject: String, issuer: String, ca: String, serial: [UInt8] = [], notBefore: Int64 = 0, notAfter: Int64) {
+        self.subject = subject
+        self.issuer = issuer
+        self.ca = ca
+        self.serial = serial
+        self.notBefore = notBefore
+        self.notAfter = notAfter
     }
 }
 

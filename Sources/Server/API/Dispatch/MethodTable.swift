@@ -29,7 +29,7 @@ package final class MethodTable {
     private var state: StateMachine { member.state }
 
     /// Who may call a method. Checked first, before the request is decoded.
-    enum RequiredRole { case anyone, user, administrator }
+    enum RequiredRole { case anyone, user, compactor, administrator }
 
     /// The read consistency of a method; docs/spec/freshness.md lists it for every method.
     enum ReadConsistency {
@@ -105,6 +105,7 @@ package final class MethodTable {
             switch method.admission {
             case .anyone: break
             case .user: try state.auth.checkUser(identity)
+            case .compactor: if !state.auth.isCompactor(identity) { try state.auth.checkAdmin(identity) }
             case .administrator: try state.auth.checkAdmin(identity)
             }
             let request = try decodeRequest(Message.self, bytes)

@@ -21,6 +21,10 @@ package final class ClusterService {
         self.forwarder = forwarder
     }
 
+    /// Sends this member's clients elsewhere, so that its removal cannot leave a write without a response. It passes a function that
+    /// admits them again.
+    package var withoutClients: (_ then: @escaping (_ readmit: @escaping () -> Void) -> Void) -> Void = { $0({}) }
+
     private var state: StateMachine { member.state }
 
     func register(in methods: MethodTable) {
@@ -45,14 +49,14 @@ package final class ClusterService {
             let change = Membership.Change.remove(MemberID(request.id))
             try check(change)
             transferLeadershipAway(change.id) { [unowned self] in
-                do throws(GRPCStatus) {
-                    try propose(change, reply) { [unowned self] in
-                        var response = MemberRemoveResponse()
-                        response.header = state.responseHeaderWithoutRevision
-                        response.members = memberList().filter { $0.id != change.id.rawValue }
-                        return response.encoded()
+                guard change.id == member.identity.member else { return remove(change, reply) }
+                withoutClients { [unowned self] readmit in
+                    let outcome = Reply.body { [unowned self] result in
+                        if case .failure = result { readmit() }
+                        member.respond(reply, result)
                     }
-                } catch { member.respond(reply, .failure(error)) }
+                    remove(change, outcome)
+                }
             }
         }
         methods.add("/etcdserverpb.Cluster/MemberUpdate", for: .administrator, MemberUpdateRequest.self) {
@@ -84,6 +88,17 @@ package final class ClusterService {
                     })
             }
         }
+    }
+
+    private func remove(_ change: Membership.Change, _ reply: Reply) {
+        do throws(GRPCStatus) {
+            try propose(change, reply) { [unowned self] in
+                var response = MemberRemoveResponse()
+                response.header = state.responseHeaderWithoutRevision
+                response.members = memberList().filter { $0.id != change.id.rawValue }
+                return response.encoded()
+            }
+        } catch { member.respond(reply, .failure(error)) }
     }
 
     private func listMembers(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool) {

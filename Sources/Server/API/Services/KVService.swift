@@ -40,7 +40,7 @@ package final class KVService {
         methods.add("/etcdserverpb.KV/Put") { [unowned self] caller, message, reply in put(caller, message, reply) }
         methods.add("/etcdserverpb.KV/DeleteRange") { [unowned self] caller, message, reply in deleteRange(caller, message, reply) }
         methods.add("/etcdserverpb.KV/Txn") { [unowned self] caller, message, reply in txn(caller, message, reply) }
-        methods.add("/etcdserverpb.KV/Compact", for: .administrator, CompactionRequest.self) {
+        methods.add("/etcdserverpb.KV/Compact", for: .compactor, CompactionRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             member.proposals.add(request, identity: identity, request.physical ? afterCompaction(reply) : reply)
         }

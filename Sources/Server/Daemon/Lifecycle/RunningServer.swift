@@ -459,7 +459,11 @@ final class RunningServer {
                 return .success(DataFormatVersions(current: directory.format.rawValue, newest: DataDirectory.newestFormat))
             } catch { return .failure(.init(description: "\(error)")) }
         }
+        // Not during the request, whose own connection is among them.
+        operators.dismissClients = { [loop, weak server] in loop.schedule(after: 0) { server?.dismissClients() } }
+        api.cluster.withoutClients = { [unowned self] in withoutClients($0) }
         http.gateway.refusesNamedCertificates = configuration.clientTLS.requiresClientCertificate
+        http.gateway.observeNamedCertificate = { [operators] in operators.usedGateway($0) }
         let feed = MetricsCollector(configuration, api, streams: Set(api.methods.streams.keys), logger)
         self.metricsCollector = feed
         http.metrics = { [unowned feed] in feed.render(showsKeys: $0, $1) }
@@ -640,6 +644,19 @@ final class RunningServer {
     }
 
     // MARK: Stop
+
+    /// The listeners are closed, because only a refusal makes a proxy try the next member at once.
+    private func withoutClients(_ then: @escaping (_ readmit: @escaping () -> Void) -> Void) {
+        logger.info("sending clients to other members before this one is removed")
+        for listener in exchange(&clientListeners, with: []) { listener.stop() }
+        server?.dismissClients { [weak self] in
+            then {
+                guard let self, !self.isStopping, self.clientListeners.isEmpty else { return }
+                do throws(SystemError) { try self.bindClients(includingMetrics: false) } catch { return self.fail(error.etcdDescription) }
+                for listener in self.clientListeners { listener.resume() }
+            }
+        }
+    }
 
     private func received(_ signal: Int32) {
         let name = signal == SIGTERM ? "terminated" : signal == SIGINT ? "interrupt" : "signal \(signal)"

@@ -19,6 +19,8 @@ package final class JSONGateway {
     /// Whether to reject client certificates with a common name while authentication is enabled, because the gateway would ignore that
     /// name. Set when client certificates are required.
     package var refusesNamedCertificates = false
+    /// Called for each request that is refused for that reason while authentication is on.
+    package var observeNamedCertificate: (_ commonName: String) -> Void = { _ in }
 
     package init(_ api: ClientAPI) {
         self.api = api
@@ -56,13 +58,10 @@ package final class JSONGateway {
         guard isSocket || request.method == "POST" else {
             return respond(call, gatewayVersion.methodNotAllowed, common)
         }
-        if refusesNamedCertificates, let name = peer.commonName, !name.isEmpty, api.state.auth.isEnabled {
-            return respond(
-                call,
-                .text(
-                    400,
-                    "CommonName of client sending a request against gateway will be ignored and not used as expected\n"),
-                common)
+        if refusesNamedCertificates, let name = peer.commonName, !name.isEmpty {
+            observeNamedCertificate(name)
+            let refusal = "CommonName of client sending a request against gateway will be ignored and not used as expected\n"
+            if api.state.auth.isEnabled { return respond(call, .text(400, refusal), common) }
         }
         var timeout: UInt64?
         if let text = request.header("grpc-timeout") {

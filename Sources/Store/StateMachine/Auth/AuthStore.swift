@@ -162,6 +162,11 @@ package final class AuthStore {
 
     package func hasUserOrRole(_ name: ByteString) -> Bool { users[name.bytes] != nil || roles[name.bytes] != nil }
 
+    /// Whether the user has the role that lets an API server compact without being root (ADR 55).
+    package func isCompactor(_ identity: AuthIdentity) -> Bool {
+        users[identity.user]?.roles.contains(Bytes("covey:compactor".utf8)) ?? false
+    }
+
     package func isRoot(_ identity: AuthIdentity) -> Bool { users[identity.user]?.isRoot ?? false }
 
     /// Throws unless the user has the role root. Does not check the auth revision.
