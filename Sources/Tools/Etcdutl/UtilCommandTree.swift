@@ -44,7 +44,10 @@ enum UtilCommandTree {
             "snapshot", "", "Manages etcd node snapshots",
             commands: [
                 restore(release),
-                Command("status", "<filename>", "Gets backend snapshot status of a given file"),
+                Command(
+                    "status", "<filename>", "Gets backend snapshot status of a given file",
+                    options: release.usesEtcdName
+                        ? [] : [Option("leased-keys", .bool, "Add a line of JSON with the leased keys, counted by prefix", hidden: true)]),
             ])
     }
 
@@ -67,6 +70,7 @@ enum UtilCommandTree {
                     "source-wal-dir", .text, "Path to the old member's WAL directory, if it is outside its data directory",
                     hidden: release.usesEtcdName),
                 Option("for-etcd", .bool, "Create the data directory in etcd's format instead of Covey's", hidden: release.usesEtcdName),
+                Option("drop-leases", .bool, "Revoke all leases, so that no lock returns to a former holder", hidden: release.usesEtcdName),
                 dataFormat,
             ]
                 + release.since(

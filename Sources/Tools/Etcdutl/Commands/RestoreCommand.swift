@@ -41,6 +41,8 @@ enum RestoreCommand {
         let values = invocation.values
         let bump = values.unsigned("bump-revision")
         guard (bump > 0) == values.bool("mark-compacted") else { throw .arguments("--mark-compacted required if --bump-revision > 0") }
+        let dropsLeases = values.option("drop-leases") != nil && values.bool("drop-leases")
+        guard !dropsLeases || bump > 1 else { throw .arguments("--drop-leases needs a --bump-revision above 1") }
         let name = values.text("name")
         let (cluster, advertised): (InitialCluster, [MemberURL])
         do throws(URLError) {
@@ -59,7 +61,7 @@ enum RestoreCommand {
             ("snap-dir", site.directory + "/member/snap"),
         ]
         invocation.console.info("restoring snapshot", fields)
-        let founding = NewClusterRecords(founders: founders, bump: bump)
+        let founding = NewClusterRecords(founders: founders, bump: bump, dropsLeases: dropsLeases)
         // Restoring from a data directory is Covey's extension. Under the name etcdutl, only files are accepted.
         if !invocation.console.isEtcdutl, try GoFileErrors.isDirectory(path) {
             try RestoreFromDataDirectory.fill(site, path, wal: invocation.path("source-wal-dir"), founding, invocation.console)
@@ -111,13 +113,16 @@ enum RestoreCommand {
         _ site: DataDirectoryBuilder, _ file: BoltFile, _ founding: NewClusterRecords, _ console: UtilConsole
     ) throws(ToolError) {
         var facts = BoltImageMetadata()
+        var leased = LeasedKeys()
         var tooFar = false
         var check = StoreRecordValidator()
         do throws(BoltImageImportError) {
             try BoltImageImporter.load(
-                file.path, into: site.data.store, format: site.format, leavingOut: [.members, .membersRemoved],
+                file.path, into: site.data.store, format: site.format,
+                leavingOut: Set([.members, .membersRemoved] + (founding.dropsLeases ? [.lease] : [])),
                 check: { table, key, value in
                     facts.collect(table, key, value)
+                    if founding.dropsLeases, table == .key { leased.collect(key, value) }
                     return check.problem(table, key, value)
                 },
                 adding: { load throws(StoreError) in
@@ -127,7 +132,7 @@ enum RestoreCommand {
                             "lowered the cluster version to this server's",
                             [("from", facts.clusterVersion ?? ""), ("to", "\(version)")])
                     }
-                    guard let records = founding.records(after: facts.revision) else {
+                    guard let records = founding.records(after: facts.revision, deleting: leased) else {
                         tooFar = true
                         return
                     }

@@ -61,8 +61,12 @@ enum RestoreFromDataDirectory {
 
     private static func applyNewCluster(_ path: String, _ founding: NewClusterRecords) throws(ToolError) {
         let store = try CoveyDataDirectory.open(path)
-        guard let records = founding.records(after: LatestRevisionSearch.newest(in: store.view())) else { throw founding.bumpTooLargeError }
+        let leased = founding.dropsLeases ? LeasedKeys(store.view()) : LeasedKeys()
+        guard let records = founding.records(after: LatestRevisionSearch.newest(in: store.view()), deleting: leased) else {
+            throw founding.bumpTooLargeError
+        }
         var batch = StoreBatch(number: 1)
+        if founding.dropsLeases { batch.clear(.lease) }
         batch.clear(.members)
         batch.clear(.membersRemoved)
         // A downgrade that was in progress does not carry over to the new cluster.

@@ -4,6 +4,7 @@
 import Compatibility
 import EtcdToolSupport
 import Formats
+import JSON
 import MVCC
 import Primitives
 
@@ -14,15 +15,17 @@ enum SnapshotStatusCommand {
         let file = try BoltFile(path, call: "stat")
         let status: SnapshotStatus
         let digest: BoltFile.Digest
+        var leased = invocation.values.option("leased-keys") != nil && invocation.values.bool("leased-keys") ? LeasedKeys() : nil
         do throws(BoltDamage) {
             let image = try file.image()
             if invocation.release.version == nil { style.conventions = .of(try level(of: image)) }
-            status = try read(image, countsKeys: style.conventions.showsStorage)
+            status = try read(image, countsKeys: style.conventions.showsStorage, &leased)
             digest = try file.digest()
         } catch {
             throw ToolError(.error, "invalid database", advice: "\(path): \(error)")
         }
         invocation.console.console.out(try CommandOutput.snapshotStatus(status).rendered(style))
+        if let leased { invocation.console.line(leased.countsByPrefix.text()) }
         guard case .bad(let expected, let found) = digest else { return }
         let damage =
             "\(path): the data does not match the SHA-256 at the end of the file: "
@@ -41,17 +44,18 @@ enum SnapshotStatusCommand {
     }
 
     /// Computes the snapshot's status. With `countsKeys` it counts distinct existing keys, which requires holding all of them in memory.
-    private static func read(_ image: BoltImage, countsKeys: Bool) throws(BoltDamage) -> SnapshotStatus {
-        guard countsKeys else { return try SnapshotStatus(image) }
+    private static func read(_ image: BoltImage, countsKeys: Bool, _ leased: inout LeasedKeys?) throws(BoltDamage) -> SnapshotStatus {
         var keys: Set<Bytes> = []
         var status = try SnapshotStatus(image) { (key, value) throws(BoltDamage) in
+            leased?.collect(key, value)
+            guard countsKeys else { return }
             guard let isTombstone = RevisionKey.decode(key)?.isTombstone, let pair = StoredKeyValue(value) else {
                 throw BoltDamage("the key bucket has a record that is not a valid key-value pair")
             }
             let name = Bytes(value.extracting(pair.key))
             if isTombstone { keys.remove(name) } else { keys.insert(name) }
         }
-        status.totalKeys = keys.count
+        if countsKeys { status.totalKeys = keys.count }
         return status
     }
 }

@@ -4,6 +4,7 @@
 import EtcdToolSupport
 import MVCC
 import Primitives
+import Protobuf
 import StateMachine
 
 struct NewClusterRecords {
@@ -12,6 +13,8 @@ struct NewClusterRecords {
     let founders: InitialMembers
     /// The number to add to the revision. Everything before the new revision is compacted.
     let bump: UInt64
+    /// Leases and their keys are deleted, in a revision that the bump skips.
+    let dropsLeases: Bool
 
     /// The last index of the new log, which has one entry for each founding member.
     var index: LogIndex { LogIndex(founders.members.count) }
@@ -24,7 +27,7 @@ struct NewClusterRecords {
     }
 
     /// The records to write, given the store's current `revision`. Nil if the bump would exceed `revisionMax`.
-    func records(after revision: Int64) -> [Record]? {
+    func records(after revision: Int64, deleting leased: LeasedKeys) -> [Record]? {
         var records: [Record] = [
             (.meta, Bytes("consistent_index".utf8), bigEndian(index), false), (.meta, Bytes("term".utf8), bigEndian(1), false),
             (.meta, Bytes("confState".utf8), confState, false),
@@ -33,6 +36,10 @@ struct NewClusterRecords {
         guard bump > 0 else { return records }
         let (main, isOver) = UInt64(revision).addingReportingOverflow(bump)
         guard !isOver, let main = Int64(exactly: main), main <= Self.revisionMax else { return nil }
+        for (number, key) in leased.keys.sorted(by: { $0.lexicographicallyPrecedes($1) }).enumerated() {
+            let deletion = RevisionKey.encode(Revision(main: revision + 1, sub: .init(number)), isTombstone: true)
+            records.append((.key, deletion, KeyValue(key: key).encoded(), true))
+        }
         // etcdutl marks the new revision with a put without a key, which etcd hashes and Covey does not. Neither hashes a tombstone.
         let bumped = Revision(main: main, sub: 0)
         return records + [
