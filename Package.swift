@@ -24,7 +24,7 @@ func module(
 /// The subjects in Sources/Cluster, with their subdirectories (docs/adr/0048-layout-by-subject.md).
 let subjects: KeyValuePairs = [
     "Adoption": ["Rules", "Operations", "Host", "Agent"],
-    "Applications": ["Operations", "Agent"],
+    "Applications": ["Rules", "Operations", "IO"],
     "Backup": ["Archive", "Model", "Targets", "Rules", "Operations", "Host", "Agent"],
     "Certificates": ["Rules", "Operations", "IO", "Host", "Agent"],
     "Common": ["Rules", "IO"],
@@ -243,7 +243,7 @@ let package = Package(
             [
                 "Advice", "AgentProtocol", "Backup", "BackupModel", "BackupTargets", "CLI", "Compatibility", "Console", "CoveyClient",
                 "Crypto", "Digest", "Formats", "GRPC", "IO", "Inventory", "JSON", "Linux", "Operations", "Primitives", "Protobuf",
-                "RecoveryModel", "Rules", "TLS", "Telemetry", "Transport",
+                "RecoveryModel", "Rules", "StateMachine", "TLS", "Telemetry", "Transport",
             ]),
         module(
             "Proxies", "Sources/Tools/Proxies",
@@ -251,11 +251,17 @@ let package = Package(
                 "CLI", "CLinux", "CoveyClient", "Crypto", "GRPC", "HTTP1", "JSON", "Linux", "Primitives", "Protobuf", "RaftTransport",
                 "Systemd", "TLS", "Telemetry", "Transport",
             ]),
+        module(
+            "Connector", "Sources/Tools/Connector",
+            [
+                "Advice", "AgentProtocol", "CLI", "Crypto", "HTTP1", "IO", "Inventory", "JSON", "Linux", "Operations", "Primitives",
+                "Protobuf", "Proxies", "RecoveryModel", "Rules", "Systemd", "Transport",
+            ]),
         tool(
             "covey", "Sources/Tools/covey",
             [
-                "Agent", "CLI", "Compatibility", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "IO", "Linux", "Operations",
-                "Primitives", "Proxies",
+                "Agent", "CLI", "Compatibility", "Connector", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "IO", "Linux",
+                "Operations", "Primitives", "Proxies",
             ]),
         tool("protogen", "Sources/Tools/protogen", ["Primitives"]),
 
@@ -351,8 +357,8 @@ let package = Package(
         tests(
             "OperationsTests", "Tests/Unit/Operations",
             [
-                "Advice", "Agent", "AgentProtocol", "BackupModel", "CLI", "Console", "CoveyCLI", "Crypto", "Digest", "GRPC", "HTTP1",
-                "Host", "IO", "Inventory", "InventorySupport", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "Rules",
+                "Advice", "Agent", "AgentProtocol", "BackupModel", "CLI", "Connector", "Console", "CoveyCLI", "Crypto", "Digest", "GRPC",
+                "HTTP1", "Host", "IO", "Inventory", "InventorySupport", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "Rules",
                 "TestSupport", "Transport", "covey",
             ]),
         tests(

@@ -50,6 +50,17 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     case acceptGrant(String?)
     case revokeOperator(String, rotatingCAs: Bool = false)
 
+    // Applications.
+    case issueCertificate(application: String)
+    case revokeCertificate(application: String)
+    /// Print the current endpoints, and record that the application has them.
+    case printEndpoints(application: String)
+    /// On the application's host.
+    case connect(application: String)
+    case checkConnector(application: String, host: String)
+    /// On each node of a stacked control plane.
+    case restoreControlPlane(arguments: String)
+
     // This machine.
     case writeInventory
     case useContext(String)
@@ -176,6 +187,12 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .grantOperator(let request): return covey("operator add", request)
         case .acceptGrant(let grant): return covey("operator accept", grant)
         case .revokeOperator(let name, let rotatingCAs): return covey("operator revoke", name, rotatingCAs ? "--rotate-cas" : nil)
+        case .issueCertificate(let name): return name == "kubeadm" ? covey("kubeadm") : covey("certs issue", name, "--overwrite")
+        case .revokeCertificate(let name): return covey("certs revoke", name)
+        case .printEndpoints(let name): return covey("env --application", name)
+        case .connect(let name): return "covey connect \(name) MEMBER"
+        case .checkConnector(let name, let host): return "systemctl status covey-connector@\(name) (on \(host))"
+        case .restoreControlPlane(let arguments): return "covey kubeadm restore \(arguments)"
         case .writeInventory: return "covey init ADDRESS... > \(Self.defaultFile)"
         case .useContext(let name): return "covey context use \(name)"
         case .removeContext(let name): return "covey context rm \(name)"

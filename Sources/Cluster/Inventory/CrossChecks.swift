@@ -7,6 +7,7 @@ extension Inventory {
     func crossChecks() -> [InventoryProblem] {
         hostAddresses() + ports() + voterCount() + zones() + selfHealing() + times() + sizes() + certificates() + listening()
             + directories() + engines() + accesses() + artifacts() + backupChecks() + foreignUnits() + authentication()
+            + applicationProblems()
     }
 
     func place(_ path: String) -> SourcePosition {

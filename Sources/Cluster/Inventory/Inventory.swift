@@ -168,6 +168,8 @@ package struct Inventory: Sendable, Equatable {
     package var renewsOnHosts: Bool
     /// Whether `covey apply` creates the user root and enables authentication. False leaves authentication as it is.
     package var enablesAuthentication: Bool
+    /// Sorted by name.
+    package var applications: [Application]
     package var leafLifetime: Int64
     package var renewAt: Double
     package var extraNames: [String: [String]]
@@ -283,6 +285,7 @@ extension Inventory {
         clientCA = CASettings(spec, "tls.clientCA")
         renewsOnHosts = spec.text("tls.renewal") == "hosts"
         enablesAuthentication = spec.flag("auth.enabled")
+        applications = (spec.find("applications")?.members ?? []).map(Application.init)
         leafLifetime = spec.integer("tls.leaf.lifetime")
         renewAt = spec.fraction("tls.leaf.renewAt")
         extraNames = Dictionary(

@@ -115,6 +115,13 @@ package struct InventoryDocument: Sendable, Equatable {
     package func withoutCAs(_ roles: [String]) throws(Failure) -> Self { try applying(roles.map { .remove(["spec", "tls", $0 + "CA"]) }) }
 
     /// Adds the settings that are not nil.
+    package var withoutConnectors: Self {
+        get throws(Failure) {
+            try applying(
+                inventory.applications.filter { !$0.connectors.isEmpty }.map { .remove(["spec", "applications", $0.name, "connectors"]) })
+        }
+    }
+
     package func with(_ ssh: SSHSettings) throws(Failure) -> Self {
         let values: [(name: String, value: YAMLEditor.Value?)] = [
             ("user", ssh.user.map { .string($0) }), ("port", ssh.port.map { .integer($0) }), ("key", ssh.key.map { .string($0) }),

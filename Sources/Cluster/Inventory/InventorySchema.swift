@@ -51,6 +51,9 @@ package enum InventorySchema {
         SettingDefinition(
             "tls", .record(tls), "CAs and certificates. Clients and peers use mutual TLS unless their mode is `none`."),
         SettingDefinition("auth", .record(auth), "Authentication of clients as etcd users."),
+        SettingDefinition(
+            "applications", .table(key: .name, .record(Application.schema), count: 0...64),
+            "The programs that use the cluster, by name. Each gets a role and a user. Deleting one ends its access."),
         SettingDefinition("log", .record(log), "Log level and format of the server."),
         SettingDefinition("backup", .record(backup), "Backups and point-in-time recovery. Each backup is verified by a test restore."),
         SettingDefinition("maintenance", .record(maintenance), "Maintenance windows and tasks."),

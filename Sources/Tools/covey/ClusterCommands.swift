@@ -1,6 +1,7 @@
 // The cluster management commands, for both the operator's machine and the hosts, as one tree.
 
 import Agent
+import Connector
 import CoveyCLI
 import Daemon
 import IO
@@ -8,7 +9,7 @@ import Operations
 
 enum ClusterCommands {
     static let tree = SubcommandTree(
-        (OperatorCommands.all + AgentSubcommands.all(refusal: { ServerCommand.refusal(ofFile: $0) })).map {
+        (OperatorCommands.all + [ConnectCommand.subcommand] + AgentSubcommands.all(refusal: { ServerCommand.refusal(ofFile: $0) })).map {
             $0.with(examples: Help.examples)
         })
 

@@ -23,7 +23,8 @@ enum Help {
         Use the data:
           ctl           read and write keys, with the commands of etcdctl
           who           show who last changed a key
-          env           print environment variables for etcdctl
+          connect       connect an application on this host to the cluster
+          env           print how etcdctl or an application reaches the cluster
           kubeadm       configure a Kubernetes control plane to use the cluster
 
         Change the cluster:
@@ -100,9 +101,12 @@ enum Help {
         op audit --last 20
         op audit --verify
         who /registry/secrets/default/token
+        connect shop 10.0.0.11 --kind patroni --user postgres
+        connect shop --remove
         env > etcdctl.env
+        env --application shop
         kubeadm --output-dir pki > etcd.yaml
-        kubeadm restore latest -i key.txt --dry-run
+        kubeadm restore monday.db --members cp1=https://10.0.0.11:2380
         member ls
         member add kv4 kv5
         member remove kv4 kv5

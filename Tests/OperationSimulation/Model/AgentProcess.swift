@@ -157,11 +157,6 @@ extension AgentProcess: HostNetwork {
         if host.server != nil { throw SystemError("bind", address, code: EADDRINUSE) }
     }
 
-    /// The kubelet runs the API server while its manifest is in place.
-    func httpStatus(_ origin: HTTPOrigin, _ path: String, trustedCA: String) -> Result<Int, HTTPClientError> {
-        host.runsAPIServer ? .success(200) : .failure(.refused("connection refused"))
-    }
-
     func member(_ member: Inventory.Host, at address: String, _ credentials: TLSCredentials, login: (user: String, password: String)?)
         -> any MemberAPI
     {

@@ -31,7 +31,6 @@ struct FileFault {
 final class SimulatedHost: @unchecked Sendable {
     static let paths = AgentPaths(root: "")[World.name]
     static let packagedBinary = "/usr/bin/covey"
-    private static let manifest = paths.kubernetes + "/manifests/kube-apiserver.yaml"
 
     unowned let world: World
     let name: String
@@ -73,7 +72,6 @@ final class SimulatedHost: @unchecked Sendable {
     var isServerReady: Bool { server.map { world.scheduler.now >= $0.readyAt } == true }
     var disk: MemberDisk? { server?.data ?? storage.inode(world.layout.member)?.data }
     var dropIn: [UInt8]? { storage.inode("/etc/systemd/system/covey-server@\(World.name).service.d/50-inventory.conf")?.bytes }
-    var runsAPIServer: Bool { storage.inode(Self.manifest) != nil }
     var serverCertificate: Certificate? { world.pemFiles.file(Self.paths.tls + "/server.crt", in: storage)?.certificates.first }
 
     /// The record that the running agent holds. Looking at it triggers no fault.
@@ -118,7 +116,6 @@ final class SimulatedHost: @unchecked Sendable {
         world.expectingSuccess("installing \(name)") {
             try storage.put(world.packagedRelease, at: Self.packagedBinary, mode: 0o755)
             try storage.put(Program.etcd, at: "/usr/bin/etcd", mode: 0o755)
-            try storage.put("kind: Pod\n".utf8, at: Self.manifest)
             try storage.makeDirectories("/var/lib/covey", mode: 0o755)
             try storage.makeDirectories(FileSystem.parent(of: Self.paths.records))
             guard world.layout.hasExternalPeerCA else { return }

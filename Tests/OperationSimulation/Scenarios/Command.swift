@@ -184,7 +184,6 @@ struct CommandRunner {
         try world.operatorStorage.put(file, at: "/backup")
         spec.backup = .init(path: "/backup", sha256: Hexadecimal.encode(SHA256Digest.hash(file)), bytes: UInt64(file.count))
         if view.record == nil { spec.ended = world.backup?.cluster.token ?? "" }
-        if world.dice.oneIn(2) { spec.apiServers = voters.filter { view.agents[$0] != nil } }
         try await coordinator.run(DisasterRecovery(spec), view: view)
     }
 }

@@ -194,7 +194,7 @@ final class SingleFaults: @unchecked Sendable {
         let process = user.newProcess()
         process.faultsAt = RPC.Agent.stageData.path
         await user.run(.remedy(.restore), in: process)
-        if let host = voters.first(where: { $0.server == nil || !$0.runsAPIServer }) {
+        if let host = voters.first(where: { $0.server == nil }) {
             return world.violation("a restore has stopped a server on \(host.name) before its data was ready")
         }
         await expectSuccess(of: .remedy(.abort(operation: nil)))
@@ -309,7 +309,6 @@ final class SingleFaults: @unchecked Sendable {
         world.checkNothingWasLost(view)
         // An inventory file on the hosts would act on later episodes.
         for host in world.hosts { host.storage.destroy(SimulatedHost.paths.followedInventory) }
-        if let host = voters.first(where: { !$0.runsAPIServer }) { world.violation("the API server on \(host.name) was left stopped") }
         // The safety checks want the cluster to have been quiet for a while.
         await world.scheduler.sleep(.seconds(5))
     }

@@ -54,7 +54,6 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
         }
         #expect(!DetachedSignature.isValid(back, bytes + [0], signature) && !DetachedSignature.isValid(back, bytes, []))
         #expect(!DetachedSignature.isValid(try PrivateKey.generate(.ed25519), bytes, signature))
-        #expect(throws: PKIError.self) { try DetachedSignature.make(try PrivateKey.generate(.rsa(bits: 2048)), bytes) }
         for text in ["", "ed25519:", "ed25519:AAAA", "rsa:" + line.dropFirst(8), line + "AAAA"] {
             #expect(Ed25519PublicKeyEncoding.key(text) == nil, "\(text)")
         }

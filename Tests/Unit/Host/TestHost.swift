@@ -96,10 +96,6 @@ final class TestNetwork: HostNetwork, @unchecked Sendable {
     func resolutionNote(_ address: String) -> String { system.resolutionNote(address) }
     func checkCanListen(_ address: String, _ port: Int) throws(SystemError) { try system.checkCanListen(address, port) }
 
-    func httpStatus(_ origin: HTTPOrigin, _ path: String, trustedCA: String) -> Result<Int, HTTPClientError> {
-        system.httpStatus(origin, path, trustedCA: trustedCA)
-    }
-
     func member(_ host: Inventory.Host, at address: String, _ credentials: TLSCredentials, login: (user: String, password: String)?)
         -> any MemberAPI
     {

@@ -3,6 +3,7 @@
 import Advice
 import Agent
 import CLI
+import Connector
 import CoveyCLI
 import IO
 import Linux
@@ -10,7 +11,8 @@ import TestSupport
 import Testing
 
 @Suite struct RemedyTests {
-    private static let tree = SubcommandTree(OperatorCommands.all + AgentSubcommands.all(refusal: { _ in nil }))
+    private static let tree = SubcommandTree(
+        OperatorCommands.all + [ConnectCommand.subcommand] + AgentSubcommands.all(refusal: { _ in nil }))
 
     private static let reports: [Remedy.Report] = [
         .status, .diagnosis, .statusPage, .preflight, .connections, .diskUsage, .schema, .contexts, .operators, .certificates, .quarantine,
@@ -31,6 +33,8 @@ import Testing
         .renewCertificates(host: "kv1"), .repairCertificates(host: nil), .distributeCAs, .rotateCA(role: "peer", isCompromised: true),
         .requestGrant(name: "ann"), .grantOperator(request: "a"), .acceptGrant("a"), .revokeOperator("ann"), .writeInventory,
         .useContext("main"), .removeContext("main"), .savePlan, .upgradeToBinary, .revokeOperator("ann", rotatingCAs: true),
+        .issueCertificate(application: "app"), .issueCertificate(application: "kubeadm"), .revokeCertificate(application: "app"),
+        .printEndpoints(application: "app"), .connect(application: "app"), .restoreControlPlane(arguments: "a.db --members a=b"),
     ]
     private static let ofClients: [Remedy.ClientCommand] = [
         .disarmAlarms, .firstWrite, .listMembers, .setQuota, .enableDowngrade(version: "3.5"), .addUser("ann"),
@@ -60,7 +64,8 @@ import Testing
         let others = cases.filter { !own.contains(".\($0)") }.sorted()
         #expect(
             others == [
-                "checkDisk", "findListeners", "listJobs", "mountDisks", "readKernelLog", "reloadUnits", "startAgent", "synchronizeClock",
+                "checkConnector", "checkDisk", "findListeners", "listJobs", "mountDisks", "readKernelLog", "reloadUnits", "startAgent",
+                "synchronizeClock",
             ])
     }
 }

@@ -1,5 +1,5 @@
-// Signatures that are stored apart from the signed bytes, made with an Ed25519 or ECDSA key. The openssl command can check an Ed25519
-// signature, too: openssl pkeyutl -verify -pubin -inkey KEY.pub -rawin -in FILE -sigfile FILE.sig.raw
+// Signatures that are stored apart from the signed bytes, made with an Ed25519, ECDSA or RSA key. The openssl command can check an
+// Ed25519 signature, too: openssl pkeyutl -verify -pubin -inkey KEY.pub -rawin -in FILE -sigfile FILE.sig.raw
 
 import COpenSSL
 import Primitives
@@ -9,7 +9,7 @@ package enum DetachedSignature {
     package static let size = 64
 
     package static func make(_ key: PrivateKey, _ bytes: [UInt8]) throws(PKIError) -> [UInt8] {
-        guard key.isEd25519 || key.isEC else { throw .unsupportedKey(algorithm: "Ed25519 or ECDSA") }
+        guard key.isEd25519 || key.isEC || key.isRSA else { throw .unsupportedKey(algorithm: "Ed25519, ECDSA or RSA") }
         ERR_clear_error()
         guard let context = unsafe EVP_MD_CTX_new() else { throw .library(what: "cannot sign", reason: OpenSSLErrorQueue.take()) }
         defer { unsafe EVP_MD_CTX_free(context) }
@@ -22,7 +22,7 @@ package enum DetachedSignature {
     }
 
     package static func isValid(_ key: PrivateKey, _ bytes: [UInt8], _ signature: [UInt8]) -> Bool {
-        guard key.isEd25519 || key.isEC, !signature.isEmpty, let context = unsafe EVP_MD_CTX_new() else { return false }
+        guard key.isEd25519 || key.isEC || key.isRSA, !signature.isEmpty, let context = unsafe EVP_MD_CTX_new() else { return false }
         ERR_clear_error()
         defer {
             unsafe EVP_MD_CTX_free(context)

@@ -63,6 +63,8 @@ package struct EngineMigration: Procedure {
     package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
         try await migrating(among: Set(operation.voters), operation, mayRevert: true) + [
             .unlisted { try await HostSteps(operation).publish() },
+            // The role with which Kubernetes compacts depends on the engine.
+            .unlisted { try await ApplicationSteps(operation).updateAccess() },
             .unlisted { try await ReleaseDistributor(operation).record(under: operation.inventory) },
         ]
     }

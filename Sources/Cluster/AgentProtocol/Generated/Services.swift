@@ -109,15 +109,6 @@ extension RPC {
         package static let discardStagedData = MethodDescriptor(
             "/coveyagentpb.Agent/DiscardStagedData",
             AgentPB.RebuildRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let stopAPIServer = MethodDescriptor(
-            "/coveyagentpb.Agent/StopAPIServer",
-            AgentPB.APIServerRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let startAPIServer = MethodDescriptor(
-            "/coveyagentpb.Agent/StartAPIServer",
-            AgentPB.APIServerRequest.descriptor, AgentPB.StepResponse.descriptor)
-        package static let probeAPIServer = MethodDescriptor(
-            "/coveyagentpb.Agent/ProbeAPIServer",
-            AgentPB.Empty.descriptor, AgentPB.ProbeAPIServerResponse.descriptor)
         package static let findChange = MethodDescriptor(
             "/coveyagentpb.Agent/FindChange",
             AgentPB.FindChangeRequest.descriptor, AgentPB.Document.descriptor)
@@ -201,9 +192,6 @@ extension RPC {
         Agent.stageData,
         Agent.activateStagedData,
         Agent.discardStagedData,
-        Agent.stopAPIServer,
-        Agent.startAPIServer,
-        Agent.probeAPIServer,
         Agent.findChange,
         Agent.getHistory,
         Agent.getLog,

@@ -284,6 +284,7 @@ package enum AgentPB {
         package var formerAgents: [AgentPB.ListedAgent] = []
         package var agentsUnknownUntil: Int64 = 0
         package var formerHolders: [AgentPB.ExposedCA] = []
+        package var connectorTrust: [AgentPB.SignedConnectorTrust] = []
 
         package init() {}
         package init(
@@ -296,7 +297,8 @@ package enum AgentPB {
             appliedFiles: [AgentPB.InventoryFingerprint] = [], release: Bytes = [], previousRelease: Bytes = [],
             releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = [],
             keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = [], triedReleases: [String] = [],
-            formerAgents: [AgentPB.ListedAgent] = [], agentsUnknownUntil: Int64 = 0, formerHolders: [AgentPB.ExposedCA] = []
+            formerAgents: [AgentPB.ListedAgent] = [], agentsUnknownUntil: Int64 = 0, formerHolders: [AgentPB.ExposedCA] = [],
+            connectorTrust: [AgentPB.SignedConnectorTrust] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -334,6 +336,7 @@ package enum AgentPB {
             self.formerAgents = formerAgents
             self.agentsUnknownUntil = agentsUnknownUntil
             self.formerHolders = formerHolders
+            self.connectorTrust = connectorTrust
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -375,12 +378,14 @@ package enum AgentPB {
                 case 34: try reader.read(&formerAgents)
                 case 35: try reader.read(&agentsUnknownUntil)
                 case 36: try reader.read(&formerHolders)
+                case 37: try reader.read(&connectorTrust)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(37, connectorTrust)
             writer.field(36, formerHolders)
             writer.field(35, agentsUnknownUntil)
             writer.field(34, formerAgents)
@@ -458,6 +463,237 @@ package enum AgentPB {
                 FieldDescriptor(34, "former_agents", .message({ AgentPB.ListedAgent.descriptor }), .repeated),
                 FieldDescriptor(35, "agents_unknown_until", .int64),
                 FieldDescriptor(36, "former_holders", .message({ AgentPB.ExposedCA.descriptor }), .repeated),
+                FieldDescriptor(37, "connector_trust", .message({ AgentPB.SignedConnectorTrust.descriptor }), .repeated),
+            ])
+    }
+
+    package struct ConnectorTrust: WireMessage {
+        package var uid: String = ""
+        package var number: Int64 = 0
+        package var bundle: Bytes = []
+
+        package init() {}
+        package init(
+            uid: String = "", number: Int64 = 0, bundle: Bytes = []
+        ) {
+            self.uid = uid
+            self.number = number
+            self.bundle = bundle
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&uid)
+                case 2: try reader.read(&number)
+                case 3: try reader.read(&bundle)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, bundle)
+            writer.field(2, number)
+            writer.field(1, uid)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ConnectorTrust",
+            [
+                FieldDescriptor(1, "uid", .string),
+                FieldDescriptor(2, "number", .int64),
+                FieldDescriptor(3, "bundle", .bytes),
+            ])
+    }
+
+    package struct SignedConnectorTrust: WireMessage {
+        package var payload: Bytes = []
+        package var signature: Bytes = []
+
+        package init() {}
+        package init(
+            payload: Bytes = [], signature: Bytes = []
+        ) {
+            self.payload = payload
+            self.signature = signature
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&payload)
+                case 2: try reader.read(&signature)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, signature)
+            writer.field(1, payload)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.SignedConnectorTrust",
+            [
+                FieldDescriptor(1, "payload", .bytes),
+                FieldDescriptor(2, "signature", .bytes),
+            ])
+    }
+
+    /// What an agent publishes for one connector. It has no secrets, and is sent without TLS.
+    package struct ConnectorBulletin: WireMessage {
+        package var uid: String = ""
+        package var cluster: String = ""
+        package var ca: Bytes = []
+        package var agents: [String] = []
+        package var members: [String] = []
+        package var trust: [AgentPB.SignedConnectorTrust] = []
+        package var certificate: Bytes = []
+
+        package init() {}
+        package init(
+            uid: String = "", cluster: String = "", ca: Bytes = [], agents: [String] = [], members: [String] = [],
+            trust: [AgentPB.SignedConnectorTrust] = [], certificate: Bytes = []
+        ) {
+            self.uid = uid
+            self.cluster = cluster
+            self.ca = ca
+            self.agents = agents
+            self.members = members
+            self.trust = trust
+            self.certificate = certificate
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&uid)
+                case 2: try reader.read(&cluster)
+                case 3: try reader.read(&ca)
+                case 4: try reader.read(&agents)
+                case 5: try reader.read(&members)
+                case 6: try reader.read(&trust)
+                case 7: try reader.read(&certificate)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(7, certificate)
+            writer.field(6, trust)
+            writer.field(5, members)
+            writer.field(4, agents)
+            writer.field(3, ca)
+            writer.field(2, cluster)
+            writer.field(1, uid)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ConnectorBulletin",
+            [
+                FieldDescriptor(1, "uid", .string),
+                FieldDescriptor(2, "cluster", .string),
+                FieldDescriptor(3, "ca", .bytes),
+                FieldDescriptor(4, "agents", .string, .repeated),
+                FieldDescriptor(5, "members", .string, .repeated),
+                FieldDescriptor(6, "trust", .message({ AgentPB.SignedConnectorTrust.descriptor }), .repeated),
+                FieldDescriptor(7, "certificate", .bytes),
+            ])
+    }
+
+    /// All that a connector keeps on its host.
+    package struct ConnectorState: WireMessage {
+        package var application: String = ""
+        package var kind: String = ""
+        package var port: UInt64 = 0
+        package var uid: String = ""
+        package var cluster: String = ""
+        package var key: Bytes = []
+        package var password: String = ""
+        package var entry: String = ""
+        package var bundle: Bytes = []
+        package var trustNumber: Int64 = 0
+        package var certificate: Bytes = []
+        package var agents: [String] = []
+        package var members: [String] = []
+
+        package init() {}
+        package init(
+            application: String = "", kind: String = "", port: UInt64 = 0, uid: String = "", cluster: String = "", key: Bytes = [],
+            password: String = "", entry: String = "", bundle: Bytes = [], trustNumber: Int64 = 0, certificate: Bytes = [],
+            agents: [String] = [], members: [String] = []
+        ) {
+            self.application = application
+            self.kind = kind
+            self.port = port
+            self.uid = uid
+            self.cluster = cluster
+            self.key = key
+            self.password = password
+            self.entry = entry
+            self.bundle = bundle
+            self.trustNumber = trustNumber
+            self.certificate = certificate
+            self.agents = agents
+            self.members = members
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&application)
+                case 2: try reader.read(&kind)
+                case 3: try reader.read(&port)
+                case 4: try reader.read(&uid)
+                case 5: try reader.read(&cluster)
+                case 6: try reader.read(&key)
+                case 7: try reader.read(&password)
+                case 8: try reader.read(&entry)
+                case 9: try reader.read(&bundle)
+                case 10: try reader.read(&trustNumber)
+                case 11: try reader.read(&certificate)
+                case 12: try reader.read(&agents)
+                case 13: try reader.read(&members)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(13, members)
+            writer.field(12, agents)
+            writer.field(11, certificate)
+            writer.field(10, trustNumber)
+            writer.field(9, bundle)
+            writer.field(8, entry)
+            writer.field(7, password)
+            writer.field(6, key)
+            writer.field(5, cluster)
+            writer.field(4, uid)
+            writer.field(3, port)
+            writer.field(2, kind)
+            writer.field(1, application)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.ConnectorState",
+            [
+                FieldDescriptor(1, "application", .string),
+                FieldDescriptor(2, "kind", .string),
+                FieldDescriptor(3, "port", .uint64),
+                FieldDescriptor(4, "uid", .string),
+                FieldDescriptor(5, "cluster", .string),
+                FieldDescriptor(6, "key", .bytes),
+                FieldDescriptor(7, "password", .string),
+                FieldDescriptor(8, "entry", .string),
+                FieldDescriptor(9, "bundle", .bytes),
+                FieldDescriptor(10, "trust_number", .int64),
+                FieldDescriptor(11, "certificate", .bytes),
+                FieldDescriptor(12, "agents", .string, .repeated),
+                FieldDescriptor(13, "members", .string, .repeated),
             ])
     }
 
@@ -1513,6 +1749,8 @@ package enum AgentPB {
         package var alarms: [String] = []
         package var isAuthenticationEnabled: Bool = false
         package var rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0)
+        package var clients: AgentPB.SeenClients? = nil
+        package var access: AgentPB.Access? = nil
 
         package init() {}
         package init(
@@ -1521,7 +1759,8 @@ package enum AgentPB {
             revision: Int64 = 0, storeBytes: Int64 = 0, storeBytesInUse: Int64 = 0, version: String = "", isLearner: Bool = false,
             errors: [String] = [], readTime: UInt64 = 0, members: [AgentPB.ListedMember] = [], knowsPeers: Bool = false,
             peers: [UInt64] = [], knowsAlarms: Bool = false, alarms: [String] = [], isAuthenticationEnabled: Bool = false,
-            rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0)
+            rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0), clients: AgentPB.SeenClients? = nil,
+            access: AgentPB.Access? = nil
         ) {
             self.state = state
             self.reason = reason
@@ -1545,6 +1784,8 @@ package enum AgentPB {
             self.alarms = alarms
             self.isAuthenticationEnabled = isAuthenticationEnabled
             self.rejection = rejection
+            self.clients = clients
+            self.access = access
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1572,12 +1813,16 @@ package enum AgentPB {
                 case 20: try reader.read(&alarms)
                 case 21: try reader.read(&isAuthenticationEnabled)
                 case 22: try reader.read(&rejection)
+                case 23: try reader.read(&clients)
+                case 24: try reader.read(&access)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(24, access)
+            writer.field(23, clients)
             writer.field(22, rejection)
             writer.field(21, isAuthenticationEnabled)
             writer.field(20, alarms)
@@ -1627,6 +1872,256 @@ package enum AgentPB {
                 FieldDescriptor(20, "alarms", .string, .repeated),
                 FieldDescriptor(21, "is_authentication_enabled", .bool),
                 FieldDescriptor(22, "rejection", .enumeration(AgentPB.MemberReport.Rejection.descriptor)),
+                FieldDescriptor(23, "clients", .message({ AgentPB.SeenClients.descriptor }), .explicit),
+                FieldDescriptor(24, "access", .message({ AgentPB.Access.descriptor }), .explicit),
+            ])
+    }
+
+    package struct SeenClients: WireMessage {
+        package var knownSeconds: Int64 = 0
+        package var entries: [AgentPB.SeenClient] = []
+
+        package init() {}
+        package init(
+            knownSeconds: Int64 = 0, entries: [AgentPB.SeenClient] = []
+        ) {
+            self.knownSeconds = knownSeconds
+            self.entries = entries
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&knownSeconds)
+                case 2: try reader.read(&entries)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, entries)
+            writer.field(1, knownSeconds)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.SeenClients",
+            [
+                FieldDescriptor(1, "known_seconds", .int64),
+                FieldDescriptor(2, "entries", .message({ AgentPB.SeenClient.descriptor }), .repeated),
+            ])
+    }
+
+    /// A certificate with which somebody other than a host has connected to a member.
+    package struct SeenClient: WireMessage {
+        package var serial: String = ""
+        package var name: String = ""
+        package var address: String = ""
+        package var notBefore: Int64 = 0
+        package var notAfter: Int64 = 0
+        package var age: Int64 = 0
+        package var usesGateway: Bool = false
+
+        package init() {}
+        package init(
+            serial: String = "", name: String = "", address: String = "", notBefore: Int64 = 0, notAfter: Int64 = 0, age: Int64 = 0,
+            usesGateway: Bool = false
+        ) {
+            self.serial = serial
+            self.name = name
+            self.address = address
+            self.notBefore = notBefore
+            self.notAfter = notAfter
+            self.age = age
+            self.usesGateway = usesGateway
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&serial)
+                case 2: try reader.read(&name)
+                case 3: try reader.read(&address)
+                case 4: try reader.read(&notBefore)
+                case 5: try reader.read(&notAfter)
+                case 6: try reader.read(&age)
+                case 7: try reader.read(&usesGateway)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(7, usesGateway)
+            writer.field(6, age)
+            writer.field(5, notAfter)
+            writer.field(4, notBefore)
+            writer.field(3, address)
+            writer.field(2, name)
+            writer.field(1, serial)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.SeenClient",
+            [
+                FieldDescriptor(1, "serial", .string),
+                FieldDescriptor(2, "name", .string),
+                FieldDescriptor(3, "address", .string),
+                FieldDescriptor(4, "not_before", .int64),
+                FieldDescriptor(5, "not_after", .int64),
+                FieldDescriptor(6, "age", .int64),
+                FieldDescriptor(7, "uses_gateway", .bool),
+            ])
+    }
+
+    /// The users of a store, and the roles that belong to applications.
+    package struct Access: WireMessage {
+        package var roles: [AgentPB.AccessRole] = []
+        package var users: [AgentPB.AccessUser] = []
+
+        package init() {}
+        package init(
+            roles: [AgentPB.AccessRole] = [], users: [AgentPB.AccessUser] = []
+        ) {
+            self.roles = roles
+            self.users = users
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&roles)
+                case 2: try reader.read(&users)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, users)
+            writer.field(1, roles)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.Access",
+            [
+                FieldDescriptor(1, "roles", .message({ AgentPB.AccessRole.descriptor }), .repeated),
+                FieldDescriptor(2, "users", .message({ AgentPB.AccessUser.descriptor }), .repeated),
+            ])
+    }
+
+    package struct AccessRole: WireMessage {
+        package var name: String = ""
+        package var grants: [AgentPB.AccessGrant] = []
+
+        package init() {}
+        package init(
+            name: String = "", grants: [AgentPB.AccessGrant] = []
+        ) {
+            self.name = name
+            self.grants = grants
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&name)
+                case 2: try reader.read(&grants)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(2, grants)
+            writer.field(1, name)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.AccessRole",
+            [
+                FieldDescriptor(1, "name", .string),
+                FieldDescriptor(2, "grants", .message({ AgentPB.AccessGrant.descriptor }), .repeated),
+            ])
+    }
+
+    package struct AccessGrant: WireMessage {
+        package var key: Bytes = []
+        package var rangeEnd: Bytes = []
+        package var kind: Int32 = 0
+
+        package init() {}
+        package init(
+            key: Bytes = [], rangeEnd: Bytes = [], kind: Int32 = 0
+        ) {
+            self.key = key
+            self.rangeEnd = rangeEnd
+            self.kind = kind
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&key)
+                case 2: try reader.read(&rangeEnd)
+                case 3: try reader.read(&kind)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, kind)
+            writer.field(2, rangeEnd)
+            writer.field(1, key)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.AccessGrant",
+            [
+                FieldDescriptor(1, "key", .bytes),
+                FieldDescriptor(2, "range_end", .bytes),
+                FieldDescriptor(3, "kind", .int32),
+            ])
+    }
+
+    package struct AccessUser: WireMessage {
+        package var name: String = ""
+        package var roles: [String] = []
+        package var passwordHash: String = ""
+
+        package init() {}
+        package init(
+            name: String = "", roles: [String] = [], passwordHash: String = ""
+        ) {
+            self.name = name
+            self.roles = roles
+            self.passwordHash = passwordHash
+        }
+
+        package mutating func merge(from reader: inout WireReader) throws(WireError) {
+            while let field = try reader.nextField() {
+                switch field {
+                case 1: try reader.read(&name)
+                case 2: try reader.read(&roles)
+                case 3: try reader.read(&passwordHash)
+                default: try reader.skip()
+                }
+            }
+        }
+
+        package func encode(into writer: inout WireWriter) {
+            writer.field(3, passwordHash)
+            writer.field(2, roles)
+            writer.field(1, name)
+        }
+
+        package static let descriptor: MessageDescriptor = MessageDescriptor(
+            "coveyagentpb.AccessUser",
+            [
+                FieldDescriptor(1, "name", .string),
+                FieldDescriptor(2, "roles", .string, .repeated),
+                FieldDescriptor(3, "password_hash", .string),
             ])
     }
 
@@ -1771,6 +2266,8 @@ package enum AgentPB {
             package static var compact: Self { Self(rawValue: 9) }
             package static var defragment: Self { Self(rawValue: 10) }
             package static var clearNoSpace: Self { Self(rawValue: 11) }
+            package static var configureApplications: Self { Self(rawValue: 12) }
+            package static var reconnectClients: Self { Self(rawValue: 13) }
             package static let descriptor = EnumDescriptor(
                 "coveyagentpb.ChangeClusterRequest.Action",
                 [
@@ -1786,6 +2283,8 @@ package enum AgentPB {
                     (9, "COMPACT"),
                     (10, "DEFRAGMENT"),
                     (11, "CLEAR_NO_SPACE"),
+                    (12, "CONFIGURE_APPLICATIONS"),
+                    (13, "RECONNECT_CLIENTS"),
                 ])
         }
 
@@ -1794,18 +2293,20 @@ package enum AgentPB {
         package var memberId: UInt64 = 0
         package var peerUrl: String = ""
         package var storageFormat: Int64 = 0
+        package var access: AgentPB.Access? = nil
 
         package init() {}
         package init(
             header: AgentPB.StepHeader? = nil,
             action: AgentPB.ChangeClusterRequest.Action = AgentPB.ChangeClusterRequest.Action(rawValue: 0), memberId: UInt64 = 0,
-            peerUrl: String = "", storageFormat: Int64 = 0
+            peerUrl: String = "", storageFormat: Int64 = 0, access: AgentPB.Access? = nil
         ) {
             self.header = header
             self.action = action
             self.memberId = memberId
             self.peerUrl = peerUrl
             self.storageFormat = storageFormat
+            self.access = access
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1816,12 +2317,14 @@ package enum AgentPB {
                 case 3: try reader.read(&memberId)
                 case 4: try reader.read(&peerUrl)
                 case 5: try reader.read(&storageFormat)
+                case 6: try reader.read(&access)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(6, access)
             writer.field(5, storageFormat)
             writer.field(4, peerUrl)
             writer.field(3, memberId)
@@ -1837,6 +2340,7 @@ package enum AgentPB {
                 FieldDescriptor(3, "member_id", .uint64),
                 FieldDescriptor(4, "peer_url", .string),
                 FieldDescriptor(5, "storage_format", .int64),
+                FieldDescriptor(6, "access", .message({ AgentPB.Access.descriptor }), .explicit),
             ])
     }
 
@@ -3045,11 +3549,18 @@ package enum AgentPB {
         package var revoked: Int64 = 0
         package var hasCaKeys: Bool = false
         package var address: String = ""
+        package var notBefore: Int64 = 0
+        package var endpoints: [String] = []
+        package var passwordHash: String = ""
+        package var connector: String = ""
+        package var der: Bytes = []
+        package var isDeclared: Bool = false
 
         package init() {}
         package init(
             ca: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0, hasCaKeys: Bool = false,
-            address: String = ""
+            address: String = "", notBefore: Int64 = 0, endpoints: [String] = [], passwordHash: String = "", connector: String = "",
+            der: Bytes = [], isDeclared: Bool = false
         ) {
             self.ca = ca
             self.serial = serial
@@ -3058,6 +3569,12 @@ package enum AgentPB {
             self.revoked = revoked
             self.hasCaKeys = hasCaKeys
             self.address = address
+            self.notBefore = notBefore
+            self.endpoints = endpoints
+            self.passwordHash = passwordHash
+            self.connector = connector
+            self.der = der
+            self.isDeclared = isDeclared
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -3070,12 +3587,24 @@ package enum AgentPB {
                 case 5: try reader.read(&revoked)
                 case 6: try reader.read(&hasCaKeys)
                 case 7: try reader.read(&address)
+                case 8: try reader.read(&notBefore)
+                case 9: try reader.read(&endpoints)
+                case 10: try reader.read(&passwordHash)
+                case 11: try reader.read(&connector)
+                case 12: try reader.read(&der)
+                case 13: try reader.read(&isDeclared)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(13, isDeclared)
+            writer.field(12, der)
+            writer.field(11, connector)
+            writer.field(10, passwordHash)
+            writer.field(9, endpoints)
+            writer.field(8, notBefore)
             writer.field(7, address)
             writer.field(6, hasCaKeys)
             writer.field(5, revoked)
@@ -3095,6 +3624,12 @@ package enum AgentPB {
                 FieldDescriptor(5, "revoked", .int64),
                 FieldDescriptor(6, "has_ca_keys", .bool),
                 FieldDescriptor(7, "address", .string),
+                FieldDescriptor(8, "not_before", .int64),
+                FieldDescriptor(9, "endpoints", .string, .repeated),
+                FieldDescriptor(10, "password_hash", .string),
+                FieldDescriptor(11, "connector", .string),
+                FieldDescriptor(12, "der", .bytes),
+                FieldDescriptor(13, "is_declared", .bool),
             ])
     }
 
@@ -4721,17 +5256,17 @@ package enum AgentPB {
         package var backup: AgentPB.BackupToRestore? = nil
         package var bump: Int64 = 0
         package var lost: [String] = []
-        package var apiServers: [String] = []
         package var quarantined: String = ""
         package var distrusted: [String] = []
         package var parent: UInt64 = 0
         package var branchRevision: Int64 = 0
+        package var dropsLeases: Bool = false
 
         package init() {}
         package init(
             host: String = "", peerUrl: String = "", token: String = "", memberId: UInt64 = 0, clusterId: UInt64 = 0, ended: String = "",
-            backup: AgentPB.BackupToRestore? = nil, bump: Int64 = 0, lost: [String] = [], apiServers: [String] = [],
-            quarantined: String = "", distrusted: [String] = [], parent: UInt64 = 0, branchRevision: Int64 = 0
+            backup: AgentPB.BackupToRestore? = nil, bump: Int64 = 0, lost: [String] = [], quarantined: String = "",
+            distrusted: [String] = [], parent: UInt64 = 0, branchRevision: Int64 = 0, dropsLeases: Bool = false
         ) {
             self.host = host
             self.peerUrl = peerUrl
@@ -4742,11 +5277,11 @@ package enum AgentPB {
             self.backup = backup
             self.bump = bump
             self.lost = lost
-            self.apiServers = apiServers
             self.quarantined = quarantined
             self.distrusted = distrusted
             self.parent = parent
             self.branchRevision = branchRevision
+            self.dropsLeases = dropsLeases
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -4761,22 +5296,22 @@ package enum AgentPB {
                 case 7: try reader.read(&backup)
                 case 8: try reader.read(&bump)
                 case 9: try reader.read(&lost)
-                case 10: try reader.read(&apiServers)
                 case 11: try reader.read(&quarantined)
                 case 12: try reader.read(&distrusted)
                 case 13: try reader.read(&parent)
                 case 14: try reader.read(&branchRevision)
+                case 15: try reader.read(&dropsLeases)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(15, dropsLeases)
             writer.field(14, branchRevision)
             writer.field(13, parent)
             writer.field(12, distrusted)
             writer.field(11, quarantined)
-            writer.field(10, apiServers)
             writer.field(9, lost)
             writer.field(8, bump)
             writer.field(7, backup)
@@ -4800,11 +5335,11 @@ package enum AgentPB {
                 FieldDescriptor(7, "backup", .message({ AgentPB.BackupToRestore.descriptor }), .explicit),
                 FieldDescriptor(8, "bump", .int64),
                 FieldDescriptor(9, "lost", .string, .repeated),
-                FieldDescriptor(10, "api_servers", .string, .repeated),
                 FieldDescriptor(11, "quarantined", .string),
                 FieldDescriptor(12, "distrusted", .string, .repeated),
                 FieldDescriptor(13, "parent", .uint64),
                 FieldDescriptor(14, "branch_revision", .int64),
+                FieldDescriptor(15, "drops_leases", .bool),
             ])
     }
 
@@ -4890,136 +5425,36 @@ package enum AgentPB {
 
     package struct StageDataResponse: WireMessage {
         package var isInPlace: Bool = false
+        package var dropsLeases: Bool = false
 
         package init() {}
         package init(
-            isInPlace: Bool = false
+            isInPlace: Bool = false, dropsLeases: Bool = false
         ) {
             self.isInPlace = isInPlace
+            self.dropsLeases = dropsLeases
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
             while let field = try reader.nextField() {
                 switch field {
                 case 1: try reader.read(&isInPlace)
+                case 2: try reader.read(&dropsLeases)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(2, dropsLeases)
             writer.field(1, isInPlace)
         }
 
         package static let descriptor: MessageDescriptor = MessageDescriptor(
             "coveyagentpb.StageDataResponse",
             [
-                FieldDescriptor(1, "is_in_place", .bool)
-            ])
-    }
-
-    package struct APIServerRequest: WireMessage {
-        package var header: AgentPB.StepHeader? = nil
-
-        package init() {}
-        package init(
-            header: AgentPB.StepHeader? = nil
-        ) {
-            self.header = header
-        }
-
-        package mutating func merge(from reader: inout WireReader) throws(WireError) {
-            while let field = try reader.nextField() {
-                switch field {
-                case 1: try reader.read(&header)
-                default: try reader.skip()
-                }
-            }
-        }
-
-        package func encode(into writer: inout WireWriter) {
-            writer.field(1, header)
-        }
-
-        package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.APIServerRequest",
-            [
-                FieldDescriptor(1, "header", .message({ AgentPB.StepHeader.descriptor }), .explicit)
-            ])
-    }
-
-    package struct APIServerState: WireMessage {
-        package var isSetAside: Bool = false
-        package var isListening: Bool = false
-        package var isReady: Bool = false
-        package var details: String = ""
-
-        package init() {}
-        package init(
-            isSetAside: Bool = false, isListening: Bool = false, isReady: Bool = false, details: String = ""
-        ) {
-            self.isSetAside = isSetAside
-            self.isListening = isListening
-            self.isReady = isReady
-            self.details = details
-        }
-
-        package mutating func merge(from reader: inout WireReader) throws(WireError) {
-            while let field = try reader.nextField() {
-                switch field {
-                case 1: try reader.read(&isSetAside)
-                case 2: try reader.read(&isListening)
-                case 3: try reader.read(&isReady)
-                case 4: try reader.read(&details)
-                default: try reader.skip()
-                }
-            }
-        }
-
-        package func encode(into writer: inout WireWriter) {
-            writer.field(4, details)
-            writer.field(3, isReady)
-            writer.field(2, isListening)
-            writer.field(1, isSetAside)
-        }
-
-        package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.APIServerState",
-            [
-                FieldDescriptor(1, "is_set_aside", .bool),
-                FieldDescriptor(2, "is_listening", .bool),
-                FieldDescriptor(3, "is_ready", .bool),
-                FieldDescriptor(4, "details", .string),
-            ])
-    }
-
-    package struct ProbeAPIServerResponse: WireMessage {
-        package var state: AgentPB.APIServerState? = nil
-
-        package init() {}
-        package init(
-            state: AgentPB.APIServerState? = nil
-        ) {
-            self.state = state
-        }
-
-        package mutating func merge(from reader: inout WireReader) throws(WireError) {
-            while let field = try reader.nextField() {
-                switch field {
-                case 1: try reader.read(&state)
-                default: try reader.skip()
-                }
-            }
-        }
-
-        package func encode(into writer: inout WireWriter) {
-            writer.field(1, state)
-        }
-
-        package static let descriptor: MessageDescriptor = MessageDescriptor(
-            "coveyagentpb.ProbeAPIServerResponse",
-            [
-                FieldDescriptor(1, "state", .message({ AgentPB.APIServerState.descriptor }), .explicit)
+                FieldDescriptor(1, "is_in_place", .bool),
+                FieldDescriptor(2, "drops_leases", .bool),
             ])
     }
 

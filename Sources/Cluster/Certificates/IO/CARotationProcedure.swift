@@ -129,6 +129,10 @@ package struct CARotationProcedure: Procedure {
             impact.losses.append(.replaceCA(.client))
         }
         impact.losses += losses
+        if impact.losses.contains(.clientCA) || impact.losses.contains(.replaceCA(.client)) {
+            let names = Set((view.record?.content.credentials ?? []).compactMap(\.application)).sorted()
+            impact.losses += names.map { .application($0, "until it has the new CA and a new certificate, and has been restarted") }
+        }
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised || view.record?.exposedCAs.contains { $0.role == role.rawValue } == true
         if shutsOutKeyHolders, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }
@@ -242,11 +246,13 @@ private struct CARotationSteps: Sendable {
             try await share()
             if let role = CARole(rawValue: role.rawValue) { try await CertificateProvisioner(operation).recordRotation(role) }
             if role == .agent, store.previous != nil { try await recordBackupCAs(store) }
+            if role == .client { try await ApplicationSteps(operation).certifyConnectors() }
             let hosts = try await trustedCAs(store)
             let mayBegin = store.names.current == rotation.from || issuer.cas.localCA(role) == nil
             guard CARotation.stage(store.names, hosts) ?? .trust <= last else { return }
             var step = CARotation.next(store.names, hosts, mayBegin: mayBegin)
             if case .trust(_, let caSet) = step, caSet == [store.names.current], !rotation.isCompromised {
+                if role == .client { try await ApplicationSteps(operation).waitForConnectors() }
                 step = CARotation.next(store.names, hosts, waiting: try await dependentClients(store), mayBegin: mayBegin)
             }
             guard step != previous else {
@@ -319,6 +325,7 @@ private struct CARotationSteps: Sendable {
         try store.markPreviousAsUnused()
         try await share()
         try reloadCredentials()
+        try await ApplicationSteps(operation).certifyConnectors()
     }
 
     /// Hosts prune only the backups that they can verify.
@@ -430,15 +437,35 @@ private struct CARotationSteps: Sendable {
             let names = Set(valid.compactMap(\.operatorName)).subtracting(ready.compactMap(\.operatorName)).sorted()
             return names.filter { !rotation.waived.contains($0) }.map { CARotation.Client(name: $0, address: "", age: 0) }
         }
+        let applications = Applications(await operation.probeMembers(isDetailed: true), now: operation.runtime.now)
+        let (credentials, old) = (operation.record.credentials, try store.previousOperatorSerials())
+        let outdated = credentials.filter { old.contains($0.serial) && $0.notAfter > operation.runtime.now }
+        let replaced = outdated.filter { one in
+            credentials.contains {
+                $0.owner == one.owner && $0.connector == one.connector && !old.contains($0.serial)
+                    && (applications?.seesClients != true || applications?.hasSeen($0.serial) == true)
+            }
+        }
+        let names = Dictionary(credentials.map { ($0.serial, $0.application ?? "") }) { first, _ in first }
+        // Copies that were made by hand may be on any number of hosts, so only the quiet period shows that none is in use.
+        let fetched = Set(replaced.filter { !$0.connector.isEmpty }.map(\.serial))
         var clients: [CARotation.Client] = []
         for (member, usage) in await operation.agents.clientCertificateUsage(of: members) {
             if let usage {
-                clients += usage.clientsDependingOn(previous, of: member, quiet: rotation.quietPeriod, waived: rotation.waived)
+                clients += usage.clientsDependingOn(
+                    previous, of: member, quiet: rotation.quietPeriod, waived: rotation.waived, replaced: fetched, names: names)
             } else if !rotation.waived.contains(member) {
                 clients.append(
                     CARotation.Client(
                         name: "(\(member) does not report its clients: --waive \(member) skips them)", address: member, age: 0))
             }
+        }
+        // An application may be idle for longer than any quiet period.
+        for credential in outdated where !replaced.contains(credential) {
+            guard let name = credential.application, !rotation.waived.contains(name), !clients.contains(where: { $0.name == name }) else {
+                continue
+            }
+            clients.append(CARotation.Client(name: applications?.holder(of: credential) ?? name, address: "", age: nil))
         }
         var seen: Set<String> = []
         return clients.filter { seen.insert("\($0.name) \($0.address)").inserted }
@@ -477,7 +504,9 @@ private struct CARotationSteps: Sendable {
     }
 
     private func show(_ clients: [CARotation.Client], needing ca: String) {
-        let rows = clients.map { [$0.name.reported, $0.address.reported, $0.age == 0 ? "now" : "\($0.age) s ago"] }
+        let rows = clients.map {
+            [$0.name.reported, $0.address.reported, $0.age.map { $0 == 0 ? "now" : "\($0) s ago" } ?? "not with a new one"]
+        }
         operation.console.show(TextTable.text([["STILL NEEDS \(ca.uppercased())", "ADDRESS", "SEEN"]] + rows))
     }
 }

@@ -4,7 +4,7 @@
 //     peer-ca.next.crt      takes over once every host trusts it
 //     peer-ca.former.crt    the previous CA, trusted until no certificate depends on it
 //     peer-ca.inherited.crt older CAs that hosts may still need, because another machine left their rotation unfinished
-//     client-ca.bridge.crt  the current CA cross-signed by the previous one, for clients that trust only that one
+//     client-ca.bridge.crt  the current CA cross-signed by the previous one, and so on, for clients that trust only an earlier one
 //     client-ca.unused.crt  the previous CA again, once no member presents a certificate from it
 //     agent-ca.backups.crt  earlier agent CAs, which only verify the backups from their time
 //     retired/              CAs that are no longer trusted, with their keys
@@ -18,6 +18,8 @@ import Primitives
 import Rules
 
 package struct CAStore: Sendable {
+    private static let crossCertificatesMax = 4
+
     private let directory: String
     private let name: String
     private let role: CAKind
@@ -135,7 +137,10 @@ package struct CAStore: Sendable {
             profile.backdate(for: role)
             profile.notAfter = min(current.notAfter, next.notAfter)
             let key = try files.key(path(".next", "key"), mustBePrivate: true)
-            try files.write(try old.issue(profile, for: key).pem, to: path(".bridge", "crt"), mode: 0o644)
+            // An API server keeps the CAs that it has read at its start, however many rotations ago that was.
+            let earlier = role == .client && !crossCertificate.isEmpty ? try Certificate.chain(pem: crossCertificate) : []
+            let kept = earlier.filter { $0.subject != next.subject && $0.notAfter > now }.prefix(Self.crossCertificatesMax - 1)
+            try files.write(try old.issue(profile, for: key).pem + kept.flatMap(\.pem), to: path(".bridge", "crt"), mode: 0o644)
         } else {
             try files.remove(path(".bridge", "crt"))
         }

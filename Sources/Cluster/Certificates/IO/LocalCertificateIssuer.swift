@@ -10,9 +10,6 @@ import Protobuf
 import Rules
 
 package final class LocalCertificateIssuer: CertificateIssuer {
-    /// The owner of the API servers' certificates in the index.
-    package static let kubeadmOwner = "client kubeadm"
-
     private let loaded: Mutex<ClusterCAs>
     package var cas: ClusterCAs { loaded.withLock { $0 } }
 
@@ -123,6 +120,10 @@ package final class LocalCertificateIssuer: CertificateIssuer {
     private func store(_ role: CARole) throws(PKIError) -> CAStore? {
         guard cas.currentCA(CAKind(role)) != nil, role.settings(cas.inventory).files == nil else { return nil }
         return try CAStore(cas.directory.pki, CAKind(role), on: cas.directory.disk)
+    }
+
+    package func connectorUpdate(_ inventory: Inventory, _ record: ClusterRecord?) throws(OperationError) -> ConnectorUpdate {
+        do { return try ApplicationCertificates(cas).update(inventory, record, now: runtime.now) } catch { throw OperationError(error) }
     }
 
     package func issued() throws(OperationError) -> [AgentPB.IssuedCertificate] { try entries(cas.issuedIndex) }

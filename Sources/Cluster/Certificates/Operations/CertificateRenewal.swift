@@ -55,6 +55,12 @@ package struct CertificateRenewal: Procedure {
                 try await provisioner.verifyServedCertificates(host)
             }
         }
-        return trust + renewals + [.unlisted { try await provisioner.updateIntermediatesOfSpares() }]
+        return trust + renewals + [
+            .unlisted { try await provisioner.updateIntermediatesOfSpares() },
+            // Their own CA may have been rotated.
+            .unlisted {
+                if try await ApplicationSteps(operation).certifyConnectors() { try await ApplicationSteps(operation).waitForConnectors() }
+            },
+        ]
     }
 }

@@ -68,10 +68,10 @@ package struct CARotation: Sendable, Equatable {
     package struct Client: Sendable, Hashable {
         package var name: String
         package var address: String
-        /// How many seconds ago the client was last connected.
-        package var age: Int64
+        /// How many seconds ago the client was last connected; nil for an application that only the record knows of.
+        package var age: Int64?
 
-        package init(name: String, address: String, age: Int64) { (self.name, self.address, self.age) = (name, address, age) }
+        package init(name: String, address: String, age: Int64?) { (self.name, self.address, self.age) = (name, address, age) }
     }
 
     /// Returns the next step. `mayBegin`: start a rotation if none is under way. `waiting`: the clients that still need the old CA, except

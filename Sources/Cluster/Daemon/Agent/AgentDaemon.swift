@@ -179,7 +179,7 @@ final class AgentDaemon {
         let given = settings.metrics
         guard let address = try given.isEmpty ? listenAddress(port: paths.agent.instance.metricsPort) : SocketAddress.listening(at: given)
         else { throw AgentError(.failed, "--metrics \(given): expected HOST:PORT or off") }
-        let endpoint = MetricsEndpoint(loop, metricsServer, metrics, webhookReceipts, recordFile: paths.recordCopy)
+        let endpoint = MetricsEndpoint(loop, metricsServer, metrics, webhookReceipts, paths)
         metricsServer.router.http = { request, call, _ in endpoint.handle(call, method: request.method, target: request.target) }
         metricsListener = try Listener(
             address, loop: loop, freeDescriptor: { [metricsServer] in HTTPServer.evictConnections(in: [metricsServer], for: $0) }

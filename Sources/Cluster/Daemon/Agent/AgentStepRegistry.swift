@@ -14,7 +14,7 @@ enum AgentStepRegistry {
         // Backups.
         RequestBackupStep.self, StoreEncryptedCAsStep.self, RebootStep.self,
         // Data of the next timeline.
-        ReceiveBackupStep.self, ActivateStagedDataStep.self, DiscardStagedDataStep.self, StopAPIServerStep.self, StartAPIServerStep.self,
+        ReceiveBackupStep.self, ActivateStagedDataStep.self, DiscardStagedDataStep.self,
     ]
     static let long: [any LongRunningStep.Type] = [
         ChangeClusterStep.self, StageRecoveryDataStep.self, ConvertDataStep.self, ObtainCertificatesStep.self,
@@ -26,7 +26,7 @@ enum AgentQueryRegistry {
         DescribeQuery.self, ObserveQuery.self, PromiseHandler.self, AcceptHandler.self, EndorseHandler.self, RecordQuery.self,
         MemberProbeQuery.self, MemberHashQuery.self, MemberPageQuery.self, QuarantineQuery.self, AuditLogQuery.self,
         HandshakeQuery.self, BackupReportQuery.self, OfflineStateQuery.self, TrustedCAsQuery.self, RollbackTargetQuery.self,
-        LogQuery.self, MetricsHistoryQuery.self, APIServerQuery.self, AccessLogQuery.self, OperationProgressHandler.self,
+        LogQuery.self, MetricsHistoryQuery.self, AccessLogQuery.self, OperationProgressHandler.self,
         BackupFileQuery.self, BackupWriterQuery.self, ReleaseChunkQuery.self,
     ]
 }

@@ -35,8 +35,6 @@ package struct AgentPaths: Sendable, Equatable {
     package var revokedIdentities: String { identity + "/revoked.crl" }
     package var credentials: TLSCredentials { TLSCredentials(trustedCA: ca, certificate: certificate, key: key) }
     package var followedInventory: String { "\(configurations)/inventory\(instance.suffix).yaml" }
-    /// kubeadm's configuration directory.
-    package var kubernetes: String { root + "/etc/kubernetes" }
     /// Only packages create this.
     package var packageMarker: String { root + "/usr/lib/covey/bin/etcd" }
     var state: String { root + "/var/lib/covey-agent" }

@@ -234,6 +234,11 @@ package struct Coordinator: Sendable {
             impact.losses.removeAll { resuming.losses.contains($0.key) }
             if let tolerance = impact.tolerance, tolerance < resuming.tolerance { impact.losses.append(.lowerTolerance(tolerance)) }
         }
+        // A plan has them already.
+        if resuming == nil, !proposal.isImpactShown, let target = proposal.target {
+            let isGradual = kind != AgentPB.Operation.recoveryKind
+            impact.losses += Applications(view, now: environment.runtime.now)?.losses(under: target.inventory, isGradual: isGradual) ?? []
+        }
         let substitutes = proposal.acceptors.isEmpty && environment.signatures.principal.isOperator ? view.substituteVoters : nil
         if substitutes != nil {
             impact.losses.append(.bypassHosts(view.ledger?.voters.map(\.name).filter { view.agents[$0] == nil } ?? []))

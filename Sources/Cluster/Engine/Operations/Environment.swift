@@ -168,6 +168,8 @@ package protocol CertificateIssuer: Sendable {
     func recordOfKit() throws(OperationError) -> ClusterRecord?
     /// Installs the record's CAs if this machine can decrypt them. Then retires those that it lists as replaced, and returns their roles.
     func retireReplacedCAs(_ record: ClusterRecord) throws(OperationError) -> [CARole]
+    /// New certificates and CAs for the connectors that need them. Nothing is stored. `record` is nil before the bootstrap.
+    func connectorUpdate(_ inventory: Inventory, _ record: ClusterRecord?) throws(OperationError) -> ConnectorUpdate
     /// Every unexpired certificate that this machine has issued.
     func issued() throws(OperationError) -> [AgentPB.IssuedCertificate]
     /// Certificates that were revoked on this machine. Agents' are left out, because the record's list decides about those.

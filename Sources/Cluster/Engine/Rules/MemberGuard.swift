@@ -141,7 +141,8 @@ package struct MemberGuard {
         case .updatePeerUrl: isAllowed = member?.peerURL == request.peerUrl
         case .testWrite: isAllowed = membership.state == .pending || membership.isClosed
         case .enableAuthentication: isAllowed = step.inventory.enablesAuthentication
-        case .raiseStorageFormat: isAllowed = step.caller.isOperator
+        case .configureApplications: isAllowed = true
+        case .raiseStorageFormat, .reconnectClients: isAllowed = step.caller.isOperator
         case .compact, .defragment, .clearNoSpace: isAllowed = step.operation.maintenance != nil
         default: throw AgentError(.invalidRequest, "unknown cluster change: \(request.action.rawValue)")
         }

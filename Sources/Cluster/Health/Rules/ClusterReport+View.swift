@@ -86,6 +86,7 @@ extension ClusterReport {
         assessClocks(view, time: time, own: isOnHost ? time : own)
         assessAgentLinks(view)
         for symptom in [CARole.client, .peer].flatMap({ PortMonitor.symptoms($0, rows, view) }) { add(symptom) }
+        for symptom in Applications(view, now: time)?.symptoms ?? [] { add(symptom) }
         describeRepairs(view)
         if let symptom = view.suspectedRelease {
             add(symptom)

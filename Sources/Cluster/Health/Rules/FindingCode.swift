@@ -129,6 +129,12 @@ package struct FindingCode: Sendable, Hashable {
     static let unusableRecord = FindingCode("record.unusable")
     static let invalidRecord = FindingCode("record.invalid")
 
+    // Applications.
+    static let applicationAccess = FindingCode("application.access")
+    static let applicationExpiry = FindingCode("application.expiry")
+    static let applicationEndpoints = FindingCode("application.endpoints")
+    static let connector = FindingCode("application.connector")
+
     // The cluster as a whole.
     static let operation = FindingCode("operation.open")
     static let maintenance = FindingCode("operation.maintenance")

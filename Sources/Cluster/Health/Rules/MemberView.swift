@@ -61,6 +61,8 @@ package struct MemberView: Sendable, Equatable {
     package var peers: Set<UInt64>?
     package var alarms: [String]?
     package var isAuthenticationEnabled = false
+    package var clients: AgentPB.SeenClients?
+    package var access: AgentPB.Access?
 
     /// The lag, in entries, above which a member counts as behind. It exceeds the skew between two status responses, and is small enough to
     /// catch up immediately.
@@ -88,7 +90,11 @@ package struct MemberView: Sendable, Equatable {
         peers = report.knowsPeers ? Set(report.peers) : nil
         alarms = report.knowsAlarms ? report.alarms.map(\.reported) : nil
         isAuthenticationEnabled = report.isAuthenticationEnabled
+        clients = report.clients?.sanitized
+        access = report.access
     }
+
+    package var runsEtcd34: Bool { facts?.version.hasPrefix("3.4.") == true }
 
     package var hasNoSpaceAlarm: Bool { facts?.errors.contains { $0.contains("alarm:NOSPACE") } == true }
 

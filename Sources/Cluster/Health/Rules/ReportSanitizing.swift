@@ -87,6 +87,19 @@ extension AgentPB.ObserveResponse {
     package var isProvenEmpty: Bool { data?.state == .absent && unit != nil && !isRunning }
 }
 
+extension AgentPB.SeenClients {
+    package static let entriesMax = 500
+
+    var sanitized: Self {
+        let entries = entries.prefix(Self.entriesMax).map {
+            AgentPB.SeenClient(
+                serial: $0.serial.reported, name: $0.name.reported, address: $0.address.reported, notBefore: $0.notBefore.bounded,
+                notAfter: $0.notAfter.bounded, age: $0.age.bounded, usesGateway: $0.usesGateway)
+        }
+        return Self(knownSeconds: knownSeconds.bounded, entries: entries)
+    }
+}
+
 extension AgentPB.DescribeResponse {
     package var sanitized: Self {
         var copy = self

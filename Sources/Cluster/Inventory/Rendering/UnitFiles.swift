@@ -125,7 +125,7 @@ package enum UnitFiles {
         \(hardening)
         # The inventory may put the data anywhere, and the agent creates, quarantines and restores it there.
         ProtectSystem=full
-        ReadWritePaths=/etc/covey -/etc/systemd/system -/etc/tmpfiles.d -/etc/kubernetes
+        ReadWritePaths=/etc/covey -/etc/systemd/system -/etc/tmpfiles.d
         CapabilityBoundingSet=CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER
         RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
         SystemCallFilter=@system-service
@@ -234,6 +234,39 @@ package enum UnitFiles {
         SystemCallFilter=~@privileged @resources
 
         """
+
+    /// `covey connect` writes this unit on an application's host.
+    package static func connector(of application: String, user: String, binary: String, directory: String) -> String {
+        """
+        # The local endpoint and the credential of one application. Running covey connect again replaces this file.
+        [Unit]
+        Description=Covey connector of \(application)
+        Documentation=man:covey-connect(1)
+        After=network.target
+        StartLimitIntervalSec=0
+
+        [Service]
+        Type=notify
+        ExecStart=\(binary) connect --serve --directory=\(directory)
+        User=\(user)
+        ReadWritePaths=\(directory)
+        Restart=always
+        RestartSec=1
+        WatchdogSec=30
+        OOMScoreAdjust=-900
+        LimitCORE=0
+        Environment=LIBDISPATCH_LOG=NO
+
+        # Without RemoveIPC, because the user may be that of a database.
+        \(hardening.replacing("RemoveIPC=yes\n", with: ""))
+        RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
+        SystemCallFilter=@system-service
+
+        [Install]
+        WantedBy=multi-user.target
+
+        """
+    }
 
     static let slice = """
         # All of Covey's services. They take priority over other processes when CPU time or disk bandwidth is short.

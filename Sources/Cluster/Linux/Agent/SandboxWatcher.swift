@@ -21,7 +21,7 @@ struct SandboxWatcher {
         let table = try FileSystem.openDescriptor(MountTable.ofHost, O_RDONLY)
         let watcher = SandboxWatcher(
             units: ["covey-backup@\(paths.cluster).service", paths.agent.instance.unit + ".service"],
-            missingDirectories: [paths.kubernetes, "/etc/tmpfiles.d"].filter { !FileSystem.mayExist($0) })
+            missingDirectories: ["/etc/tmpfiles.d"].filter { !FileSystem.mayExist($0) })
         BackgroundThread.detach(name: "sandbox") {
             var watcher = watcher
             while true {

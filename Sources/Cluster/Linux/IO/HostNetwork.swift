@@ -32,8 +32,6 @@ package protocol HostNetwork: Sendable {
     func resolutionNote(_ address: String) -> String
     /// Throws if a server could not listen there.
     func checkCanListen(_ address: String, _ port: Int) throws(SystemError)
-    /// The status of the response to a GET request.
-    func httpStatus(_ origin: HTTPOrigin, _ path: String, trustedCA: String) -> Result<Int, HTTPClientError>
     func member(_ host: Inventory.Host, at address: String, _ credentials: TLSCredentials, login: (user: String, password: String)?)
         -> any MemberAPI
 }
@@ -101,15 +99,9 @@ package struct LinuxNetwork: HostNetwork {
         for place in try SocketAddress.listening(host: address, port: String(port)) { close(try Socket.listen(place)) }
     }
 
-    package func httpStatus(_ origin: HTTPOrigin, _ path: String, trustedCA: String) -> Result<Int, HTTPClientError> {
-        do throws(TLSError) {
-            return try BlockingHTTPClient(origin, trustedCA: trustedCA, timeoutSeconds: 3).send("GET", path, HTTPFields(), []).map(\.status)
-        } catch { return .failure(.tls("\(error)")) }
-    }
-
     package func member(
         _ host: Inventory.Host, at address: String, _ credentials: TLSCredentials, login: (user: String, password: String)?
     ) -> any MemberAPI {
-        MemberClient(host: host, address: address, credentials: credentials, login: login)
+        MemberClient(host: host, address: address, credentials: credentials, login: login, isOwn: true)
     }
 }

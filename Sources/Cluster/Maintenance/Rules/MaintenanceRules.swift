@@ -34,12 +34,12 @@ package struct MaintenanceRules: Sendable {
     /// The most urgent first. After failed `attempts`, another spare is tried.
     package func decisions(_ detector: FailureDetector, attempts: Int, at now: Duration, wall: Int64) -> [Decision] {
         guard record.pauseReason.isEmpty, own?.isHealthy == true, view.forks.isEmpty else { return [] }
-        return replacements(detector, attempts, now) + [space(wall: wall), leader()].compactMap(\.self)
+        return replacements(detector, attempts, now, wall: wall) + [space(wall: wall), leader()].compactMap(\.self)
     }
 
     // MARK: Replacement
 
-    private func replacements(_ detector: FailureDetector, _ attempts: Int, _ now: Duration) -> [Decision] {
+    private func replacements(_ detector: FailureDetector, _ attempts: Int, _ now: Duration, wall: Int64) -> [Decision] {
         guard inventory.maintenance.replacesMembers else { return [] }
         guard record.membership?.isMigrating != true else { return [.needsOperator("no member is replaced during a migration")] }
         var found = detector.suspects.map { name -> Decision in
@@ -47,7 +47,13 @@ package struct MaintenanceRules: Sendable {
             guard detector.suspects.allSatisfy({ detector.graceLeft(of: $0, record, at: now) == .zero }) else {
                 return .waiting(HealthProblem.pendingReplacement(of: name))
             }
-            let candidates = candidates(for: name)
+            // The host may return, whereas a replacement would cut these off for good.
+            let dependent = Applications(view, now: wall)?.dependingOn(name, missing: detector.suspects).first
+            let candidates = candidates(for: name).filter { dependent == nil || $0 == name }
+            if let dependent, candidates.isEmpty {
+                let update = Remedy.printEndpoints(application: dependent)
+                return .needsOperator("\(name) is dead, and is not replaced: it is the last endpoint of \(dependent). First run: \(update)")
+            }
             let reason =
                 record.drained.first.map { "\($0) is drained" }
                 ?? (candidates.isEmpty ? whyNoSpare : detector.objection(toReplacing: name, record, at: now))

@@ -99,6 +99,7 @@ package struct MemberDataPaths: Sendable {
         if let newLog { words += ["--wal-dir", newLog] }
         if spec.backup == nil, let wal = self.source.wal { words += ["--source-wal-dir", wal] }
         if spec.bump > 0 { words += ["--bump-revision", String(spec.bump), "--mark-compacted"] }
+        if spec.dropsLeases { words.append("--drop-leases") }
         do throws(ReleaseError) { words.append(target?.engine.binary != nil ? "--for-etcd" : try formatOption()) } catch {
             return "\(error)"
         }

@@ -47,7 +47,17 @@ package final class MemberClient: Sendable {
     private let anonymous: GRPCChannel
     private let pages = Mutex<PageConnection?>(nil)
 
-    package init(host: Inventory.Host, address: String, credentials: TLSCredentials, login: (user: String, password: String)? = nil) {
+    private let isOwn: Bool
+    /// Reading the users goes through the Raft log, so it is repeated only when they have changed.
+    /// The access is nil while it is being read.
+    private let knownAccess = Mutex<(version: String, access: AgentPB.Access?)?>(nil)
+
+    /// Only the agent that `isOwn` reports the member's clients and users.
+    package init(
+        host: Inventory.Host, address: String, credentials: TLSCredentials, login: (user: String, password: String)? = nil,
+        isOwn: Bool = false
+    ) {
+        self.isOwn = isOwn
         (self.host, self.address, self.credentials) = (host, address, credentials)
         let anonymous = GRPCChannel(address: address, port: host.clientPort, credentials: credentials)
         self.anonymous = anonymous
@@ -140,6 +150,13 @@ package final class MemberClient: Sendable {
             let hasAuthStatus = !versions.isEmpty && !versions.contains { $0.contains("\"3.4") || $0.contains("\"3.0") }
             report.isAuthenticationEnabled = await isAuthenticationEnabled(hasAuthStatus: hasAuthStatus, until: deadline)
         }
+        if isOwn, !isLearner {
+            // Both stay unknown if they cannot be read. Only Covey has this metric, and only it reports its clients.
+            if !lines("covey_auth_enabled ").isEmpty, !credentials.isPlaintext, let page = try? await fetch("/covey/clients", seconds: 1) {
+                report.clients = (try? JSONValue(parsing: page)).flatMap { ClientCertificateUsage($0) }?.summary
+            }
+            report.access = await access(at: lines("etcd_debugging_auth_revision ").first.map { "\(report.clusterId) \($0)" })
+        }
         let members = await list?.members ?? []
         report.members = members.map {
             AgentPB.ListedMember(id: $0.id, name: $0.name, peerUrl: $0.peerURLs.joined(separator: ","), isLearner: $0.isLearner)
@@ -151,6 +168,29 @@ package final class MemberClient: Sendable {
             let id = field("memberID:").flatMap { UInt64($0) } ?? 0
             return field("alarm:").map { "\($0) on \(members.first { $0.id == id }?.name ?? String(id, radix: 16))" }
         }
+    }
+
+    private func access(at version: String?) async -> AgentPB.Access? {
+        guard let version else { return nil }
+        let isNew = knownAccess.withLock { known in
+            guard known?.version != version else { return false }
+            known = (version, nil)
+            return true
+        }
+        if isNew {
+            // On a slow cluster this outlasts the probe, and a later one reports the result.
+            Task {
+                // After a failure, the next probe starts again.
+                let access = try? await StoreAccess(channel: channel, deadline: .after(.seconds(60))).read()
+                knownAccess.withLock { if $0?.version == version { $0 = access.map { (version, $0) } } }
+            }
+        }
+        for _ in 0..<50 {
+            if let access = knownAccess.withLock({ $0?.version == version ? $0?.access : nil }) { return access }
+            // A cancellation only shortens the wait.
+            try? await Task.sleep(for: .milliseconds(10))
+        }
+        return nil
     }
 
     /// True only if the member says so. `hasAuthStatus` must hold for the whole cluster, because etcd 3.5 puts that call into the Raft
@@ -236,6 +276,12 @@ package final class MemberClient: Sendable {
         case .moveLeader: let _: MoveLeaderResponse = try await call(RPC.Maintenance.moveLeader, MoveLeaderRequest(targetID: id))
         case .testWrite: try await testWrite()
         case .enableAuthentication: try await enableAuthentication()
+        case .configureApplications:
+            let store = StoreAccess(channel: channel, deadline: .after(.seconds(15)))
+            do throws(Failure) { try await store.change(to: request.access ?? .init()) } catch {
+                throw OperationError(text: "member \(host.name): \(error)")
+            }
+        case .reconnectClients: _ = try await fetch("/covey/reconnect", posting: .object([]), seconds: 5)
         case .raiseStorageFormat:
             _ = try await fetch("/covey/storage-format", posting: .object([.init("format", .number(request.storageFormat))]), seconds: 15)
         case .compact:

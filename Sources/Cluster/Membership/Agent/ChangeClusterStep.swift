@@ -20,6 +20,7 @@ struct ChangeClusterStep: LongRunningStep {
             .addLearner: "member-add", .promote: "member-promote", .remove: "member-remove", .updatePeerUrl: "member-update",
             .moveLeader: "move-leader", .testWrite: "test-write", .enableAuthentication: "auth-enable",
             .raiseStorageFormat: "storage-format", .compact: "compact", .defragment: "defragment", .clearNoSpace: "alarm-disarm",
+            .configureApplications: "configure-applications", .reconnectClients: "reconnect-clients",
         ]
         return names[request.action] ?? "change-\(request.action.rawValue)"
     }
@@ -31,7 +32,9 @@ struct ChangeClusterStep: LongRunningStep {
 
     func begin() throws(AgentError) -> (client: any MemberAPI, request: AgentPB.ChangeClusterRequest) {
         try host.memberGuard.check(request.request, request.step)
-        return (try host.member.client(), request.request)
+        var call = request.request
+        call.access = call.action == .configureApplications ? request.step.record.access(under: request.step.inventory) : nil
+        return (try host.member.client(), call)
     }
 
     static func work(_ plan: (client: any MemberAPI, request: AgentPB.ChangeClusterRequest), _ runtime: any HostRuntime)

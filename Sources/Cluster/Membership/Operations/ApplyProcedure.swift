@@ -204,6 +204,8 @@ package final class ApplyProcedure: Procedure {
         desired.acceptsEvenCount = options.acceptsEvenCount || target.inventory.allowsEvenVoters
         desired.hadData = try coordinator.environment.certificates?.isInherited() ?? false
         desired.mayRevoke = coordinator.environment.signatures.principal.isOperator
+        desired.now = coordinator.environment.runtime.now
+        desired.certifiesConnectors = try ApplicationSteps.check(target.inventory, view, coordinator.environment)
         desired.undoesChanges = desired.mayRevoke && self.target != nil && coordinator.undoesChanges
         if coordinator.environment.signatures.principal.isOperator, self.target != nil, let record = view.record {
             desired.endsDeviations =
@@ -393,6 +395,8 @@ package final class ApplyProcedure: Procedure {
             return [.unlisted { try await MemberRestarter(operation).restartChanged() }]
         case .enableAuthentication:
             return phase { try await members.enableAuthentication() }
+        case .configureApplications:
+            return phase { try await ApplicationSteps(operation).configure() }
         }
     }
 

@@ -21,7 +21,7 @@ package struct MembershipChanger: Sendable {
 
     private static let quorumWait = Duration.seconds(60)
 
-    private enum Attempt {
+    enum Attempt {
         case done
         /// Not now, for this reason.
         case wait(String)
@@ -29,8 +29,9 @@ package struct MembershipChanger: Sendable {
     }
 
     /// Observes, and makes the call that `next` asks for, until it reports that the change is done.
-    private func converge(
-        _ step: String, _ what: String, timeout: Duration = .seconds(60), avoiding: String? = nil,
+    /// A member that is `leaving` gets only the first call, and only if it can then send its clients away before it is removed.
+    func converge(
+        _ step: String, _ what: String, timeout: Duration = .seconds(60), leaving: String? = nil,
         next: (ClusterView, [AgentPB.ListedMember]) async throws -> Attempt
     ) async throws(OperationError) {
         let runtime = operation.runtime
@@ -48,8 +49,11 @@ package struct MembershipChanger: Sendable {
             case .wait(let why): obstacle = why
             case .call(let action, let id, let url):
                 // The leader comes first, because etcd cannot forward a promotion when authentication is on.
-                let healthy = operation.voters.filter { $0 != avoiding && view.members[$0]?.isHealthy == true }
-                let candidates = healthy.filter { $0 == view.leader } + healthy.filter { $0 != view.leader }
+                let healthy = operation.voters.filter { $0 != leaving && view.members[$0]?.isHealthy == true }
+                var candidates = healthy.filter { $0 == view.leader } + healthy.filter { $0 != view.leader }
+                if let leaving, failures == 0, view.members[leaving]?.clients?.entries.contains(where: { $0.age == 0 }) == true {
+                    candidates = [leaving]
+                }
                 guard !candidates.isEmpty else { break }
                 do throws(OperationError) {
                     try await hosts.changeCluster(
@@ -185,7 +189,7 @@ package struct MembershipChanger: Sendable {
             throw OperationError(.refused, text: "QUORUM: \(error.text)")
         }
         if isRecorded { try await operation.commit { $0.membership?.update(name) { $0.isLeaving = true } } }
-        try await converge("member-remove", "\(name) has not been removed", avoiding: name) { view, list in
+        try await converge("member-remove", "\(name) has not been removed", leaving: name) { view, list in
             guard list.contains(where: { $0.id == id }) else { return .done }
             return obstacle(view, list).map { .wait($0) } ?? .call(.remove, id: id)
         }

@@ -43,6 +43,8 @@ package struct ChangePlan: Sendable, Equatable {
         /// Restarts the members whose settings have changed, one by one.
         case restart
         case enableAuthentication
+        /// Issues and revokes the applications' credentials, and gives them their users and roles.
+        case configureApplications
 
         package var text: String {
             switch self {
@@ -59,6 +61,7 @@ package struct ChangePlan: Sendable, Equatable {
             case .roll(let name, let release): "restart \(name) into \(release)"
             case .restart: "rolling restart of members whose settings have changed"
             case .enableAuthentication: "enable authentication"
+            case .configureApplications: "configure the applications' access"
             }
         }
     }
@@ -103,6 +106,8 @@ package struct ChangePlan: Sendable, Equatable {
     package var unhealthyMembers: [UnhealthyMember] = []
     /// Hosts that do not take part, because their agents are unreachable.
     package var leftOut: [String] = []
+    /// What the plan means for applications, short of a loss.
+    var notes: [String] = []
     /// The members that stay run different engines or releases, because an upgrade or a migration is unfinished.
     var hasMixedServers = false
 
@@ -164,7 +169,7 @@ extension ChangePlan {
         }
         out += TextTable.text([["#", "STEP", "VOTERS", "CAN LOSE", ""]] + rows)
         if kind == .repair { out += "The remaining changes are planned when these members serve again.\n" }
-        out += leftOutText
+        out += leftOutText + notes.map { "Note: \($0)\n" }.joined()
         let adopted = inventory.hosts.filter { inventory.adoptedUnit(of: $0.name) != nil }
         if let unit = adopted.first?.unit {
             out += "\(adopted.map(\.name).joined(separator: ", ")): adopted members keep the settings of their existing units (\(unit)) "

@@ -35,6 +35,10 @@ package struct DesiredState: Sendable, Equatable {
     package var endsDeviations = false
     /// The file takes back changes that were applied recently.
     package var undoesChanges = false
+    /// A connector needs a certificate or new CAs, and this machine can supply them.
+    package var certifiesConnectors = false
+    /// Seconds since 1970.
+    package var now: Int64 = 0
 
     package init(inventory: Inventory) { self.inventory = inventory }
 }
@@ -65,7 +69,36 @@ package struct ChangePlanner {
         if desired.undoesChanges, let index = planner.plan.steps.firstIndex(where: { $0.action == .publish }) {
             planner.plan.steps[index].losses.append(.recentChanges)
         }
+        planner.addLossesOfApplications()
         return planner.plan
+    }
+
+    /// They are shown with the first step that can cause them.
+    private mutating func addLossesOfApplications() {
+        guard let applications = Applications(view, now: desired.now), plan.kind != .repair else { return }
+        let first = plan.steps.firstIndex { step in
+            switch step.action {
+            case .remove, .move, .configureApplications, .enableAuthentication, .publish: true
+            default: false
+            }
+        }
+        guard let first else { return }
+        plan.steps[first].losses += applications.losses(under: inventory)
+        plan.notes = applications.notes(under: inventory)
+    }
+
+    private mutating func planApplications() throws(Refusal) {
+        guard let record = view.record?.content, let applications = Applications(view, now: desired.now) else { return }
+        let endsCredentials = !record.credentials(endedBy: inventory).isEmpty
+        guard desired.certifiesConnectors || endsCredentials || applications.needsAccessChanges(for: inventory) else { return }
+        if inventory.applications.contains(where: \.kind.usesPassword), view.members.values.contains(where: \.runsEtcd34) {
+            throw Refusal(
+                "APPLICATIONS", "etcd 3.4 cannot be given the hash of a password", "Upgrade it, or create Patroni's user by hand.")
+        }
+        if plan.kind == .nothing { plan.kind = .refresh }
+        // etcd checks for revocation only in a handshake, so it is restarted.
+        let impact = endsCredentials && inventory.engine != .covey ? Impact.restarting(among: voters.count) : Impact()
+        append(.configureApplications, losses: impact.losses, tolerance: impact.tolerance.map { min($0, tolerance) })
     }
 
     package static func checkPaths(_ inventory: Inventory, _ record: ClusterRecord?) throws(Refusal) {
@@ -183,6 +216,7 @@ package struct ChangePlanner {
         voters = names.indices.map { UInt64($0) }
         healthy = voters
         append(.bootstrap(names), losses: hadData ? [.emptyCluster] + (view.records.isEmpty ? [.revocations] : []) : [])
+        if !inventory.applications.isEmpty { append(.configureApplications) }
         if inventory.enablesAuthentication { append(.enableAuthentication) }
     }
 
@@ -444,7 +478,8 @@ package struct ChangePlanner {
         // Restarts wait until an unfinished migration has been completed.
         let isMigrating = view.membersOfOtherEngine(than: inventory).contains { !plan.leaving.contains($0) }
         let mayRestart = voters.count > 1 && !isMigrating && names.contains { view.agents[$0]?.needsRestart == true && !moved.contains($0) }
-        // This comes first, because publishing opens a recovered cluster to clients.
+        // These come first, because publishing opens a recovered cluster to clients.
+        try planApplications()
         if inventory.enablesAuthentication, view.members.values.contains(where: { $0.isHealthy && !$0.isAuthenticationEnabled }) {
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.enableAuthentication)

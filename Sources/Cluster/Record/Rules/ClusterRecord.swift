@@ -58,6 +58,7 @@ package struct ClusterRecord: Sendable, Equatable {
     package var exposedCAs: [AgentPB.ExposedCA] = []
     /// The same for full operators who have not left, but whom a rotation of the agent CA has shut out.
     package var formerHolders: [AgentPB.ExposedCA] = []
+    package var connectorTrust: [AgentPB.SignedConnectorTrust] = []
     /// The names of hosts that are no longer trusted.
     package var evicted: [String] = []
     /// Why operations are refused; empty if they are allowed.
@@ -146,6 +147,7 @@ package struct ClusterRecord: Sendable, Equatable {
     package mutating func revoke(_ certificates: [AgentPB.IssuedCertificate], now: Int64) {
         for var certificate in certificates where !revoked.contains(where: { $0.serial == certificate.serial }) {
             certificate.revoked = now
+            certificate.der = []
             revoked.append(certificate)
         }
         let serials = Set(revoked.map(\.serial))
@@ -157,6 +159,9 @@ package struct ClusterRecord: Sendable, Equatable {
 
     /// Takes over who is trusted, and which files are outdated, from a newer record that only a backup target has kept.
     package mutating func inheritTrust(from stored: ClusterRecord, now: Int64) {
+        // An operator's index lacks the details of credentials.
+        for credential in stored.credentials { add(credential: credential) }
+        connectorTrust = stored.connectorTrust
         let known = Set(issued.map(\.serial))
         issued += stored.issued.filter { !known.contains($0.serial) }
         evicted += stored.evicted.filter { !evicted.contains($0) }
@@ -315,7 +320,9 @@ package struct ClusterRecord: Sendable, Equatable {
             deviations: deviations == .init() ? nil : deviations, appliedFiles: appliedFiles, release: release?.bytes ?? [],
             previousRelease: previousRelease?.bytes ?? [], releaseSettings: releaseSettings, sharedCas: sharedCAs,
             exposedRecipients: exposedRecipients, exposedCas: exposedCAs, keysWithCas: keysWithCAs, agents: agents.entries,
-            triedReleases: triedReleases, formerAgents: agents.former, agentsUnknownUntil: agents.unknownUntil, formerHolders: formerHolders
+            triedReleases: triedReleases, formerAgents: agents.former, agentsUnknownUntil: agents.unknownUntil,
+            formerHolders: formerHolders,
+            connectorTrust: connectorTrust
         ).encoded()
     }
 
@@ -339,6 +346,7 @@ package struct ClusterRecord: Sendable, Equatable {
             exposedRecipients = wire.exposedRecipients
             exposedCAs = wire.exposedCas
             formerHolders = wire.formerHolders
+            connectorTrust = wire.connectorTrust
             keysWithCAs = wire.keysWithCas
             agents = AgentAllowlist(wire.agents, former: wire.formerAgents, unknownUntil: wire.agentsUnknownUntil)
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }

@@ -43,6 +43,8 @@ package enum Loss: Sendable, Hashable {
     case access(of: String)
     /// The inventory file resembles an earlier one. A revert cannot be distinguished from an old branch in the same checkout.
     case recentChanges
+    /// An application stops working, for the reason given.
+    case application(String, String)
 
     package static let adviceForLostRevocations = "If anybody or any host has left, " + stepsAfterLostRevocations
     /// A routine rotation alone would pass the new CAs on to a full operator who has left.
@@ -72,6 +74,7 @@ package enum Loss: Sendable, Hashable {
         case .backups(let host): "backups of \(host)"
         case .access(let summary): "repeat \(summary)"
         case .recentChanges: "undo"
+        case .application(let name, _): "cut off \(name)"
         case .leaveEtcd34: "leave 3.4"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
         }
@@ -107,6 +110,7 @@ package enum Loss: Sendable, Hashable {
         case .backups(let host): "DISTRUSTS any backups that \(host) has signed, even pinned ones: restoring them needs --accept-unsigned"
         case .access(let summary): "REPEATS what a rollback has undone: \(summary)"
         case .recentChanges: "UNDOES changes that were applied recently. If the file is outdated, update your checkout instead"
+        case .application(let name, let reason): "CUTS OFF \(name): \(reason)"
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
         case .distrustUnknownCA: "DISTRUSTS an older client CA without waiting for its clients: their certificates stop working"
         case .bypassHosts(let hosts):

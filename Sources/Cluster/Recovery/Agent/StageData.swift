@@ -30,7 +30,9 @@ struct StageRecoveryDataStep: LongRunningStep {
         (self.request, self.host) = (request, host)
     }
 
-    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.StageDataResponse { .init(isInPlace: isInPlace) }
+    func makeResponse(isChanged: Bool, evidence: String) -> AgentPB.StageDataResponse {
+        .init(isInPlace: isInPlace, dropsLeases: newCluster.dropsLeases)
+    }
 
     mutating func alreadyDone() throws(AgentError) -> String? {
         try request.step.checkMayStage(newCluster, on: machine.name)

@@ -18,7 +18,7 @@ import StateMachine
 package struct DisasterRecovery: EmergencyProcedure {
     package static let kind = AgentPB.Operation.recoveryKind
 
-    private let spec: ClusterRebuildSpec
+    private var spec: ClusterRebuildSpec
     /// The backup on this machine. A fetched one lasts only as long as its command, so its path is not recorded, and empty after that.
     private let backupPath: String
     /// The newest verified record in the backup targets.
@@ -35,6 +35,12 @@ package struct DisasterRecovery: EmergencyProcedure {
             throw OperationError(.refused, text: "the operation's record is incomplete; start a new recovery")
         }
         self.init(spec)
+    }
+
+    /// Whether leased keys are deleted.
+    package var dropsLeases: Bool {
+        get { spec.dropsLeases }
+        set { spec.dropsLeases = newValue }
     }
 
     package var arguments: [String] { [spec.host] }
@@ -222,9 +228,8 @@ package struct DisasterRecovery: EmergencyProcedure {
         let (hosts, view) = (HostSteps(operation), await operation.observe(.hosts))
         let isSwitched = operation.record.membership?.token == spec.token
         let olds = view.agents.keys.sorted().filter { operation.record.allows(.quarantine(host: $0)) }
-        let (shown, apiServers) = (olds.joined(separator: ", "), spec.apiServers.filter { view.agents[$0] != nil })
+        let shown = olds.joined(separator: ", ")
         let source = spec.backup != nil ? "the backup" : spec.quarantined.isEmpty ? "the data of \(spec.host)" : "the quarantined data"
-        let kubernetes = apiServers.joined(separator: ", ")
         var phases: [Phase] = []
         if !isSwitched {
             if spec.backup != nil, !operation.isResumed { try checkBackupIsReadable(operation) }
@@ -242,9 +247,6 @@ package struct DisasterRecovery: EmergencyProcedure {
                 }
             }
             if !spec.copiesMemberData { phases.append(staging) }
-            if !apiServers.isEmpty {
-                phases.append(Phase("api servers", "stopped on \(kubernetes)") { try await APIServerControl(operation).stop(apiServers) })
-            }
             let fenced = olds.isEmpty ? "no host has old data" : "old servers stopped and masked on \(shown)"
             phases.append(Phase("fence", fenced) { try await fence(olds, operation, view) })
             if spec.copiesMemberData { phases.append(staging) }
@@ -260,6 +262,7 @@ package struct DisasterRecovery: EmergencyProcedure {
                 try await operation.step("activate-staged-data", on: spec.host, RPC.Agent.activateStagedData, request)
             },
             Phase("start", "\(spec.host) is running, still closed to clients") { try await startFirstMember(operation) },
+            .unlisted { try await ApplicationSteps(operation).configureRestoredData() },
         ]
         if operation.inventory.enablesAuthentication {
             // The data may date from before it was enabled.
@@ -273,12 +276,6 @@ package struct DisasterRecovery: EmergencyProcedure {
                 await logOutcome(operation)
             },
         ]
-        if !apiServers.isEmpty {
-            phases.append(
-                Phase("kubernetes", "the API servers on \(kubernetes) are ready") {
-                    try await APIServerControl(operation).start(apiServers)
-                })
-        }
         return phases
     }
 
@@ -308,7 +305,9 @@ package struct DisasterRecovery: EmergencyProcedure {
             try await HostSteps(operation).upload(backupPath, sha256: backup.sha256, size: backup.bytes, from: offset, to: spec.host)
             operation.console.log("\(spec.host) is checking the backup and building a store from it")
         }
-        _ = try await stageData(operation)
+        guard try await stageData(operation).dropsLeases == spec.dropsLeases else {
+            throw OperationError(text: "the agent on \(spec.host) is too old to delete leased keys. Upgrade it, or add --keep-leases")
+        }
     }
 
     private func checkBackupIsReadable(_ operation: OpenOperation) throws(OperationError) {
@@ -471,9 +470,6 @@ package struct DisasterRecovery: EmergencyProcedure {
         try await HostSteps(operation).start(names)
         let stopped = names.filter { view.agents[$0]?.isRunning == false }.joined(separator: ", ")
         if !stopped.isEmpty { operation.console.log("restarted the members on \(stopped) with their previous data") }
-        let apiServers = spec.apiServers.filter { view.agents[$0] != nil }
-        for name in apiServers { try await APIServerControl(operation).restoreManifest(on: name) }
-        if !apiServers.isEmpty { operation.console.log("the API servers on \(apiServers.joined(separator: ", ")) may run again") }
         guard view.agents[spec.host] != nil else { return }
         try await operation.step("discard-staged-data", on: spec.host, RPC.Agent.discardStagedData, request)
     }
@@ -493,6 +489,7 @@ extension Coordinator {
             ended: view.ledger?.token ?? "",
             bump: bump, lost: view.unreachable.keys.sorted())
         spec.distrusted = agents.excluded.sorted()
+        spec.dropsLeases = true
         return spec
     }
 }

@@ -170,6 +170,8 @@ package struct RecoveryPlanner: Sendable {
         var spec = try coordinator.newTimeline(on: plan.best.name, view, bump: plan.bump)
         if let state = assessment.ranked.first(where: { $0.name == plan.best.name })?.offlineState {
             (spec.parent, spec.branchRevision) = (state.cluster.rawValue, state.revision ?? 0)
+            let isComplete = DataLossEstimate(of: state, among: assessment.ranked.compactMap(\.offlineState)).isComplete
+            spec.dropsLeases = !isComplete || view.dataOwner(on: plan.best.name) == .formerMember
         }
         return DisasterRecovery(spec)
     }

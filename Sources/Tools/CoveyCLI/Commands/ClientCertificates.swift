@@ -9,6 +9,7 @@ import Inventory
 import JSON
 import Linux
 import Operations
+import RecoveryModel
 import Rules
 
 extension Subcommand {
@@ -16,9 +17,9 @@ extension Subcommand {
         Command(
             "issue", "NAME", "give an application a client certificate and its connection settings",
             description: """
-                Writes ca.crt, client.crt, client.key and env. With authentication on, the application is the etcd user NAME, which
-                you create with `covey ctl user add NAME --no-password`; otherwise it has full access. The certificate is not renewed:
-                issue another before it expires. Earlier certificates of NAME stay valid until `covey certs revoke NAME`.
+                Writes ca.crt, client.crt, client.key and env, for you to copy. Nothing renews them; `covey connect` does that.
+                If the inventory has the application NAME, it also gets the credential and the configuration of its kind. Otherwise it
+                is the etcd user NAME, which you create yourself. Earlier certificates stay valid until `covey certs revoke NAME`.
                 """,
             options: CommonOptions.standard + [
                 Option("output-dir", .text, "The directory to write to. Default: NAME."),
@@ -37,8 +38,14 @@ extension Subcommand {
         let name = try command.applicationName()
         let owners = try await CertificateOwners(session)
         let view = await session.reader.observe(.full)
+        if view.record?.inventory.inventory.applications.contains(where: { $0.name == name && !$0.connectors.isEmpty }) == true {
+            throw OperationError(
+                .refused,
+                text: "the inventory lists connectors of \(name), which would get new certificates. Delete their entries, or the whole "
+                    + "application, and run: \(Remedy.apply.command(file: command.file.path))")
+        }
         let theirs = try owners.certificates(
-            of: CertificateOwners.applicationPrefix + name, unknown: "no certificate was issued to \(name)", view)
+            of: AgentPB.IssuedCertificate.applicationPrefix + name, unknown: "no certificate was issued to \(name)", view)
         return try await owners.revoke(theirs, of: name, commandName: command.name, view)
     }
 }
@@ -61,46 +68,64 @@ extension ClusterCommand {
         let view = await session.reader.observe(.full)
         _ = try session.membership(view)
         try session.coordinator.retireReplacedCAs(view.record?.content)
-        let caSet = try ClusterCAs(directory, inventory)
-        let key = try PrivateKey.generate()
-        var template = CertificateTemplate(
-            commonName: name, organizations: [inventory.name], usages: [.client], now: caSet.now, validitySeconds: seconds)
-        template.setUnits(uid: inventory.uid)
-        let issuer = try caSet.issuer(.client)
-        guard !values.isSet("lifetime") || seconds <= issuer.certificate.notAfter - caSet.now else {
-            throw OperationError(.usage, text: "--lifetime ends after the CA, which expires \(UTCTime.text(issuer.certificate.notAfter))")
+        let application = view.record?.inventory.inventory.applications.first { $0.name == name }
+        guard application?.kind == inventory.applications.first(where: { $0.name == name })?.kind else {
+            throw OperationError(
+                .refused, text: "\(file.path) differs from the cluster about \(name). First: \(Remedy.apply.command(file: file.path))")
         }
-        let leaf = try issuer.issue(template, for: key)
-        let entry = AgentPB.IssuedCertificate(leaf, by: .client, owner: CertificateOwners.applicationPrefix + name)
+        let (caSet, key, kind) = (try ClusterCAs(directory, inventory), try PrivateKey.generate(), application?.kind ?? .generic)
+        let end = try caSet.issuer(.client).certificate.notAfter
+        guard !values.isSet("lifetime") || seconds <= end - caSet.now else {
+            throw OperationError(.usage, text: "--lifetime ends after the CA, which expires \(UTCTime.text(end))")
+        }
+        let secret = kind.usesPassword ? try ApplicationCertificates.newPassword() : nil
+        var (leaf, credential) = try ApplicationCertificates(caSet).issue(
+            to: name, isDeclared: application != nil, key: key, passwordHash: secret?.hash ?? "", seconds: seconds, now: caSet.now)
+        credential.endpoints = try memberEndpoints()
         // No certificate leaves this machine before any other operator's machine could revoke it.
-        try await session.coordinator.run(RecordUpdate(["certs", "issue", name]) { $0.issued.append(entry) }, view: view)
-        try caSet.issuedIndex.add([entry], now: caSet.now)
-        let credentials = TLSCredentials(trustedCA: output + "/ca.crt", certificate: output + "/client.crt", key: output + "/client.key")
-        let environment = ClientEnvironment(inventory, credentials, try memberHosts())
-        try StateDirectory.createForKeys(output)
-        try FileSystem.write(caSet.bundleForClients, to: credentials.trustedCA, mode: 0o644)
-        try FileSystem.write(leaf.pem + caSet.crossCertificate(.client), to: credentials.certificate, mode: 0o644)
-        try FileSystem.write(key.pem, to: credentials.key, mode: 0o600)
-        try FileSystem.write(Array(environment.file.utf8), to: output + "/env", mode: 0o644)
-        if values.asJSON {
-            TerminalOutput.json(["name": .string(name), "notAfter": .number(leaf.notAfter), "variables": environment.json])
-        }
-        let access =
-            name == OperatorCertificateGrant.root
-            ? "FULL, also with authentication on, because root is etcd's administrator"
-            : view.members.values.contains(where: \.isAuthenticationEnabled)
-                ? "that of the etcd user \(name); to create it: \(Remedy.client(.addUser(name)))"
-                : "full, because authentication is off"
-        TerminalOutput.data(
-            """
-            endpoints    \(environment.endpoints)
-            CA           \(credentials.trustedCA)
-            certificate  \(credentials.certificate), valid until \(UTCTime.text(leaf.notAfter))
-            key          \(credentials.key)
-            for etcdctl  . \(output)/env
-            access       \(access)
+        try await session.coordinator.run(CredentialIssue(credential), view: view)
+        try caSet.issuedIndex.add([credential], now: caSet.now)
 
-            """)
+        let files = ApplicationConfiguration.Files(in: output)
+        func configuration(_ kind: Application.Kind, _ files: ApplicationConfiguration.Files) -> ApplicationConfiguration {
+            var configuration = ApplicationConfiguration(kind, cluster: inventory.name, endpoints: credential.endpoints, files: files)
+            configuration.login = secret.map { (credential.user, $0.password) }
+            return configuration
+        }
+        try StateDirectory.createForKeys(output)
+        try FileSystem.write(caSet.bundleForClients, to: files.ca, mode: 0o644)
+        try FileSystem.write(leaf.pem + caSet.crossCertificate(.client), to: files.certificate, mode: 0o644)
+        try FileSystem.write(key.pem, to: files.key, mode: 0o600)
+        try FileSystem.write(Array(configuration(.generic, files).text.utf8), to: output + "/env", mode: secret == nil ? 0o644 : 0o600)
+        var rows = [
+            ["endpoints", credential.endpoints.joined(separator: ",")], ["CA", files.ca],
+            ["certificate", "\(files.certificate), valid until \(UTCTime.text(leaf.notAfter))"], ["key", files.key],
+            ["for etcdctl", ". \(output)/env"], ["access", access(of: name, application, view)],
+        ]
+        if kind != .generic {
+            let (path, place) =
+                kind == .patroni ? ("\(output)/patroni.yml", "/etc/patroni") : ("\(output)/kubeadm.yaml", "/etc/kubernetes/pki/etcd")
+            try FileSystem.write(Array(configuration(kind, .init(in: place)).text.utf8), to: path, mode: 0o600)
+            rows.append(["settings", "\(path), for copies of the three files in \(place)"])
+        }
+        if values.asJSON {
+            TerminalOutput.json(["name": .string(name), "notAfter": .number(leaf.notAfter), "variables": configuration(kind, files).json])
+        }
+        TerminalOutput.data(rows.map { $0[0] + String(repeating: " ", count: 13 - $0[0].count) + $0[1] + "\n" }.joined())
         return 0
     }
+
+    private func access(of name: String, _ application: Application?, _ view: ClusterView) -> String {
+        if name == OperatorCertificateGrant.root { return "FULL, also with authentication on, because root is etcd's administrator" }
+        guard view.members.values.contains(where: \.isAuthenticationEnabled) else { return "full, because authentication is off" }
+        guard let application else {
+            return "that of the etcd user \(name). List it in spec.applications, or create it: \(Remedy.client(.addUser(name)))"
+        }
+        return (application.writePrefixes.map { "write \($0)" } + application.readPrefixes.map { "read \($0)" }).joined(separator: ", ")
+    }
+}
+
+extension ApplicationConfiguration {
+    var text: String { text(quoting: ShellQuoting.quoted) }
+    var json: JSONValue { .object(variables.map { .init($0.key, .string($0.value)) }) }
 }

@@ -7,15 +7,18 @@ import Inventory
 import JSON
 import Linux
 import Operations
-import RecoveryModel
+import Rules
 
 package struct ClientEnvironment {
-    private let cluster: String
-    private let credentials: TLSCredentials
+    private let configuration: ApplicationConfiguration
+    private let isPlaintext: Bool
     let endpoints: String
 
     init(_ inventory: Inventory, _ credentials: TLSCredentials, _ members: [Inventory.Host]) {
-        (cluster, self.credentials, endpoints) = (inventory.name, credentials, members.map(\.clientURL).joined(separator: ","))
+        isPlaintext = credentials.isPlaintext
+        let files = ApplicationConfiguration.Files(ca: credentials.trustedCA, certificate: credentials.certificate, key: credentials.key)
+        configuration = .init(.generic, cluster: inventory.name, endpoints: members.map(\.clientURL), files: isPlaintext ? nil : files)
+        endpoints = members.map(\.clientURL).joined(separator: ",")
     }
 
     /// With the certificate that this machine has: an operator's, or on a host the host's.
@@ -36,20 +39,12 @@ package struct ClientEnvironment {
         self.init(file.inventory, credentials, members)
     }
 
-    private var variables: [(key: String, value: String)] { [("ETCDCTL_API", "3"), ("ETCDCTL_ENDPOINTS", endpoints)] + certificates }
+    private var variables: [(key: String, value: String)] { configuration.variables }
+    private var certificates: [(key: String, value: String)] { Array(variables.dropFirst(2)) }
 
-    private var certificates: [(key: String, value: String)] {
-        guard !credentials.isPlaintext else { return [] }
-        return [("ETCDCTL_CACERT", credentials.trustedCA), ("ETCDCTL_CERT", credentials.certificate), ("ETCDCTL_KEY", credentials.key)]
-    }
-
-    var file: String {
-        "# etcdctl for cluster \(cluster)\n" + variables.map { "export \($0.key)=\(ShellQuoting.quoted($0.value))\n" }.joined()
-            // A cluster without TLS must not inherit another cluster's variables.
-            + (certificates.isEmpty ? "unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY\n" : "")
-    }
-
-    var json: JSONValue { .object(variables.map { .init($0.key, .string($0.value)) }) }
+    /// A cluster without TLS must not inherit another cluster's variables.
+    var file: String { configuration.text + (isPlaintext ? "unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY\n" : "") }
+    var json: JSONValue { configuration.json }
 
     // MARK: covey ctl
 

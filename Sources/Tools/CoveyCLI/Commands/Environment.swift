@@ -1,17 +1,52 @@
-// `covey env`: prints environment variables for etcdctl.
+// `covey env`: prints how etcdctl, or an application that is configured by hand, reaches the cluster.
 
+import Advice
+import AgentProtocol
 import CLI
 import IO
 import Operations
+import Rules
 
 extension Subcommand {
     static let environment = Subcommand.onInventory(
-        Command("env", CommonOptions.inventory, "print environment variables for etcdctl", options: CommonOptions.standard)
+        Command(
+            "env", CommonOptions.inventory, "print how etcdctl or an application reaches the cluster",
+            options: CommonOptions.standard + [
+                Option("application", .text, "Print the current endpoints in this application's format, and record that it has them.")
+            ])
     ) { command in
-        command.reportingFailureSync { () throws(OperationError) in
+        guard !command.values.isSet("application") else {
+            return command.run { command, session throws(OperationError) in try await command.handOutEndpoints(session) }
+        }
+        return command.reportingFailureSync { () throws(OperationError) in
             let environment = try ClientEnvironment(command.file, command.directory)
             if command.values.asJSON { TerminalOutput.json(["variables": environment.json]) } else { TerminalOutput.data(environment.file) }
             return 0
         }
+    }
+}
+
+extension ClusterCommand {
+    fileprivate func handOutEndpoints(_ session: OperatorSession) async throws(OperationError) -> Int32 {
+        let (name, view) = (values.text("application"), await session.reader.observe(.full))
+        _ = try session.membership(view)
+        @Sendable func isCopiedByHand(_ credential: AgentPB.IssuedCertificate) -> Bool {
+            credential.application == name && credential.connector.isEmpty
+        }
+        guard let record = view.record?.content, record.issued.contains(where: isCopiedByHand) else {
+            let what = "no certificate was issued to \(name.reported) by hand, and a connector needs no endpoints"
+            throw OperationError(.usage, text: "\(what). See: \(Remedy.show(.operators))")
+        }
+        let endpoints = try memberEndpoints()
+        let update = RecordUpdate(["env", name]) { record in
+            for index in record.issued.indices where isCopiedByHand(record.issued[index]) { record.issued[index].endpoints = endpoints }
+        }
+        try await session.coordinator.run(update, view: view)
+        let kind = record.inventory.inventory.applications.first { $0.name == name }?.kind
+        let configuration = ApplicationConfiguration(
+            kind ?? (name == AgentPB.IssuedCertificate.kubeadm.application ? .kubernetes : .generic), cluster: inventory.name,
+            endpoints: endpoints, files: nil)
+        if values.asJSON { TerminalOutput.json(["variables": configuration.json]) } else { TerminalOutput.data(configuration.text) }
+        return 0
     }
 }

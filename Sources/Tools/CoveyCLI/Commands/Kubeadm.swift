@@ -1,6 +1,7 @@
 // `covey kubeadm`: prints the configuration that kubeadm needs to use the cluster as its external etcd.
 
 import Advice
+import AgentProtocol
 import CLI
 import Crypto
 import IO
@@ -8,6 +9,7 @@ import Inventory
 import JSON
 import Linux
 import Operations
+import Rules
 
 extension Subcommand {
     static let kubeadm = Subcommand.onInventory(
@@ -50,9 +52,12 @@ extension Subcommand {
                 of: "kubeadm")
             return 1
         }
+        var credential: AgentPB.IssuedCertificate
         do throws(PKIError) {
             let key = try PrivateKey.generate()
-            let (trusted, leaf) = try issueFromClusterCA(inventory, directory, key, overrides)
+            let (trusted, leaf, issued) = try issueFromClusterCA(inventory, directory, key, overrides)
+            credential = issued
+            credential.endpoints = endpoints
             try StateDirectory.createForKeys(output)
             try PKIFileSystem.local.write(trusted, to: output + "/ca.crt", mode: 0o644)
             try PKIFileSystem.local.write(key.pem, to: output + "/apiserver-etcd-client.key", mode: 0o600)
@@ -61,7 +66,7 @@ extension Subcommand {
             TerminalOutput.problem("\(error)", of: "kubeadm")
             return 1
         }
-        defer { recordCertificate(command) }
+        defer { record(credential, command) }
         let checks =
             [KubeadmPreflight(endpoints: endpoints, certificates: output, readsKey: !overrides.isEmpty)]
             + overrides.map { KubeadmPreflight(endpoints: $0.endpoints, certificates: output, readsKey: true) }
@@ -81,10 +86,10 @@ extension Subcommand {
                 "configuration": isWithheld ? .null : .object(common + apiServer),
             ])
         } else if flag.isEmpty {
-            TerminalOutput.data(configuration(endpoints, files: output))
+            TerminalOutput.data(configuration(inventory, endpoints, files: output))
         } else if !isWithheld {
             let apiServer = "apiServer:\n  extraArgs:\n    - name: etcd-servers-overrides\n      value: \"\(flag)\"\n"
-            TerminalOutput.data(configuration(endpoints, files: output) + apiServer)
+            TerminalOutput.data(configuration(inventory, endpoints, files: output) + apiServer)
         }
         guard !refusals.isEmpty else { return 0 }
         TerminalOutput.problem(
@@ -94,12 +99,12 @@ extension Subcommand {
     }
 
     /// Unlike `covey certs issue`, this command also works on a machine that cannot reach the cluster.
-    private static func recordCertificate(_ command: ClusterCommand) {
+    private static func record(_ credential: AgentPB.IssuedCertificate, _ command: ClusterCommand) {
         _ = command.run { _, session in
             let view = await session.reader.observe(.hosts, policy: .probe)
             do throws(OperationError) {
                 _ = try session.membership(view)
-                try await session.coordinator.run(RecordUpdate(["certs", "issue", "kubeadm"]) { _ in }, view: view)
+                try await session.coordinator.run(CredentialIssue(credential), view: view)
             } catch {
                 session.console.log("! only this machine lists the certificate, until its next operation: \(error.text)")
             }
@@ -107,36 +112,24 @@ extension Subcommand {
         }
     }
 
-    private static let externalFiles: KeyValuePairs = [
-        "caFile": "/etc/kubernetes/pki/etcd/ca.crt", "certFile": "/etc/kubernetes/pki/apiserver-etcd-client.crt",
-        "keyFile": "/etc/kubernetes/pki/apiserver-etcd-client.key",
-    ]
+    private static let files = ApplicationConfiguration.Files(
+        ca: "/etc/kubernetes/pki/etcd/ca.crt", certificate: "/etc/kubernetes/pki/apiserver-etcd-client.crt",
+        key: "/etc/kubernetes/pki/apiserver-etcd-client.key")
 
     private static func external(_ endpoints: [String]) -> JSONValue {
-        let files = externalFiles.map { JSONValue.Member($0.key, .string($0.value)) }
-        return .object([.init("endpoints", .array(endpoints.map { .string($0) }))] + files)
+        .object([
+            .init("endpoints", .array(endpoints.map { .string($0) })), .init("caFile", .string(files.ca)),
+            .init("certFile", .string(files.certificate)), .init("keyFile", .string(files.key)),
+        ])
     }
 
-    private static func configuration(_ endpoints: [String], files: String) -> String {
-        """
-        # Copy \(files)/ca.crt to /etc/kubernetes/pki/etcd/ca.crt and \(files)/apiserver-etcd-client.* to /etc/kubernetes/pki/
-        apiVersion: kubeadm.k8s.io/v1beta4
-        kind: ClusterConfiguration
-        etcd:
-          external:
-            endpoints:
-        \(endpoints.map { "      - \($0)\n" }.joined())\(externalFiles.map { "    \($0.key): \($0.value)\n" }.joined())
-        """
+    private static func configuration(_ inventory: Inventory, _ endpoints: [String], files output: String) -> String {
+        "# Copy \(output)/ca.crt to \(files.ca) and \(output)/apiserver-etcd-client.* to /etc/kubernetes/pki/\n"
+            + ApplicationConfiguration(.kubernetes, cluster: inventory.name, endpoints: endpoints, files: files).text
     }
 
-    private static func profile(now: Int64) -> CertificateTemplate {
-        CertificateTemplate(
-            commonName: "kube-apiserver-etcd-client", organizations: ["system:masters"], usages: [.client], now: now,
-            validitySeconds: 365 * 86_400)
-    }
-
-    /// The CAs to trust, and the API server's certificate.
-    private typealias Issued = ([UInt8], Certificate)
+    /// The CAs to trust, the API server's certificate, and its entry for the record.
+    private typealias Issued = ([UInt8], Certificate, AgentPB.IssuedCertificate)
 
     private static func issueFromClusterCA(
         _ inventory: Inventory, _ directory: StateDirectory, _ key: PrivateKey, _ overrides: [KubeadmOverride]
@@ -144,7 +137,7 @@ extension Subcommand {
         -> Issued
     {
         let caSet = try ClusterCAs(directory, inventory)
-        guard let clients = caSet.localCA(.client) else {
+        guard caSet.localCA(.client) != nil else {
             let reason =
                 inventory.clientCA.isNone
                 ? "has mode none: all Kubernetes data, including secrets, would be sent without encryption. If that is "
@@ -154,13 +147,20 @@ extension Subcommand {
                     : "has mode external: obtain apiserver-etcd-client.crt and .key from your external CA"
             throw .library(what: "spec.tls.clientCA", reason: reason)
         }
-        let leaf = try clients.issue(profile(now: caSet.now), for: key)
+        let declared = inventory.applications.filter { $0.kind == .kubernetes }.map(\.name)
+        guard declared.count <= 1 else {
+            throw .library(
+                what: "spec.applications", reason: "has several of Kubernetes. Use: \(Remedy.issueCertificate(application: "NAME"))")
+        }
+        let (leaf, credential) = try ApplicationCertificates(caSet).issue(
+            to: declared.first ?? AgentPB.IssuedCertificate.kubeadm.application, isDeclared: !declared.isEmpty, key: key,
+            seconds: 365 * 86_400, now: caSet.now)
         var trusted = try Certificate.chain(pem: caSet.bundleForClients, source: "the client CA")
         for other in overrides {
             try other.checkTrusts(leaf, now: caSet.now)
             for ca in other.trusted where !trusted.contains(where: { $0.fingerprint == ca.fingerprint }) { trusted.append(ca) }
         }
-        try caSet.recordIssued(leaf, .client, LocalCertificateIssuer.kubeadmOwner)
-        return (trusted.flatMap(\.pem), leaf)
+        try caSet.issuedIndex.add([credential], now: caSet.now)
+        return (trusted.flatMap(\.pem), leaf, credential)
     }
 }

@@ -39,7 +39,7 @@ struct KubeadmPreflight: Sendable {
             }
             return refusals
         } catch {
-            let advice = ". Create the user kube-apiserver-etcd-client there, and grant it the role root"
+            let advice = ". List the same application of the kind kubernetes in the inventory of each cluster, and apply them"
             return ["\(endpoints.joined(separator: ", ")): \(error)" + (error.code == .permissionDenied ? advice : "")]
         }
     }

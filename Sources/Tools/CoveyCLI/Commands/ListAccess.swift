@@ -43,8 +43,8 @@ private struct AccessList {
         self.now = now
         let owners = Dictionary(grouping: certificates, by: \.owner).sorted { $0.key < $1.key }
         for (_, theirs) in owners { if let name = theirs[0].operatorName { addOperator(name, theirs) } }
-        for (owner, theirs) in owners where owner.hasPrefix(CertificateOwners.applicationPrefix) {
-            add("application", String(owner.dropFirst(CertificateOwners.applicationPrefix.count)), theirs, "data")
+        for (owner, theirs) in owners where owner.hasPrefix(AgentPB.IssuedCertificate.applicationPrefix) {
+            add("application", String(owner.dropFirst(AgentPB.IssuedCertificate.applicationPrefix.count)), theirs, "data")
         }
         for (name, theirs) in owners where theirs[0].belongsToHost { addHost(name, theirs) }
         addFormerAgents()

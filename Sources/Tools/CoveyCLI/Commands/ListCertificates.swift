@@ -85,10 +85,10 @@ private struct CertificateListing {
                 session.identity.caSet == nil ? OperatorCertificateGrant.renewalAdvice : "automatically, after two thirds of its lifetime",
             ])
         }
-        let applications = (view.record?.issued ?? []).filter { $0.owner.hasPrefix(CertificateOwners.applicationPrefix) }
+        let applications = (view.record?.issued ?? []).filter { $0.owner.hasPrefix(AgentPB.IssuedCertificate.applicationPrefix) }
         rows += applications.map {
             [
-                "application", String($0.owner.dropFirst(CertificateOwners.applicationPrefix.count)), UTCTime.text($0.notAfter),
+                "application", String($0.owner.dropFirst(AgentPB.IssuedCertificate.applicationPrefix.count)), UTCTime.text($0.notAfter),
                 CertificateTimeFormat.left($0.notAfter), "-", String($0.serial.prefix(16)), "manual",
             ]
         }

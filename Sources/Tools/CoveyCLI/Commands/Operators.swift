@@ -197,8 +197,6 @@ private struct Departure {
 
 /// The operators and applications to which certificates were issued.
 struct CertificateOwners {
-    static let applicationPrefix = "client "
-
     private let session: OperatorSession
     private let shared: SharedClientCA
 

@@ -10,6 +10,7 @@ import JSON
 import Operations
 import Primitives
 import Protobuf
+import RecoveryModel
 import Rules
 
 extension Subcommand {
@@ -68,7 +69,10 @@ extension Subcommand {
                 Shows what will be lost and asks for confirmation. The current data is quarantined in turn, the old members can
                 never rejoin, and the revision is bumped so that every watch restarts.
                 Exit codes: 0 done, 3 refused and nothing changed, 4 stopped midway.
-                """, options: CommonOptions.standard + [CommonOptions.yes, CommonOptions.exclude, CommonOptions.catchUpTimeout])
+                """,
+            options: CommonOptions.standard + [
+                CommonOptions.yes, CommonOptions.exclude, CommonOptions.catchUpTimeout, CommonOptions.keepLeases,
+            ])
     ) { command, session throws(OperationError) in
         guard command.words.count == 2 else {
             throw OperationError(.usage, text: "specify HOST ENTRY, as `covey quarantine ls` prints them")
@@ -79,14 +83,15 @@ extension Subcommand {
         guard session.agents.hosts.contains(host) else {
             throw OperationError(.usage, text: "\(host) is not a host in \(command.file.path)")
         }
-        let (recovery, revision) = try await planner.recovery(from: entry, on: host, view)
+        var (recovery, revision) = try await planner.recovery(from: entry, on: host, view)
+        recovery.dropsLeases = !command.flag("keep-leases")
         let current = await planner.lastRevision(view).map { "The cluster's current data, at revision \($0), is quarantined." }
         session.console.show(
             "\(command.inventory.name) will be restored from \(entry) on \(host), which holds at most revision \(revision).\n"
                 + "  - LOST: everything that is not in that data. \(current ?? "No reachable host has current data.")\n"
                 + (command.inventory.voters.contains { $0.name == host }
                     ? "" : "  - \(host) is a spare, and becomes an additional voter. Afterwards, \(Remedy.apply) removes it again.\n")
-                + UnreachableHostsNotice.confirmationText(view))
+                + LeaseNotice.text(nil, areDropped: recovery.dropsLeases) + UnreachableHostsNotice.confirmationText(view))
         try await session.coordinator.run(recovery, view: view)
         return 0
     }

@@ -24,6 +24,7 @@ extension Subcommand {
                 """,
             options: CommonOptions.standard + [
                 CommonOptions.yes, CommonOptions.exclude, CommonOptions.catchUpTimeout, CommonOptions.backupIdentity,
+                CommonOptions.keepLeases,
             ] + CommonOptions.backupLocation)
     ) { command, session throws(OperationError) in
         let path = command.words.first ?? ""
@@ -42,7 +43,10 @@ extension Subcommand {
         guard let backup = plan.backup else {
             var recovery = try await planner.recovery(plan, view)
             recovery.storedRecord = await StoredRecordFinder.record(missedBy: view, command)?.newest
-            session.console.show(notice)
+            // Without a lost write, every lock still has its latest holder.
+            let leases = recovery.dropsLeases ? LeaseNotice.text(nil, areDropped: !command.flag("keep-leases")) : ""
+            if command.flag("keep-leases") { recovery.dropsLeases = false }
+            session.console.show(notice + leases)
             try await session.coordinator.run(recovery, view: view)
             return 0
         }
@@ -61,8 +65,9 @@ extension Subcommand {
         spec.backup = .init(sha256: snapshot.sha256, bytes: snapshot.bytes, fetchArguments: arguments)
         spec.parent = backup.timeline.rawValue
         spec.branchRevision = backup.revision
+        spec.dropsLeases = !command.flag("keep-leases")
         let recovery = DisasterRecovery(spec, fetchedTo: file.path, storedRecord: stored?.newest)
-        session.console.show(notice)
+        session.console.show(notice + LeaseNotice.text(snapshot.leasedKeys, areDropped: spec.dropsLeases))
         try await session.coordinator.run(recovery, view: view)
         return 0
     }

@@ -19,7 +19,7 @@ extension CommonOptions {
     /// The options for restoring a whole cluster.
     static let restoring =
         standard + [
-            yes, exclude, catchUpTimeout,
+            yes, exclude, catchUpTimeout, keepLeases,
             Option("to", .text, "The inventory of the hosts to restore to, if it is not --file."),
             Option("successor", .bool, "On other hosts: confirm that the cluster is dead, and take over its identity and its backups."),
             Option("dry-run", .bool, "Only show what would be lost or restored."),
@@ -34,13 +34,13 @@ extension CommonOptions {
 }
 
 extension Subcommand {
-    static let restore = Subcommand.restoring(
+    static let restore = Subcommand.onInventory(
         Command(
             "restore", "[BACKUP]", "restore the cluster from a backup, on the same hosts or on new ones",
             description: """
                 BACKUP is a snapshot file written by `covey ctl snapshot save` or by the tools of etcd 3.4 to 3.7. The command shows
                 what will be lost and asks for confirmation. Old data is quarantined, old members can never rejoin, and the
-                revision is bumped.
+                revision is bumped. Leased keys are deleted, because they may be locks that have changed hands since.
                 Without a file, the backup comes from a backup target: by default the latest one, plus all later changes. Encrypted
                 backups need --identity. On a machine without the cluster's state, the client CA is also restored from the backup,
                 and the hosts are enrolled over ssh.
@@ -56,13 +56,8 @@ extension Subcommand {
         unusedOptions: CommonOptions.restoreOptionChecks + [
             .conflicts("key", "prefix", "yes", "exclude", "catch-up-timeout", "to", "remote-shell", "successor"),
             .conflicts("prefix", "yes", "exclude", "catch-up-timeout", "to", "remote-shell", "successor"),
-        ])
-
-    static func restoring(_ definition: Command, unusedOptions: [UnusedOptionCheck], alone: @escaping StandaloneHandler = { _ in nil })
-        -> Subcommand
-    {
-        Subcommand.onInventory(definition, unusedOptions: unusedOptions, alone: alone) { restore($0) }
-    }
+        ]
+    ) { restore($0) }
 
     private static func restore(_ command: ClusterCommand) -> Int32 {
         let began = Clock.monotonic()
@@ -183,12 +178,9 @@ private struct RestoreBackupCommand {
         let seen = await RecoveryPlanner(session.coordinator).lastRevision(view)
         let highest = [seen, fetched?.highestRevision].compactMap(\.self).filter(RevisionBump.isPlausible).max() ?? 0
         let bump = try RecoveryPlanner.bump(restored: backup.revision, seen: highest, view)
-        var apiServers: [String] = []
-        for name in view.agents.keys.sorted() where isForKubernetes {
-            if try await session.agents.apiServerState(name) != nil { apiServers.append(name) }
-        }
+        let dropsLeases = !command.flag("keep-leases")
         let text =
-            lossSummary(backup, path, seen, view, host) + (isForKubernetes ? kubernetesNotice(apiServers) : "")
+            lossSummary(backup, path, seen, view, host) + LeaseNotice.text(backup.leasedKeys, areDropped: dropsLeases)
             + (fetched?.givesUpRevocations == true ? Self.lostRevocationsNotice : "") + UnreachableHostsNotice.confirmationText(view)
         guard !command.values.bool("dry-run") else {
             if TerminalOutput.isJSONMode.isSet {
@@ -196,6 +188,7 @@ private struct RestoreBackupCommand {
                     "cluster": .string(cluster), "backup": .string(fetched?.title ?? path), "host": .string(host),
                     "revision": .number(backup.revision), "records": .number(backup.records),
                     "lastRevisionSeen": seen.map { .number($0) } ?? .null, "absent": .array(absent.map { .string($0) }),
+                    "leasedKeys": .object(backup.leasedKeys.map { .init($0.prefix, .number($0.count)) }),
                 ])
             }
             TerminalOutput.data(text)
@@ -205,7 +198,7 @@ private struct RestoreBackupCommand {
         var spec = try session.coordinator.newTimeline(on: host, view, bump: bump)
         spec.backup = .init(
             path: fetched == nil ? path : "", sha256: backup.sha256, bytes: backup.bytes, fetchArguments: fetched?.arguments ?? "")
-        spec.apiServers = apiServers
+        spec.dropsLeases = dropsLeases
         (spec.parent, spec.branchRevision) = (fetched?.timeline.id ?? 0, backup.revision)
         if view.record == nil {
             let ofKit = try command.directory.recordOfKit()?.content
@@ -234,23 +227,6 @@ private struct RestoreBackupCommand {
         "  - LOST: the revocations and CA rotations in the record that cannot be read. Anybody who has left since may have ACCESS AGAIN.\n"
         + "    \(Loss.adviceForLostRevocations)\n"
 
-    private var isForKubernetes: Bool { command.name.hasPrefix("kubeadm") }
-
-    private func kubernetesNotice(_ hosts: [String]) -> String {
-        guard hosts.isEmpty else {
-            return "  - The API servers on \(hosts.joined(separator: ", ")) are stopped first, and started again at the end.\n"
-        }
-        return """
-              - No API server runs on these hosts. Before you continue, run on each control plane node:
-                    mkdir -p /etc/kubernetes/set-aside
-                    mv /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/set-aside/
-                and after the restore:
-                    mv /etc/kubernetes/set-aside/kube-apiserver.yaml /etc/kubernetes/manifests/
-                    kubectl get --raw /readyz
-
-            """
-    }
-
     /// Writes the keys into the running cluster.
     private func restoreKeys(_ key: String, isPrefix: Bool, from path: String) async throws(OperationError) -> Int32 {
         guard let binary = MemberProcess.ownBinary() else {
@@ -269,7 +245,8 @@ private struct RestoreBackupCommand {
         defer { client.close() }
         let (overwrites, isDryRun) = (command.values.bool("overwrite"), command.values.bool("dry-run"))
         var counts: [KeyRestore.Outcome: Int] = [:]
-        for pair in keys.pairs {
+        let skipped = command.flag("keep-leases") ? 0 : keys.pairs.count(where: \.hadLease)
+        for pair in keys.pairs where skipped == 0 || !pair.hadLease {
             try session.runtime.checkInterruption(before: String(decoding: pair.key, as: UTF8.self))
             do throws(ClientError) {
                 let outcome = try await keys.put(pair, client, overwrites: overwrites, isDryRun: isDryRun)
@@ -290,7 +267,10 @@ private struct RestoreBackupCommand {
             "\(isDryRun ? "would restore" : "restored") \(written) of \(keys.pairs.count) keys; \(counts[.unchanged] ?? 0) are "
                 + "unchanged, \(counts[.newer] ?? 0) were modified since the "
                 + "backup\(counts[.newer] == nil ? "" : " (--overwrite replaces them)")\n")
-        if written > 0, keys.pairs.contains(where: \.hadLease) {
+        if skipped > 0 {
+            TerminalOutput.data(
+                "\(skipped) had leases, and were left out, because they may be locks. To restore those too: --keep-leases\n")
+        } else if written > 0, keys.pairs.contains(where: \.hadLease) {
             TerminalOutput.data("Some of these keys had leases that no longer exist: they will not expire until you delete them.\n")
         }
         return 0
@@ -346,6 +326,7 @@ struct SnapshotFileInfo {
     var sha256: String
     /// Seconds since 1970.
     var written: Int64
+    var leasedKeys: [(prefix: String, count: Int64)]
 
     init(_ path: String) throws(OperationError) {
         written = try FileChunkReader(path).modified
@@ -360,11 +341,13 @@ struct SnapshotFileInfo {
             throw OperationError(text: "cannot find the covey binary through /proc/self/exe")
         }
         // The file is untrusted, so it is parsed in a separate process.
-        let response = OfflineToolRunner(binary: binary, isUnit: false).run(["snapshot", "status", path, "-w", "json"])
+        let response = OfflineToolRunner(binary: binary, isUnit: false).run(["snapshot", "status", path, "-w", "json", "--leased-keys"])
         // The output is not JSON when the command failed.
-        guard response.succeeded, let json = try? JSONValue(parsing: response.output), let revision = json["revision"]?.int64,
-            let records = json["totalKey"]?.int64
+        let lines = response.output.split(separator: "\n").compactMap { try? JSONValue(parsing: String($0)) }
+        guard response.succeeded, lines.count == 2, let revision = lines[0]["revision"]?.int64, let records = lines[0]["totalKey"]?.int64,
+            let leased = lines[1].members
         else { throw OperationError(.usage, text: "\(path): \(response.errorMessage)") }
         (self.revision, self.records, bytes, sha256) = (revision, records, facts.size, facts.sha256)
+        leasedKeys = leased.map { ($0.name.reported, $0.value.int64?.bounded ?? 0) }
     }
 }

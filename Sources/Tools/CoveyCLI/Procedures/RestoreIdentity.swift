@@ -153,7 +153,7 @@ struct RestoreIdentity {
         let ownCAs = CARole.allCases.filter {
             $0.settings(command.inventory).files != nil || $0.settings(command.inventory).externalDirectory != nil
         }.map(\.rawValue)
-        document = try document.withoutCAs(ownCAs)
+        document = try document.withoutCAs(ownCAs).withoutConnectors
         for role in ownCAs { console.log("the clone gets a generated CA instead of the one in spec.tls.\(role)CA") }
         let taken = (targets + formerInventories.flatMap { $0.backup?.targets ?? [] }).map(\.location)
         if document.inventory.backup?.targets.contains(where: { taken.contains($0.location) }) == true {

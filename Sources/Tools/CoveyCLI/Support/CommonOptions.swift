@@ -16,6 +16,7 @@ enum CommonOptions {
     static let lifetime = Option("lifetime", .text, default: "1y", "How long the certificate is valid, such as 12h, 30d or 1y.")
     static let yes = Option("yes", .bool, "Accept the losses that the plan shows, without a prompt.")
     static let keepBackupKeys = Option("keep-backup-keys", .bool, "The backup keys are known to be safe, and may decrypt the new CAs.")
+    static let keepLeases = Option("keep-leases", .bool, "Keep the leased keys, although a lock may then return to a former holder.")
     static let exclude = Option("exclude", .list, "Hosts that are neither contacted nor believed, such as a compromised one.")
     static let overrides = [
         Option("override", .list, "Safety checks to skip at your own risk: ALARM, BACKUP, CAUGHTUP, CERT, CLOCK, DISK, QUORUM, VERSION."),

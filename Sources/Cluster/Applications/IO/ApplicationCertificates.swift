@@ -1,0 +1,120 @@
+// Issues the applications' certificates with the client CA on this machine, and signs the CAs that connectors are to trust (ADR 55).
+
+import Advice
+import AgentProtocol
+import Crypto
+import Inventory
+import Linux
+import Operations
+import Primitives
+import Protobuf
+import Rules
+
+package struct ApplicationCertificates {
+    /// Two for each rotation. A connector that has missed more must be connected again.
+    private static let trustEntriesMax = 8
+
+    private let cas: ClusterCAs
+
+    package init(_ cas: ClusterCAs) { self.cas = cas }
+
+    /// A password, and its hash as etcd stores it.
+    package static func newPassword() throws(PKIError) -> (password: String, hash: String) {
+        let password = Hexadecimal.encode(SecureRandom.bytes(16))
+        // Nobody can guess 128 bits, so a higher cost would only slow down each login.
+        guard let hash = Bcrypt(cost: Bcrypt.costs.lowerBound).hash(Array(password.utf8)) else {
+            throw .library(what: "a password", reason: "cannot be hashed")
+        }
+        return (password, String(decoding: hash, as: UTF8.self))
+    }
+
+    /// The certificate ends with the CA at the latest. With a password it has no common name, which the JSON gateway would refuse.
+    package func issue(
+        to name: String, isDeclared: Bool, key: PrivateKey, passwordHash: String = "", seconds: Int64?, now: Int64
+    ) throws(PKIError) -> (leaf: Certificate, credential: AgentPB.IssuedCertificate) {
+        let issuer = try cas.issuer(.client)
+        let owner = AgentPB.IssuedCertificate.applicationPrefix + name
+        let user = AgentPB.IssuedCertificate(owner: owner, isDeclared: isDeclared).user
+        let left = issuer.certificate.notAfter - now
+        var template = CertificateTemplate(
+            commonName: passwordHash.isEmpty ? user : "", organizations: [cas.inventory.name], usages: [.client], now: now,
+            validitySeconds: min(seconds ?? left, left))
+        template.setUnits(uid: cas.inventory.uid)
+        if !passwordHash.isEmpty { template.units.append("application:" + name) }
+        let leaf = try issuer.issue(template, for: key)
+        var credential = AgentPB.IssuedCertificate(leaf, by: .client, owner: owner)
+        credential.notBefore = leaf.notBefore
+        credential.passwordHash = passwordHash
+        credential.isDeclared = isDeclared
+        return (leaf, credential)
+    }
+
+    func update(_ inventory: Inventory, _ record: ClusterRecord?, now: Int64) throws -> ConnectorUpdate {
+        var update = ConnectorUpdate()
+        let published = record?.connectorTrust ?? []
+        guard inventory.applications.contains(where: { !$0.connectors.isEmpty }) else {
+            if !published.isEmpty { update.trust = [] }
+            return update
+        }
+        guard let ca = cas.localCA(.client) else { return update }
+        let history = try published.map { try AgentPB.ConnectorTrust(decoding: $0.payload) }
+        func fingerprints(_ bundle: [UInt8]) throws -> Set<[UInt8]> { Set(try Certificate.chain(pem: bundle).map(\.fingerprint)) }
+        let current = try fingerprints(cas.bundleForClients)
+        if let uid = record?.uid, try history.last.map({ try fingerprints($0.bundle) }) != current {
+            let payload = AgentPB.ConnectorTrust(uid: uid, number: max(now, (history.last?.number ?? 0) + 1), bundle: cas.bundleForClients)
+            update.trust = published.suffix(Self.trustEntriesMax - 1) + [try AgentPB.SignedConnectorTrust(payload, by: ca.key)]
+        }
+        let known = try history.reduce(current) { try $0.union(fingerprints($1.bundle)) }
+        let admitted = record?.inventory.inventory.applications.flatMap(\.connectors).map(\.entry) ?? []
+        for application in inventory.applications {
+            for connector in application.connectors {
+                let id = connector.entry.id
+                if let last = record?.credentials.last(where: { $0.connector == id }) {
+                    guard try isDue(Certificate(der: last.der), application, ca.certificate, now: now) else { continue }
+                } else if !known.contains(where: connector.entry.trusts) {
+                    // A recovery may have lost the CA that it knows. That is a finding, and must not block other changes.
+                    if record?.activeMembership != nil, admitted.contains(connector.entry) { continue }
+                    throw OperationError(.refused, text: Self.foreignCA(application, connector))
+                }
+                let key = try PrivateKey.publicKey(pem: connector.entry.publicKeyPEM, source: "the connector on \(connector.name)")
+                var (leaf, credential) = try issue(
+                    to: application.name, isDeclared: true, key: key, passwordHash: connector.entry.passwordHash,
+                    seconds: application.lifetime, now: now)
+                credential.connector = id
+                credential.der = leaf.der
+                update.credentials.append(credential)
+            }
+        }
+        return update
+    }
+
+    private func isDue(_ leaf: Certificate, _ application: Application, _ ca: Certificate, now: Int64) -> Bool {
+        guard CertificateChainVerifier.verificationError([leaf], trusted: [ca], usages: [.client], at: now) == nil else { return true }
+        let end = min(application.lifetime.map { now + $0 } ?? .max, ca.notAfter)
+        let isOld = leaf.notAfter - now < (leaf.notAfter - leaf.notBefore) / 3
+        // The lifetime may have been changed. An hour allows for another operator's clock.
+        return end < leaf.notAfter - 3_600 || end > leaf.notAfter && (isOld || application.lifetime == nil)
+    }
+
+    private static func foreignCA(_ application: Application, _ connector: Application.Connector) -> String {
+        "APPLICATIONS: the connector of \(application.name) on \(connector.name) was shown a CA that is not this cluster's. It has reached "
+            + "another cluster or an impostor, or the CA has been replaced since.\nDelete its entry, or run on that host, and use the new "
+            + "entry: \(Remedy.connect(application: application.name))"
+    }
+}
+
+extension AgentPB.SignedConnectorTrust {
+    private static func message(_ payload: [UInt8]) -> [UInt8] { Array("covey connector trust\0".utf8) + payload }
+
+    init(_ trust: AgentPB.ConnectorTrust, by key: PrivateKey) throws(PKIError) {
+        let payload = trust.encoded()
+        self.init(payload: payload, signature: try DetachedSignature.make(key, Self.message(payload)))
+    }
+
+    /// Nil unless one of these CAs has signed it.
+    package func verified(by cas: [Certificate]) -> AgentPB.ConnectorTrust? {
+        guard cas.contains(where: { DetachedSignature.isValid($0.publicKey, Self.message(payload), signature) }) else { return nil }
+        // Anybody may have sent this, so what cannot be decoded is ignored like a wrong signature.
+        return try? AgentPB.ConnectorTrust(decoding: payload)
+    }
+}

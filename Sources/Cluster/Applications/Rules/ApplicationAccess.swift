@@ -1,0 +1,172 @@
+// The roles and users that applications need in the store, and the calls that take a store there (ADR 55).
+
+import AgentProtocol
+import Inventory
+import Primitives
+
+extension AgentPB.Access {
+    /// Followed by the application's name. No other roles are changed or deleted.
+    package static let rolePrefix = "covey:app:"
+    /// Covey's server lets this role compact.
+    package static let compactorRole = "covey:compactor"
+    private static let rootRole = "root"
+    /// The API servers agree on compactions through this key.
+    private static let compactionKey = "compact_rev_key"
+
+    package enum Change: Sendable, Equatable {
+        case addRole(String)
+        case grant(role: String, AgentPB.AccessGrant)
+        case revoke(role: String, AgentPB.AccessGrant)
+        case addUser(String, hasPassword: Bool)
+        case setPassword(user: String, hash: String)
+        case grantRole(String, user: String)
+        case revokeRole(String, user: String)
+        case deleteUser(String)
+        case deleteRole(String)
+    }
+
+    /// What the applications of this inventory need, with these credentials.
+    package init(of inventory: Inventory, _ credentials: [AgentPB.IssuedCertificate]) {
+        self.init()
+        for application in inventory.applications {
+            let role = Self.rolePrefix + application.name
+            var grants = application.grants
+            var own = [role]
+            if application.kind == .kubernetes {
+                grants.append(.init(key: Array(Self.compactionKey.utf8), kind: AgentPB.AccessGrant.readWrite))
+                own.append(inventory.engine == .covey ? Self.compactorRole : Self.rootRole)
+            }
+            roles.append(.init(name: role, grants: grants))
+            if !application.kind.usesPassword { users.append(.init(name: application.name, roles: own)) }
+            for credential in credentials where credential.application == application.name && !credential.passwordHash.isEmpty {
+                let user = AgentPB.AccessUser(name: credential.user, roles: own, passwordHash: credential.passwordHash)
+                if !users.contains(user) { users.append(user) }
+            }
+        }
+        if users.contains(where: { $0.roles.contains(Self.compactorRole) }) { roles.append(.init(name: Self.compactorRole)) }
+    }
+
+    package static func isManaged(role: String) -> Bool { role.hasPrefix(rolePrefix) || role == compactorRole }
+
+    /// The role that a user of this name has if it belongs to an application.
+    package static func role(ofUser name: String) -> String { rolePrefix + name.prefix { $0 != "." } }
+
+    /// In an order that may be interrupted anywhere: a user gets its roles last, and a role outlives its users.
+    package func changes(to wanted: Self) -> [Change] {
+        var changes: [Change] = []
+        for role in wanted.roles {
+            let present = roles.first { $0.name == role.name }
+            if present == nil { changes.append(.addRole(role.name)) }
+            let grants = present?.grants ?? []
+            changes += role.grants.filter { !grants.contains($0) }.map { .grant(role: role.name, $0) }
+            changes += grants.filter { old in !role.grants.contains { $0.key == old.key && $0.rangeEnd == old.rangeEnd } }
+                .map { .revoke(role: role.name, $0) }
+        }
+        for user in wanted.users {
+            let present = users.first { $0.name == user.name }
+            if present == nil { changes.append(.addUser(user.name, hasPassword: !user.passwordHash.isEmpty)) }
+            let missing = user.roles.filter { present?.roles.contains($0) != true }
+            if !missing.isEmpty, !user.passwordHash.isEmpty { changes.append(.setPassword(user: user.name, hash: user.passwordHash)) }
+            changes += missing.map { .grantRole($0, user: user.name) }
+            // After a migration, an API server has both.
+            let compacting = [Self.compactorRole, Self.rootRole]
+            let surplus = compacting.filter { present?.roles.contains($0) == true && !user.roles.contains($0) }
+            changes += surplus.map { .revokeRole($0, user: user.name) }
+        }
+        let former = users.filter { user in
+            user.roles.contains(Self.role(ofUser: user.name)) && !wanted.users.contains { $0.name == user.name }
+        }
+        changes += former.map { .deleteUser($0.name) }
+        return changes + roles.filter { role in !wanted.roles.contains { $0.name == role.name } }.map { .deleteRole($0.name) }
+    }
+}
+
+extension AgentPB.AccessGrant {
+    static let read: Int32 = 0
+    static let readWrite: Int32 = 2
+
+    fileprivate init(prefix: String, kind: Int32) {
+        let key = prefix == "*" ? [] : Array(prefix.utf8)
+        self.init(key: key.isEmpty ? [0] : key, rangeEnd: Primitives.rangeEnd(ofPrefix: key), kind: kind)
+    }
+}
+
+extension Application {
+    fileprivate var grants: [AgentPB.AccessGrant] {
+        Set(writePrefixes).sorted().map { .init(prefix: $0, kind: AgentPB.AccessGrant.readWrite) }
+            + Set(readPrefixes).subtracting(writePrefixes).sorted().map { .init(prefix: $0, kind: AgentPB.AccessGrant.read) }
+    }
+
+    /// The prefixes that it could no longer use as before.
+    func prefixes(lostIn successor: Application) -> [String] {
+        func covers(_ prefixes: [String], _ prefix: String) -> Bool { prefixes.contains { $0 == "*" || prefix.hasPrefix($0) } }
+        return writePrefixes.filter { !covers(successor.writePrefixes, $0) }
+            + readPrefixes.filter { !covers(successor.writePrefixes + successor.readPrefixes, $0) }
+    }
+
+    /// Each password has a user of its own, so that one host's can be withdrawn.
+    package static func user(of name: String, passwordHash: String) -> String { "\(name).\(InventoryHash.of(passwordHash).prefix(8))" }
+}
+
+extension AgentPB.IssuedCertificate {
+    package static let applicationPrefix = "client "
+    /// The owner of what `covey kubeadm` issues without an application in the inventory, and the common name of those certificates.
+    package static let kubeadm = (application: "kubeadm", user: "kube-apiserver-etcd-client")
+
+    package var application: String? {
+        owner.hasPrefix(Self.applicationPrefix) ? String(owner.dropFirst(Self.applicationPrefix.count)) : nil
+    }
+
+    /// The user as which an application's credential acts.
+    package var user: String {
+        let name = application ?? ""
+        guard passwordHash.isEmpty else { return Application.user(of: name, passwordHash: passwordHash) }
+        return name == Self.kubeadm.application && !isDeclared ? Self.kubeadm.user : name
+    }
+}
+
+extension ClusterRecord {
+    /// The applications' certificates that are not revoked, in the order in which they were issued.
+    package var credentials: [AgentPB.IssuedCertificate] { issued.filter { $0.application != nil } }
+
+    /// Those that end with this inventory, because it no longer has their application or their connector.
+    package func credentials(endedBy target: Inventory) -> [AgentPB.IssuedCertificate] {
+        credentials.filter { credential in
+            guard let application = target.applications.first(where: { $0.name == credential.application }) else {
+                return credential.isDeclared || inventory.inventory.applications.contains { $0.name == credential.application }
+            }
+            return !credential.connector.isEmpty && !application.connectors.contains { $0.entry.id == credential.connector }
+        }
+    }
+
+    package func access(under target: Inventory) -> AgentPB.Access {
+        let ended = credentials(endedBy: target)
+        return AgentPB.Access(of: target, credentials.filter { !ended.contains($0) })
+    }
+
+    /// Replaces an entry that the operator's index has supplied without its details, and predecessors that have expired.
+    package mutating func add(credential: AgentPB.IssuedCertificate) {
+        issued.removeAll {
+            $0.serial == credential.serial
+                || $0.owner == credential.owner && $0.connector == credential.connector && $0.passwordHash == credential.passwordHash
+                    && $0.notAfter < credential.notBefore
+        }
+        // A connector fetches only the newest one.
+        for index in issued.indices where issued[index].connector == credential.connector { issued[index].der = [] }
+        issued.append(credential)
+    }
+
+    package func bulletin(forConnector id: String, ca: [UInt8]) -> AgentPB.ConnectorBulletin {
+        let members = hosts.filter { membership?.member(named: $0.name) != nil }
+        return AgentPB.ConnectorBulletin(
+            uid: uid, cluster: inventory.inventory.name, ca: ca,
+            agents: hosts.map { "\(AddressText.inURL($0.address)):\($0.instance.metricsPort)" }.sorted(),
+            members: members.map { "\(AddressText.inURL($0.address)):\($0.clientPort)" }.sorted(), trust: connectorTrust,
+            certificate: credentials.last { !id.isEmpty && $0.connector == id }?.der ?? [])
+    }
+}
+
+extension AgentPB.ConnectorBulletin {
+    /// On an agent's metrics port, followed by the connector's ID.
+    package static let path = "/connector/"
+}

@@ -1,0 +1,263 @@
+// Compares what applications were given, and which of them the members see, with an inventory (ADR 55). For the one in effect the result is
+// a list of symptoms, and for a plan's target a list of losses.
+
+import Advice
+import AgentProtocol
+import Inventory
+
+package struct Applications {
+    private typealias Credential = AgentPB.IssuedCertificate
+
+    private static let day: Int64 = 86_400
+    /// A connector that runs reaches every member within this many seconds.
+    private static let connectorTimeMax: Int64 = 30
+
+    private let record: ClusterRecord
+    private let view: ClusterView
+    /// Seconds since 1970.
+    private let now: Int64
+    /// By member, for the healthy ones that report their clients.
+    private let reports: [String: AgentPB.SeenClients]
+    private var inventory: Inventory { record.inventory.inventory }
+
+    /// Nil before the bootstrap.
+    package init?(_ view: ClusterView, now: Int64) {
+        guard let record = view.record?.content, record.activeMembership != nil else { return nil }
+        self.record = record
+        self.view = view
+        self.now = now
+        reports = view.members.compactMapValues { $0.isHealthy ? $0.clients : nil }
+    }
+
+    /// The roles and users in the store; nil if no member has reported them.
+    package var access: AgentPB.Access? {
+        view.leader.flatMap { view.members[$0]?.access } ?? view.members.sorted { $0.key < $1.key }.compactMap(\.value.access).first
+    }
+
+    /// Whether any member reports its clients. etcd does not.
+    package var seesClients: Bool { !reports.isEmpty }
+
+    package func needsAccessChanges(for target: Inventory) -> Bool {
+        let wanted = record.access(under: target)
+        return access.map { !$0.changes(to: wanted).isEmpty } ?? (wanted != record.access(under: inventory))
+    }
+
+    // MARK: What was handed out, and what is seen
+
+    private var valid: [Credential] { record.credentials.filter { $0.notAfter > now } }
+
+    private var seen: [AgentPB.SeenClient] { reports.sorted { $0.key < $1.key }.flatMap(\.value.entries) }
+
+    /// Those of the last day that the record does not know. Operators are left out.
+    private var strangers: [AgentPB.SeenClient] {
+        let known = Set((record.issued + record.revoked).map(\.serial))
+        return seen.filter { $0.age < Self.day && $0.name != "root" && !known.contains($0.serial) }
+    }
+
+    package func hasSeen(_ serial: String) -> Bool { seen.contains { $0.serial == serial } }
+
+    /// Whether the connector, or its application, uses any of its certificates now.
+    package func isConnected(_ connector: Application.Connector) -> Bool {
+        let serials = valid.filter { $0.connector == connector.entry.id }.map(\.serial)
+        return seen.contains { $0.age < Self.connectorTimeMax && serials.contains($0.serial) }
+    }
+
+    /// The application, and the host if it has a connector.
+    package func holder(of credential: AgentPB.IssuedCertificate) -> String {
+        let connectors = (inventory.applications + record.target.inventory.applications).flatMap(\.connectors)
+        let host = connectors.first { $0.entry.id == credential.connector }?.name
+        return (credential.application ?? credential.owner) + (host.map { " on \($0)" } ?? "")
+    }
+
+    /// For each application that is configured by hand, the endpoints that it was last given.
+    private var endpoints: [(application: String, urls: [String])] {
+        let latest = valid.filter { !$0.endpoints.isEmpty }.map { ($0.application ?? "", $0.endpoints) }
+        return Dictionary(latest) { $1 }.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
+    }
+
+    /// The applications that know `host`, but no other voter except those that are `missing`.
+    package func dependingOn(_ host: String, missing: [String]) -> [String] {
+        let others = inventory.voters.filter { !missing.contains($0.name) && $0.name != host }.map(\.clientURL)
+        let own = inventory.hosts.first { $0.name == host }?.clientURL ?? ""
+        return endpoints.filter { $0.urls.contains(own) && !$0.urls.contains(where: others.contains) }.map(\.application)
+    }
+
+    // MARK: Losses
+
+    /// What applications lose if `target` is put into effect. Connectors follow a change only while old and new members run together.
+    package func losses(under target: Inventory, isGradual: Bool = true) -> [Loss] {
+        var reasons = removals(target) + lostEndpoints(target, isGradual: isGradual) + refusals(target)
+        var names: Set<String> = []
+        reasons.removeAll { !names.insert($0.name).inserted }
+        return reasons.map { .application($0.name, $0.text) }
+    }
+
+    private typealias Reasons = [(name: String, text: String)]
+
+    private func removals(_ target: Inventory) -> Reasons {
+        var found: Reasons = []
+        for application in inventory.applications {
+            guard let successor = target.applications.first(where: { $0.name == application.name }) else {
+                found.append((application.name, "the inventory no longer has it, so its credentials are revoked and its users deleted"))
+                continue
+            }
+            guard case let prefixes = application.prefixes(lostIn: successor), !prefixes.isEmpty else { continue }
+            found.append((application.name, "it loses access to \(prefixes.joined(separator: ", "))"))
+        }
+        let others = record.credentials(endedBy: target).filter { ended in !found.contains { $0.name == ended.application } }
+        return found + others.map { (holder(of: $0), "the inventory no longer has it, so its credential is revoked") }
+    }
+
+    private func lostEndpoints(_ target: Inventory, isGradual: Bool) -> Reasons {
+        let before = inventory.voters.map(\.clientURL)
+        let after = target.voters.map(\.clientURL)
+        guard !before.allSatisfy(after.contains) else { return [] }
+        var found: Reasons = endpoints.filter { $0.urls.contains(where: before.contains) && !$0.urls.contains(where: after.contains) }.map {
+            let advice = "First add \(after.joined(separator: ",")) to its configuration, and afterwards run"
+            return (
+                $0.application, "none of its endpoints stays a member. \(advice): \(Remedy.printEndpoints(application: $0.application))"
+            )
+        }
+        for application in inventory.applications where !before.contains(where: after.contains) {
+            for connector in application.connectors where !isGradual || !isConnected(connector) {
+                let state = !isGradual ? "cannot learn of the new members" : seesClients ? "is not connected" : "may not be running"
+                let again = Remedy.connect(application: application.name)
+                found.append(("\(application.name) on \(connector.name)", "its connector \(state). Afterwards, run there: \(again)"))
+            }
+        }
+        let staying = inventory.voters.filter { after.contains($0.clientURL) }.compactMap { reports[$0.name] }.flatMap(\.entries)
+        for client in strangers where client.age == 0 && !staying.contains(where: { $0.serial == client.serial }) {
+            found.append(
+                (client.label, "it has used no member that stays. Check that it has these endpoints: \(after.joined(separator: ","))"))
+        }
+        return found
+    }
+
+    /// Who is refused because authentication is enabled, or because their user is deleted.
+    private func refusals(_ target: Inventory) -> Reasons {
+        let healthy = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }
+        let isEnabling = target.enablesAuthentication && healthy.contains { !$0.isAuthenticationEnabled }
+        let wanted = record.access(under: target)
+        var users = Set((access?.users ?? []).map(\.name) + wanted.users.map(\.name) + ["root"])
+        var deleted: Set<String> = []
+        for case .deleteUser(let name) in access?.changes(to: wanted) ?? [] { deleted.insert(name) }
+        users.subtract(deleted)
+        let declare = "First list it in spec.applications, and give it its credential: docs/how-to/applications.md"
+        let gateway = "it uses the JSON gateway, which then refuses a certificate with a common name"
+        var found: Reasons = []
+        for credential in valid where !record.credentials(endedBy: target).contains(credential) {
+            let isInUse =
+                hasSeen(credential.serial) || !valid.contains { $0.owner == credential.owner && $0.notBefore > credential.notBefore }
+            guard isInUse, isEnabling || deleted.contains(credential.user) else { continue }
+            let name = holder(of: credential)
+            if seen.contains(where: { $0.serial == credential.serial && $0.usesGateway }) {
+                found.append((name, "\(gateway). \(declare)"))
+            } else if !users.contains(credential.user) {
+                found.append((name, "there will be no user \(credential.user). \(declare)"))
+            } else if !credential.isDeclared, !hasSeen(credential.serial), !wanted.users.contains(where: { $0.name == credential.user }) {
+                found.append((name, "this happens only if \(gateway), as Patroni does. No member has seen it"))
+            }
+        }
+        guard isEnabling else { return found }
+        for client in strangers where client.usesGateway || !users.contains(client.name) {
+            found.append((client.label, "\(client.usesGateway ? gateway : "it needs a password, or a user of its name"). \(declare)"))
+        }
+        guard !seesClients || inventory.clientCA.isNone else { return found }
+        return found + [("other clients", "those without a user are refused. These members do not report who is connected")]
+    }
+
+    /// For a plan that takes endpoints away, on what could not be checked.
+    package func notes(under target: Inventory) -> [String] {
+        let after = target.voters.map(\.clientURL)
+        guard !inventory.voters.allSatisfy({ after.contains($0.clientURL) }) else { return [] }
+        let shrinking = endpoints.compactMap { name, urls -> String? in
+            guard case let left = urls.count(where: after.contains), left > 0, left < urls.count else { return nil }
+            return
+                "\(name) keeps \(left) of its \(urls.count) endpoints. Afterwards, update it: \(Remedy.printEndpoints(application: name))"
+        }
+        return shrinking + (seesClients ? [] : ["these members do not report their clients, so only what Covey has handed out was checked"])
+    }
+
+    // MARK: Symptoms
+
+    var symptoms: [Symptom] {
+        var found = expiringCredentials + expiringConnections + shrunkenEndpoints + connectorProblems
+        let isOutdated = needsAccessChanges(for: inventory) || !record.credentials(endedBy: inventory).isEmpty
+        if record.openOperation == nil, isOutdated {
+            found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
+        }
+        return found
+    }
+
+    /// Nil unless a month, or the last quarter of a shorter life, is left.
+    private func expiry(_ notBefore: Int64, _ notAfter: Int64) -> String? {
+        guard notAfter - now < min(30 * Self.day, (notAfter - notBefore) / 4) else { return nil }
+        return notAfter > now
+            ? "expires in \(CertificateExpiry.span(notAfter - now))" : "expired \(CertificateExpiry.span(now - notAfter)) ago"
+    }
+
+    /// Of each holder, the one that lasts longest.
+    private var newest: [Credential] {
+        let groups = Dictionary(grouping: record.credentials) { "\($0.owner) \($0.connector)" }
+        return groups.sorted { $0.key < $1.key }.compactMap { $0.value.max { $0.notAfter < $1.notAfter } }
+    }
+
+    private var expiringCredentials: [Symptom] {
+        newest.compactMap { credential in
+            guard let name = credential.application, let state = expiry(credential.notBefore, credential.notAfter) else { return nil }
+            let remedies: [Remedy] =
+                credential.connector.isEmpty ? [.issueCertificate(application: name), .revokeCertificate(application: name)] : [.apply]
+            return Symptom(.applicationExpiry, .degraded, "the certificate of \(holder(of: credential)) \(state)", remedies)
+        }
+    }
+
+    /// A new certificate helps only once the application has loaded it. Short ones from elsewhere are evidently renewed by a program.
+    private var expiringConnections: [Symptom] {
+        let superseded = record.credentials.filter { !newest.contains($0) }
+        var reported: Set<String> = []
+        return seen.compactMap { client in
+            let credential = superseded.first { $0.serial == client.serial }
+            guard credential != nil || strangers.contains(client) && client.notAfter - client.notBefore > 30 * Self.day,
+                let state = expiry(client.notBefore, client.notAfter),
+                client.age == 0
+                    || client.age < Self.day && !seen.contains(where: { $0.name == client.name && $0.notAfter > client.notAfter }),
+                reported.insert(client.serial).inserted
+            else { return nil }
+            let name = credential.map { "\(holder(of: $0)) at \(client.address)" } ?? client.label
+            return Symptom(.applicationExpiry, .degraded, "\(name) uses a certificate that \(state). Give it a new one, and restart it")
+        }
+    }
+
+    private var shrunkenEndpoints: [Symptom] {
+        let voters = inventory.voters.map(\.clientURL)
+        return endpoints.compactMap { name, urls in
+            guard case let left = urls.count(where: voters.contains), left < min(urls.count, voters.count) || left <= inventory.tolerance
+            else { return nil }
+            // HEALTHY promises that applications survive the failures that the cluster does.
+            let level: ClusterReport.HealthLevel = left == 0 ? .atRisk : left <= inventory.tolerance ? .degraded : .healthy
+            let text = left == 0 ? "no endpoint of \(name) is a member any more" : "\(name) knows only \(left) of \(voters.count) members"
+            return Symptom(.applicationEndpoints, level, "\(text). Configure it with", [.printEndpoints(application: name)])
+        }
+    }
+
+    private var connectorProblems: [Symptom] {
+        guard record.openOperation == nil else { return [] }
+        let isConclusive = reports.values.contains { $0.knownSeconds >= Self.connectorTimeMax }
+        return inventory.applications.flatMap { application in
+            application.connectors.compactMap { connector in
+                let name = "the connector of \(application.name) on \(connector.name)"
+                guard record.credentials.contains(where: { $0.connector == connector.entry.id }) else {
+                    let text = "\(name) has no certificate. If the client CA was lost, it needs a new entry"
+                    return Symptom(.connector, .degraded, text, [.apply, .connect(application: application.name)])
+                }
+                guard isConclusive, !isConnected(connector) else { return nil }
+                let check = Remedy.checkConnector(application: application.name, host: connector.name)
+                return Symptom(.connector, .degraded, "\(name) is not connected to any member", [check])
+            }
+        }
+    }
+}
+
+extension AgentPB.SeenClient {
+    fileprivate var label: String { "\(name.isEmpty ? "a client without a name" : name) at \(address)" }
+}

@@ -1,0 +1,21 @@
+// What a restore does with leased keys, which are the locks and the registrations of applications (ADR 55).
+
+package enum LeaseNotice {
+    private static let prefixesMax = 12
+
+    /// For a plan. `counts` has the leased keys by prefix; nil if they are unknown.
+    package static func text(_ counts: [(prefix: String, count: Int64)]?, areDropped: Bool) -> String {
+        guard counts?.isEmpty != true else {
+            return "  - The data has no leased keys, and so no lock that could return to a former holder.\n"
+        }
+        let fate =
+            areDropped
+            ? "  - DELETED: all leased keys, so that no lock returns to a former holder. Applications that run take theirs again. "
+                + "To keep them: --keep-leases\n"
+            : "  - KEPT: all leased keys, with their full time to live. A LOCK MAY RETURN to a former holder, and two may act as its owner.\n"
+        let largest = (counts ?? []).sorted { ($1.count, $0.prefix) < ($0.count, $1.prefix) }
+        let rest = largest.dropFirst(prefixesMax).reduce(0) { $0 + $1.count }
+        let lines = largest.prefix(prefixesMax).map { "\($0.prefix)  \($0.count)" } + (rest > 0 ? ["elsewhere  \(rest)"] : [])
+        return fate + lines.map { "      * \($0)\n" }.joined()
+    }
+}

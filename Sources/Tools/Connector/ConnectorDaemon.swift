@@ -1,0 +1,191 @@
+// `covey connect --serve`: an application's local endpoint. It asks the members who they are and whether they serve, and the agents for new
+// certificates. The loop's thread owns it.
+
+import AgentProtocol
+import CLI
+import IO
+import Inventory
+import Linux
+import Operations
+import Protobuf
+import Proxies
+import Rules
+import Systemd
+import Transport
+
+final class ConnectorDaemon: ProxyRouting {
+    // In nanoseconds.
+    private static let probeInterval: UInt64 = 1_000_000_000
+    private static let fetchInterval: UInt64 = 10_000_000_000
+    private static let connectTimeout: UInt64 = 2_000_000_000
+    /// No bulletin can make it contact more hosts than an inventory may have.
+    private static let hostsMax = 64
+
+    private let loop: EventLoop
+    private let directory: ConnectorDirectory
+    private let notifier = SystemdNotifier()
+    private var state: AgentPB.ConnectorState
+    private var selection: MemberSelection
+    private lazy var proxy = TCPProxy(loop, self, connectTimeout: Self.connectTimeout)
+    /// By member.
+    private var channels: [String: GRPCChannel] = [:]
+    private var lastListed: [String: Duration] = [:]
+    private var probing: Set<String> = []
+    private var lastProbeError = ""
+    private var lastFetchError: String?
+    private var lastFileError: String?
+    private var lastStatus = ""
+    private var now: Duration { .nanoseconds(loop.now) }
+
+    static func run(_ directory: ConnectorDirectory) throws {
+        FileDescriptorLimit.raise()
+        let loop = try EventLoop()
+        // This must come before any thread is created, because threads inherit the blocked signals.
+        let signals = try SignalHandler(loop, reload: {}, stop: { _ in loop.stop() })
+        guard let state = try directory.load() else { throw OperationError(text: "\(directory.path) has no connector") }
+        let daemon = ConnectorDaemon(loop, directory, state)
+        guard let address = SocketAddress.literal(host: "127.0.0.1", port: String(state.port)) else {
+            throw OperationError(text: "\(state.port) is no port")
+        }
+        let listener = try Listener(address, loop: loop, report: { daemon.dropped($0) }) { daemon.proxy.accepted($0) }
+        daemon.save()
+        daemon.tick()
+        daemon.fetch()
+        try daemon.notifier.ready()
+        loop.run()
+        listener.stop()
+        withExtendedLifetime(signals) {}
+    }
+
+    private init(_ loop: EventLoop, _ directory: ConnectorDirectory, _ state: AgentPB.ConnectorState) {
+        self.loop = loop
+        self.directory = directory
+        self.state = state
+        selection = MemberSelection(members: state.members)
+    }
+
+    // MARK: Routing
+
+    func next(without tried: Set<String>) -> String? { selection.next(without: tried) }
+    func connected(to member: String) {}
+    func failed(_ member: String, _ error: String) { selection.failed(member) }
+    func dropped(_ error: String) { log("a connection was dropped: \(error)") }
+
+    private func tick() {
+        let wanted = state.certificate.isEmpty ? [] : selection.toProbe
+        for member in wanted where probing.insert(member).inserted { probe(member) }
+        channels = channels.filter { wanted.contains($0.key) }
+        for member in selection.members { lastListed[member] = now }
+        for member in proxy.connectedMembers where selection.shouldLeave(member, lastListed: lastListed[member] ?? .zero, at: now) {
+            log("closing the connections to \(member), which does not serve")
+            proxy.disconnect(from: member)
+        }
+        lastListed = lastListed.filter { selection.members.contains($0.key) || proxy.connectedMembers.contains($0.key) }
+        report()
+        // A lost heartbeat is followed by another.
+        try? notifier.watchdog()
+        loop.schedule(after: Self.probeInterval) { [self] in tick() }
+    }
+
+    /// One call shows that the member has a quorum, has caught up and is no learner, and lists the others.
+    private func probe(_ member: String) {
+        guard let (host, text) = HostPort.split(member), let port = Int(text) else { return }
+        // The application verifies this name, which the original certificate of an adopted member may lack.
+        let channel =
+            channels[member]
+            ?? GRPCChannel(address: host, port: port, serverName: "127.0.0.1", credentials: directory.credentials, login: state.login)
+        channels[member] = channel
+        let (mailbox, bound) = (loop.mailbox, EventLoopBound(self))
+        Task {
+            let result = await ConnectorDaemon.voters(of: channel)
+            mailbox.post { bound.value.probed(member, result) }
+        }
+    }
+
+    private static func voters(of channel: GRPCChannel) async -> Result<[String], GRPCChannel.Failure> {
+        do {
+            let response: MemberListResponse = try await channel.call(
+                RPC.Cluster.memberList, MemberListRequest(linearizable: true), until: .after(.seconds(2)), requireLeader: true)
+            return .success(response.members.filter { !$0.isLearner }.compactMap { address(among: $0.clientURLs) })
+        } catch { return .failure(error) }
+    }
+
+    /// An adopted member may also advertise its loopback address.
+    private static func address(among urls: [String]) -> String? {
+        let all = urls.filter { $0.hasPrefix("https://") }.map { String($0.dropFirst("https://".count)) }
+        return all.first { HostPort.split($0).map { !AddressText.isLoopback($0.host) } == true } ?? all.first
+    }
+
+    private func probed(_ member: String, _ result: Result<[String], GRPCChannel.Failure>) {
+        probing.remove(member)
+        switch result {
+        case .success(let voters): selection.succeeded(member, voters: Array(voters.prefix(Self.hostsMax)), at: now)
+        case .failure(let error):
+            selection.failed(member)
+            lastProbeError = "\(member): \(error)"
+        }
+        guard state.members != selection.members else { return }
+        state.members = selection.members
+        log("the members are now \(state.members.joined(separator: ", "))")
+        save()
+    }
+
+    // MARK: Credentials
+
+    private func fetch() {
+        BackgroundThread.detach(name: "bulletins") { [mailbox = loop.mailbox, bound = EventLoopBound(self), state] in
+            let results = state.agents.mapOnThreads { try AgentPB.ConnectorBulletin.fetch(from: $0, connector: state.id) }
+            mailbox.post { bound.value.fetched(results) }
+        }
+    }
+
+    private func fetched(_ results: [Result<AgentPB.ConnectorBulletin, any Error>]) {
+        var bulletins: [AgentPB.ConnectorBulletin] = []
+        var failure = "they belong to another cluster"
+        for result in results {
+            do {
+                guard case let bulletin = try result.get(), bulletin.uid == state.uid else { continue }
+                let old = state
+                try state.update(from: bulletin)
+                if old.bundle != state.bundle { log("the cluster's CAs have changed") }
+                if old.certificate != state.certificate { log("there is a new certificate") }
+                bulletins.append(bulletin)
+            } catch { failure = "\(error)" }
+        }
+        lastFetchError = bulletins.isEmpty ? "no agent can be asked for new certificates (\(failure))" : nil
+        func agreed(_ list: KeyPath<AgentPB.ConnectorBulletin, [String]>, _ current: [String]) -> [String] {
+            let lists = bulletins.map { Array($0[keyPath: list].prefix(Self.hostsMax)) }.filter { !$0.isEmpty }
+            return MemberSelection.mostCommon(lists, preferring: current)
+        }
+        state.agents = agreed(\.agents, state.agents)
+        selection.hints = agreed(\.members, selection.hints)
+        save()
+        loop.schedule(after: selection.healthy.isEmpty ? Self.probeInterval : Self.fetchInterval) { [self] in fetch() }
+    }
+
+    /// A full disk must not end the endpoint. The next round tries again.
+    private func save() {
+        do {
+            try directory.save(state)
+            lastFileError = nil
+        } catch { lastFileError = "its files cannot be written (\(error))" }
+    }
+
+    // MARK: Reporting
+
+    private func report() {
+        let healthy = selection.healthy.count
+        var summary = "127.0.0.1:\(state.port) leads to \(healthy) of \(selection.members.count) members of \(state.cluster)"
+        if healthy == 0, !lastProbeError.isEmpty { summary += " (\(lastProbeError))" }
+        if state.certificate.isEmpty { summary = "waiting until an operator has applied its entry in the inventory of \(state.cluster)" }
+        let status = ([summary] + [lastFetchError, lastFileError].compactMap(\.self)).joined(separator: "; ").reported
+        guard status != lastStatus else { return }
+        // The member that has failed last differs from second to second.
+        if status.prefix(while: { $0 != "(" }) != lastStatus.prefix(while: { $0 != "(" }) { log(status) }
+        lastStatus = status
+        // The journal has the same text.
+        try? notifier.status(status)
+    }
+
+    private func log(_ text: String) { TerminalOutput.error(text.reported + "\n") }
+}

@@ -1,0 +1,359 @@
+"""Applications with connectors, and those that are configured by hand (ADR 55). Tests/Lifecycle has Kubernetes and Patroni themselves."""
+
+import base64
+import contextlib
+import json
+import pathlib
+import re
+import shutil
+import signal
+import ssl
+import threading
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+from harness.addresses import free_port
+from harness.agents import AGENT_METRICS_PORT, Credentials, Deployment, Machine, Process, message, server_setting, until
+
+pytestmark = pytest.mark.thorough
+
+AUTHENTICATION = "{enabled: true}"
+ENGINES = ["covey", pytest.param("etcd35", marks=pytest.mark.qualify("applications"))]
+long = pytest.mark.qualify("applications")
+
+
+class Client(Machine):
+    """An application's host, with the variables of etcdctl."""
+
+    def client_variables(self):
+        return self.settings
+
+    def works(self, key):
+        return self.run("covey", "ctl", "--command-timeout=3s", "put", key, "1", code=range(256), variables=self.settings).code == 0
+
+    def files(self):
+        return [pathlib.Path(self.settings["ETCDCTL_" + name]) for name in ("CACERT", "KEY", "CERT")]
+
+    def channel(self):
+        """It never reads the files again."""
+        tls = grpc.ssl_channel_credentials(*(path.read_bytes() for path in self.files()))
+        options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+        return grpc.secure_channel(self.settings["ETCDCTL_ENDPOINTS"].split(",")[0].removeprefix("https://"), tls, options)
+
+    def post(self, path, body, **headers):
+        ca, key, certificate = self.files()
+        context = ssl.create_default_context(cafile=ca)
+        context.load_cert_chain(certificate, key)
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
+        url = self.settings["ETCDCTL_ENDPOINTS"].split(",")[0] + path
+        with opener.open(urllib.request.Request(url, json.dumps(body).encode(), headers), timeout=20) as response:
+            return json.load(response)
+
+    def put_through_gateway(self, key):
+        name, password = self.settings["ETCDCTL_USER"].split(":")
+        token = self.post("/v3/auth/authenticate", {"name": name, "password": password})["token"]
+        self.post("/v3/kv/put", {"key": base64.b64encode(key.encode()).decode()}, Authorization=token)
+
+
+class Connected(Client):
+    def __init__(self, cluster, name, kind="generic", host="web1"):
+        super().__init__(cluster.binary, cluster.directory / f"{name}-{host}")
+        self.name, self.kind, self.host, self.process = name, kind, host, None
+        self.connect(cluster.n1, f"--kind={kind}", f"--port={free_port()}")
+        self.serve()
+
+    def connect(self, member, *options):
+        printed = json.loads(self.run("covey", "connect", self.name, member.address, "--directory=own", *options, "-o", "json").stdout)
+        self.entry, self.settings = printed["entry"], printed["variables"]
+
+    def serve(self):
+        if self.process:
+            self.process.kill()
+        self.process = Process(["covey", "connect", "--serve", "--directory=own"], self.directory / "log", cwd=self.directory, env=self.variables)
+
+    def wait_for_members(self, *hosts):
+        def known():
+            return message("ConnectorState").FromString((self.directory / "own/state").read_bytes()).members
+        until(lambda: known() == [f"{host.address}:{host.ports['client']}" for host in hosts], "the connector has other members", known)
+
+
+class Copied(Client):
+    def __init__(self, cluster, name, *options):
+        super().__init__(cluster.binary, cluster.directory / name)
+        self.cluster, self.name = cluster, name
+        self.renew(*options)
+
+    def renew(self, *options):
+        issue = ["certs", "issue", self.name, "--overwrite", f"--output-dir={self.directory}/own", *options, "-o", "json"]
+        self.settings = json.loads(self.cluster.operator.covey(*issue).stdout)["variables"]
+
+
+def declare(cluster, *connectors, **more):
+    """Lists these applications, with the prefixes /NAME/."""
+    applications = {}
+    for one in connectors:
+        entry = applications.setdefault(one.name, {"kind": one.kind, "write": [f"/{one.name}/"], "connectors": {}, **more})
+        entry["connectors"][one.host] = one.entry
+    cluster.operator.configure(applications=json.dumps(applications) if applications else None)
+
+
+def admit(cluster, *connectors, **more):
+    declare(cluster, *connectors, **more)
+    cluster.operator.covey("apply", "--soak=0s", "--yes")
+    for one in connectors:
+        one.process.wait_for("leads to")
+
+
+def findings(cluster, code):
+    return [finding for finding in cluster.operator.status()["findings"] if finding["code"] == code]
+
+
+def call(env, channel, method, **fields):
+    request, response = env.methods[method]
+    return response.FromString(channel.unary_unary(method)(request(**fields).SerializeToString(), timeout=20))
+
+
+@contextlib.contextmanager
+def writing(env, client, key):
+    """Writes on several connections, which go to different members. No write may fail, and none is retried."""
+    is_over = threading.Event()
+
+    def write(channel):
+        with channel:
+            while not is_over.is_set():
+                call(env, channel, "/etcdserverpb.KV/Put", key=key)
+
+    with ThreadPoolExecutor(3) as pool:
+        writers = [pool.submit(write, client.channel()) for _ in range(3)]
+        try:
+            yield
+        finally:
+            is_over.set()
+    for writer in writers:
+        writer.result()
+
+
+def watch(env, channel, key):
+    request, _ = env.methods["/etcdserverpb.Watch/Watch"]
+    responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter([request(create_request={"key": key}).SerializeToString()]), timeout=120)
+    next(responses)
+    return responses
+
+
+# With connectors
+
+
+def test_no_write_fails_while_members_are_replaced_and_restarted(env, directory):
+    cluster = Deployment(env, directory, auth=AUTHENTICATION).bootstrap()
+    app = Connected(cluster, "app")
+    assert not app.works("/app/a")
+    admit(cluster, app)
+    app.process.wait_for("3 of 3")
+    with writing(env, app, b"/app/a"):
+        assert "CUTS OFF" not in cluster.operator.covey("member", "replace", "n1", "n4", "--yes")
+        cluster.operator.covey("restart", "--soak=0s")
+    app.wait_for_members(cluster.n2, cluster.n3, cluster.n4)
+
+    # A hung member accepts connections, and the agents are down.
+    for host in cluster.hosts:
+        host.agent.send(signal.SIGSTOP)
+    app.serve()
+    app.process.wait_for("3 of 3")
+    app.run("kill", "-STOP", cluster.n2.server_pid())
+    until(lambda: "2 of 3" in app.process.output.partition("3 of 3")[2], "the connector still uses the member", lambda: app.process.output)
+    assert all(app.works("/app/a") for _ in range(4))
+
+
+@pytest.mark.parametrize("kind", ENGINES)
+def test_a_connector_follows_the_whole_cluster_to_other_addresses(env, directory, kind):
+    cluster = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap()
+    app, away = Connected(cluster, "app"), Connected(cluster, "app", host="web2")
+    admit(cluster, app, away)
+    away.process.kill()
+    if kind == "covey":
+        until(lambda: ["web2" in one["cause"] for one in findings(cluster, "application.connector")] == [True], "web2 is not missed")
+    plan = cluster.operator.covey("member", "replace", "n1", "n2", "--yes")
+    assert "CUTS OFF app on web2" in plan and ("CUTS OFF app on web1" in plan) == (kind != "covey")
+    cluster.n1.kill()
+    away.serve()
+    for one in (app, away):
+        one.wait_for_members(cluster.n2)
+        assert one.works("/app/a")
+
+
+@pytest.mark.parametrize("kind", ENGINES)
+def test_each_application_has_only_its_own_access_until_it_is_removed(env, directory, kind):
+    cluster = Deployment(env, directory, auth=AUTHENTICATION, server=server_setting(env, kind)).bootstrap()
+    app, kubernetes = Connected(cluster, "app"), Connected(cluster, "k8s", "kubernetes")
+    first, second = (Connected(cluster, "shop", "patroni", host) for host in ("db1", "db2"))
+    admit(cluster, app, kubernetes, first, second)
+    assert "Nothing to do" in cluster.operator.covey("apply")
+    for one in (first, second):
+        one.put_through_gateway("/shop/leader")
+    assert app.works("/app/a") and kubernetes.works("compact_rev_key")
+    kubernetes.ctl("compaction", "2")
+    for words in (["get", "/shop/leader"], ["compaction", "3"], ["user", "add", "spy", "--no-password"]):
+        assert "permission denied" in app.ctl(*words, code=1)
+    assert kubernetes.works("/app/a") == (kind != "covey")
+
+    # Another connector's certificate is public, but does not fit this key.
+    stolen = Credentials(kubernetes.files()[2], app.files()[1])
+    with pytest.raises(ssl.SSLError, match="KEY_VALUES_MISMATCH"):
+        cluster.n1.accepts("client", stolen)
+    assert not cluster.n1.accepts("agent", app.client_credentials())
+
+    with app.channel() as channel:
+        responses, password = watch(env, channel, b"/app/a"), second.settings["ETCDCTL_USER"]
+        declare(cluster, kubernetes, first)
+        plan = cluster.operator.covey("apply", code=3)
+        assert "CUTS OFF app:" in plan and "CUTS OFF shop on db2" in plan and app.works("/app/b")
+        cluster.operator.covey("apply", "--soak=0s", "--yes")
+        with pytest.raises(grpc.RpcError) as ending:
+            list(responses)
+        assert ending.value.code() != grpc.StatusCode.DEADLINE_EXCEEDED
+    assert not any(host.accepts("client", one.client_credentials()) for host in cluster.voters for one in (app, second))
+    first.put_through_gateway("/shop/leader")
+    assert "authentication failed" in first.run("covey", "ctl", "get", "/shop/", variables=first.settings | {"ETCDCTL_USER": password}, code=range(1, 256))
+    assert "app" not in cluster.operator.ctl("user", "list").stdout.split()
+    cluster.operator.wait_until_healthy()
+
+
+@long
+def test_a_connector_of_another_cluster_is_not_admitted_and_ignores_its_bulletins(env, directory):
+    cluster, other = (Deployment(env, f"{directory}/{name}", voters=1).bootstrap() for name in ("one", "other"))
+    app = Connected(other, "app", "patroni")
+    declare(cluster, app)
+    assert "not this cluster's" in cluster.operator.covey("apply", code=3)
+    admit(other, app)
+    assert "Remove it first" in app.run("covey", "connect", "app", cluster.n1.address, "--directory=own", code=3)
+
+    entry = app.entry
+    app.connect(other.n1)
+    assert app.entry == entry
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{other.n1.address}:{AGENT_METRICS_PORT}/connector/0") as page:
+        assert not message("ConnectorBulletin").FromString(page.read()).certificate
+
+
+@pytest.mark.parametrize("kind", ENGINES)
+def test_connectors_follow_rotations_of_the_client_ca(env, directory, kind):
+    cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION, server=server_setting(env, kind)).bootstrap()
+    app = Connected(cluster, "app")
+    admit(cluster, app)
+    original = shutil.copy(app.files()[0], app.directory)
+    rotate = ["certs", "rotate-ca", "client", "--yes", *(["--waive=n1"] if kind != "covey" else ["--quiet-period=0s"])]
+    if kind == "covey":
+        with writing(env, app, b"/app/a"):
+            output = cluster.operator.covey(*rotate, code=4)
+        assert re.search(r"(?m)^ *app ", output.output.partition("STILL NEEDS")[2])
+    for _ in range(2):
+        issuer = app.client_credentials().field("issuer")
+        until(lambda: "has replaced" in cluster.operator.covey(*rotate, code=(0, 4)), "the rotation does not end")
+        until(lambda: app.files()[0].read_text().count("BEGIN") == 1 and app.works("/app/a"), "the connector has not followed")
+    assert app.client_credentials().field("issuer") != issuer
+
+    # Like an API server, which keeps the CAs that it has read at its start.
+    app.settings["ETCDCTL_CACERT"] = str(original)
+    assert app.works("/app/a")
+
+
+@long
+def test_a_restore_keeps_the_present_applications(env, directory):
+    cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION).bootstrap()
+    former, present = Connected(cluster, "former"), Connected(cluster, "shop", "patroni")
+    admit(cluster, former)
+    cluster.operator.ctl("snapshot", "save", "old.db")
+    admit(cluster, present)
+    cluster.operator.covey("restore", "old.db", "--yes")
+    present.put_through_gateway("/shop/leader")
+    assert not former.works("/former/a") and "former" not in cluster.operator.ctl("user", "list").stdout
+    cluster.operator.wait_until_healthy(["n1"])
+
+    cluster.operator.ctl("role", "delete", "covey:app:shop")
+    [finding] = until(lambda: findings(cluster, "application.access"), "the missing role is not noticed")
+    cluster.operator.follow(finding["remedies"][0])
+    present.put_through_gateway("/shop/leader")
+
+
+# With static endpoints and copied certificates, each way to cut an application off is announced.
+
+
+@pytest.mark.parametrize("kind", ENGINES)
+def test_the_loss_of_endpoints_is_announced(env, directory, kind):
+    cluster = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap()
+    operator = cluster.operator
+    Copied(cluster, "app")
+    operator.covey("kubeadm", "--skip-check")
+    plan = operator.covey("member", "replace", "n1", "n2", code=3)
+    assert "CUTS OFF app" in plan and "CUTS OFF kubeadm" in plan and cluster.n2.address in plan
+    assert ("do not report their clients" in plan) == (kind != "covey")
+
+    operator.covey("member", "replace", "n1", "n2", "--yes")
+    assert operator.status()["level"] == "AT-RISK"
+    while outdated := findings(cluster, "application.endpoints"):
+        assert cluster.n2.address in operator.follow(outdated[0]["remedies"][0]).stdout
+    operator.wait_until_healthy(["n2"])
+
+
+def test_an_expiry_is_announced(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator = cluster.operator
+    Copied(cluster, "app", "--lifetime=20s")
+    [finding] = until(lambda: findings(cluster, "application.expiry"), "the expiry is not announced")
+    assert "certificate of app" in finding["cause"]
+    operator.follow(finding["remedies"][0])
+    operator.wait_until_healthy(["n1"])
+
+
+def test_enabling_authentication_names_who_is_refused(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator = cluster.operator
+    operator.covey("kubeadm")
+    patroni, app = Copied(cluster, "patroni"), Copied(cluster, "app")
+    patroni.post("/v3/kv/put", {"key": "YQ=="})
+    for name in ("patroni", "app"):
+        operator.ctl("user", "add", name, "--no-password")
+    assert app.works("a")
+    operator.configure(auth=AUTHENTICATION)
+    plan = operator.covey("apply", code=3)
+    assert "CUTS OFF kubeadm" in plan and "CUTS OFF patroni: it uses the JSON gateway" in plan and "CUTS OFF app" not in plan
+
+    # The advice: list them, give them their credentials, and only then enable it.
+    operator.configure(auth=None, applications="{k8s: {kind: kubernetes}, shop: {kind: patroni, write: [/service/]}}")
+    operator.covey("apply")
+    for name in ("kubeadm", "patroni"):
+        operator.covey("certs", "revoke", name, "--yes")
+    shop = Copied(cluster, "shop")
+    operator.configure(auth=AUTHENTICATION)
+    operator.covey("apply")
+    operator.covey("kubeadm")
+    shop.put_through_gateway("/service/shop/leader")
+
+
+def test_a_rotation_waits_for_an_idle_application(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app, rotate = Copied(cluster, "idle"), ["certs", "rotate-ca", "client", "--yes", "--quiet-period=0s"]
+    for _ in range(2):
+        assert re.search(r"(?m)^ *idle ", cluster.operator.covey(*rotate, code=4).output)
+        app.renew()
+    assert app.works("a")
+    until(lambda: "has replaced" in cluster.operator.covey(*rotate, code=(0, 4)), "the rotation does not end")
+    assert app.works("a")
+
+
+@pytest.mark.parametrize("kind", ENGINES)
+def test_a_restore_returns_no_lock_unless_it_is_told_to(env, directory, kind):
+    operator = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap().operator
+    lease = operator.ctl("lease", "grant", "3600").stdout.split()[1]
+    operator.ctl("put", "/service/shop/leader", "db1", "--lease", lease)
+    operator.ctl("snapshot", "save", "old.db")
+    operator.ctl("lease", "revoke", lease)
+
+    assert "left out" in operator.covey("restore", "old.db", "--prefix=/service/")
+    assert re.search(r"DELETED: all leased keys.*\n.*/service/\S*  1\n", operator.covey("restore", "old.db", "--yes").output)
+    assert operator.ctl("get", "/service/shop/leader").stdout == "" and lease not in operator.ctl("lease", "list")
+    operator.expect_keys()
+    assert "A LOCK MAY RETURN" in operator.covey("restore", "old.db", "--yes", "--keep-leases")
+    assert "db1" in operator.ctl("get", "/service/shop/leader")

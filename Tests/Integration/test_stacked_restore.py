@@ -1,0 +1,143 @@
+"""`covey kubeadm restore` on three nodes whose members are static pods. Tests/Kubernetes repeats it under Kubernetes itself."""
+
+import json
+import pathlib
+import shutil
+import subprocess
+
+import pytest
+
+from harness import cleanup
+from harness.addresses import free_subnet
+from harness.agents import Machine, until
+from harness.certificates import Certificates
+from harness.kubelet import Kubelet, command_for_nodes
+
+pytestmark = pytest.mark.thorough
+
+MANIFEST = """\
+apiVersion: v1
+kind: Pod
+spec:
+  containers:
+  - command:
+    - etcd
+{flags}    image: {image}
+  volumes:
+  - hostPath:
+      path: {data}
+"""
+IMAGES = {"covey": "localhost/covey/etcd:3.7.0-covey0.1.0", "etcd35": "registry.k8s.io/etcd:3.5.16-0"}
+
+
+class Node(Machine):
+    def __init__(self, env, directory, name, address, certificates):
+        super().__init__(env.covey, pathlib.Path(directory, name))
+        self.name, self.certificates = name, certificates
+        self.client, self.peer = (f"https://{address}:{port}" for port in (2379, 2380))
+        self.data, self.manifests = self.directory / "etcd", self.directory / "manifests"
+        for path in (self.data, self.manifests):
+            path.mkdir(mode=0o700)
+        certificates.issue(name, address)
+
+    def boot(self, env, kind, members):
+        flags = {
+            "name": self.name, "data-dir": self.data, "initial-cluster": members, "advertise-client-urls": self.client,
+            "listen-client-urls": self.client, "initial-advertise-peer-urls": self.peer, "listen-peer-urls": self.peer}
+        for prefix in ("", "peer-"):
+            flags |= {
+                prefix + "cert-file": self.certificates.path(self.name + ".pem"), prefix + "client-cert-auth": "true",
+                prefix + "key-file": self.certificates.path(self.name + ".key"), prefix + "trusted-ca-file": self.certificates.ca_file}
+        lines = "".join(f"    - --{name}={value}\n" for name, value in flags.items())
+        (self.manifests / "etcd.yaml").write_text(MANIFEST.format(flags=lines, image=IMAGES[kind], data=self.data))
+        self.kubelet = Kubelet(self.manifests, self.directory, {"etcd": env.commands[kind]})
+
+    def ctl(self, *words, code=0):
+        path = self.certificates.path
+        files = [f"--cacert={path('ca.pem')}", f"--cert={path('client.pem')}", f"--key={path('client.key')}"]
+        return self.run("covey", "ctl", f"--endpoints={self.client}", "--command-timeout=20s", *files, *words, code=code)
+
+    def wait_until_serving(self):
+        until(lambda: self.ctl("get", "none", code=range(256)).code == 0, f"{self.name} does not serve")
+
+    def plan(self, snapshot, *words, code=0):
+        return self.run("covey", "kubeadm", "restore", snapshot, "--manifests=manifests", *words, code=code)
+
+
+class Plane:
+    """A control plane whose snapshot has the keys `kept` and `lock`, and lacks `lost`."""
+
+    def __init__(self, env, directory, kind, has_mounts=False):
+        env.require(kind)
+        certificates, subnet = Certificates(directory + "/pki"), free_subnet()
+        self.nodes = [Node(env, directory, f"cp{number}", f"{subnet}.{number}", certificates) for number in (1, 2, 3)]
+        self.members, self.snapshot = ",".join(f"{node.name}={node.peer}" for node in self.nodes), directory + "/monday.db"
+        for node in self.nodes:
+            if has_mounts:
+                subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=0700", "disk", node.data], check=True)
+                cleanup.defer(subprocess.run, ["umount", "--lazy", node.data], check=True)
+            node.boot(env, kind, self.members)
+        for node in self.nodes:
+            node.wait_until_serving()
+        first = self.nodes[0]
+        first.ctl("put", "kept", "1")
+        first.ctl("put", "lock", "1", "--lease", first.ctl("lease", "grant", "3600").stdout.split()[1])
+        first.ctl("snapshot", "save", self.snapshot)
+        self.revision = json.loads(first.ctl("put", "lost", "1", "-w", "json").stdout)["header"]["revision"]
+
+    def expect_restored(self):
+        for node in self.nodes:
+            node.wait_until_serving()
+            response = json.loads(node.ctl("get", "", "--prefix", "-w", "json").stdout)
+            assert [pair["key"] for pair in response["kvs"]] == ["a2VwdA=="]
+            assert response["header"]["revision"] > self.revision + 1_000_000_000
+            assert len(node.ctl("member", "list").stdout.splitlines()) == 3
+
+
+@pytest.mark.parametrize("case", ["plain", "member down", pytest.param("mount point", marks=pytest.mark.requires("root"))])
+@pytest.mark.parametrize("kind", ["covey", "etcd35"])
+def test_three_nodes_are_restored(env, directory, kind, case):
+    plane = Plane(env, directory, kind, has_mounts=case == "mount point")
+    first, *others = plane.nodes
+    if case == "member down":
+        # The kubelet keeps restarting it.
+        process = first.kubelet.running["etcd"]
+        for path in (first.data / "member/wal").iterdir():
+            path.rename(first.directory / path.name)
+        (first.data / "member/wal/0000000000000000-0000000000000000.wal").write_text("damaged" * 1000)
+        process.kill()
+    assert (plane.members in first.plan(plane.snapshot, code=2)) == (case != "member down")
+
+    plan = first.plan(plane.snapshot, "--members", plane.members)
+    assert "DELETED: all leased keys" in plan and "lost" in others[0].ctl("get", "lost").stdout
+    command = command_for_nodes(plan.stdout)
+    assert "Now run the same command on cp2, cp3" in first.run(*command)
+    assert "All members run the restored data" in [node.run(*command) for node in others][-1]
+    plane.expect_restored()
+    assert all(len(list(node.data.glob("member.before-*/wal"))) == 1 for node in plane.nodes)
+
+    first.ctl("put", "after", "1")
+    first.run(*command)
+    assert "after" in first.ctl("get", "after").stdout
+
+
+def test_nodes_cannot_be_restored_differently(env, directory):
+    plane = Plane(env, directory, "covey")
+    first, second, third = plane.nodes
+    assert "lacks this node's member" in first.plan(plane.snapshot, "--members", plane.members.partition(",")[2], code=3)
+    assert "NOT LISTED: cp3" in first.plan(plane.snapshot, "--members", plane.members.rpartition(",")[0])
+
+    command = command_for_nodes(first.plan(plane.snapshot, "--members", plane.members).stdout)
+    shutil.move(plane.snapshot, directory + "/right.db")
+    first.ctl("snapshot", "save", plane.snapshot)
+    assert "differ" in second.run(*command, code=3)
+    shutil.move(directory + "/right.db", plane.snapshot)
+    assert "lost" in second.ctl("get", "lost").stdout
+
+    interrupted = subprocess.Popen(command, cwd=third.directory, env=third.variables)
+    until(lambda: not (third.manifests / "etcd.yaml").exists(), "the member is not stopped")
+    interrupted.kill()
+    interrupted.wait()
+    for node in plane.nodes:
+        node.run(*command)
+    plane.expect_restored()

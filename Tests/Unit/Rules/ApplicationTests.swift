@@ -1,0 +1,122 @@
+import AgentProtocol
+import Inventory
+import Testing
+
+@testable import Rules
+
+@Suite struct ApplicationTests {
+    private static let day: Int64 = 86_400
+
+    private func credential(_ name: String = "app", serial: String = "1", knowing hosts: [Int] = [1, 2, 3], daysLeft: Int64 = 300)
+        -> AgentPB.IssuedCertificate
+    {
+        var credential = AgentPB.IssuedCertificate(serial: serial, owner: "client \(name)")
+        credential.notAfter = Fixture.now + daysLeft * Self.day
+        credential.notBefore = credential.notAfter - 365 * Self.day
+        credential.endpoints = hosts.map { "https://10.0.0.\($0):2379" }
+        return credential
+    }
+
+    private func applications(_ credentials: AgentPB.IssuedCertificate..., seen: [AgentPB.SeenClient] = []) throws -> Applications {
+        var view = try Fixture.view(of: Fixture.record { $0.issued = credentials })
+        for name in view.members.keys { view.members[name]?.clients = .init(knownSeconds: 3_600, entries: name == "kv1" ? seen : []) }
+        return try #require(Applications(view, now: Fixture.now))
+    }
+
+    @Test func `losing some endpoints is a note, and losing the last one is a loss`() throws {
+        let known = try applications(credential())
+        let (partly, wholly) = (try Fixture.document([1, 4, 5]).inventory, try Fixture.document([4, 5, 6]).inventory)
+        #expect(known.losses(under: partly).isEmpty && known.notes(under: partly).first?.hasPrefix("app keeps 1 of its 3") == true)
+        #expect(known.losses(under: wholly).map(\.key) == ["cut off app"])
+        #expect(try applications(credential(daysLeft: -1)).losses(under: wholly).isEmpty)
+    }
+
+    @Test func `an unknown client that has used only a leaving member is named`() throws {
+        let known = try applications(seen: [.init(serial: "9", name: "vault", address: "10.0.1.1")])
+        #expect(try known.losses(under: Fixture.document([2, 3, 4]).inventory).map(\.key) == ["cut off vault at 10.0.1.1"])
+        #expect(try known.losses(under: Fixture.document([1, 3, 4]).inventory).isEmpty)
+    }
+
+    @Test func `an application that would not survive a failure makes the cluster unhealthy`() throws {
+        let levels = try [[1, 2, 3], [1, 2, 4], [1, 4, 5], [4, 5, 6]].map {
+            try applications(credential(knowing: $0)).symptoms.map(\.level)
+        }
+        #expect(levels == [[], [.healthy], [.degraded], [.atRisk]])
+    }
+
+    @Test func `an expiry is announced a month ahead, until the application uses a successor`() throws {
+        #expect(try applications(credential(daysLeft: 31)).symptoms.isEmpty)
+        let (old, new) = (credential(daysLeft: 29), credential(serial: "2"))
+        #expect(try applications(old).symptoms.map(\.code) == [.applicationExpiry])
+        #expect(try applications(old, new).symptoms.isEmpty)
+        let connection = AgentPB.SeenClient(serial: "1", name: "app", address: "10.0.1.1", notBefore: old.notBefore, notAfter: old.notAfter)
+        #expect(try applications(old, new, seen: [connection]).symptoms.map(\.code) == [.applicationExpiry])
+        #expect(try applications(seen: [connection]).symptoms.map(\.code) == [.applicationExpiry])
+    }
+
+    @Test(arguments: [([3, 5, 6], false), ([2, 3, 6], true)])
+    func `self-healing keeps an application's last endpoint`(endpoints: [Int], isReplaced: Bool) throws {
+        let document = try Fixture.document(spec: "policy: {autoReplace: on, replaceAfter: 60s}")
+        var view = try Fixture.view(
+            of: Fixture.record {
+                $0.inventory = document
+                $0.target = document
+                $0.issued = [credential(knowing: endpoints)]
+            })
+        view.stop("kv3")
+        var detector = FailureDetector(host: "kv1")
+        for time in [0, 30, 60] { detector.record(view, at: .seconds(time), wall: Fixture.now) }
+        let decisions = MaintenanceRules(host: "kv1", view)?.decisions(detector, attempts: 0, at: .seconds(60), wall: Fixture.now) ?? []
+        #expect(decisions.contains(.start(.replace(Replacement(old: "kv3", new: "kv4")))) == isReplaced)
+        #expect("\(decisions)".contains("last endpoint of app") != isReplaced)
+    }
+
+    @Test func `only the applications' own users and roles are changed`() throws {
+        let wanted = AgentPB.Access(of: try Fixture.document(spec: "applications: {app: {write: [/app/]}}").inventory, [])
+        var present = wanted
+        present.users += [.init(name: "root"), .init(name: "app.mine")]
+        #expect(present.changes(to: wanted).isEmpty)
+        #expect(present.changes(to: .init()) == [.deleteUser("app"), .deleteRole("covey:app:app")])
+        #expect(AgentPB.Access().changes(to: wanted).last == .grantRole("covey:app:app", user: "app"))
+    }
+}
+
+@Suite struct MemberSelectionTests {
+    private let all = ["a:1", "b:1", "c:1"]
+
+    @Test func `connections go to members that have passed a probe, and otherwise to any`() {
+        var selection = MemberSelection(members: all)
+        #expect(selection.next(without: ["a:1", "b:1"]) == "c:1")
+        selection.succeeded("b:1", voters: all, at: .zero)
+        #expect((0..<3).map { _ in selection.next(without: []) } == ["b:1", "b:1", "b:1"])
+        #expect(selection.next(without: Set(all)) == nil)
+    }
+
+    @Test func `one member cannot change the list against the others`() {
+        var selection = MemberSelection(members: all)
+        for member in all { selection.succeeded(member, voters: member == "c:1" ? ["c:1", "x:1"] : all, at: .zero) }
+        #expect(selection.members == all)
+        for member in ["a:1", "b:1"] { selection.succeeded(member, voters: ["a:1", "b:1", "d:1"], at: .zero) }
+        #expect(selection.members == ["a:1", "b:1", "d:1"])
+    }
+
+    @Test func `a hint counts only when no member serves, and after a probe`() {
+        var selection = MemberSelection(members: all)
+        selection.hints = ["x:1"]
+        selection.succeeded("a:1", voters: all, at: .zero)
+        #expect(selection.toProbe == all)
+        selection.failed("a:1")
+        #expect(selection.toProbe.contains("x:1") && selection.next(without: Set(all)) == nil)
+        selection.succeeded("x:1", voters: ["x:1"], at: .zero)
+        #expect(selection.healthy == ["x:1"])
+    }
+
+    @Test func `connections are closed only if another member would do better`() {
+        var selection = MemberSelection(members: all)
+        for _ in 0..<2 { selection.failed("a:1") }
+        #expect(!selection.shouldLeave("a:1", lastListed: .seconds(9), at: .seconds(9)))
+        for _ in 0..<2 { selection.succeeded("b:1", voters: all, at: .seconds(9)) }
+        #expect(selection.shouldLeave("a:1", lastListed: .seconds(9), at: .seconds(9)))
+        #expect(!selection.shouldLeave("a:1", lastListed: .seconds(3), at: .seconds(3)))
+    }
+}
