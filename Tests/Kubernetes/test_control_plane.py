@@ -16,7 +16,7 @@ from harness.checks import expect
 from harness.cluster import Cluster, until
 from harness.migration import convert_to
 from kubeadm import external, release, static_pod
-from restore import restored_by_agents, stacked_restored
+from restore import external_restored, stacked_restored
 from users import SECRETS, Users, secret
 
 pytestmark = pytest.mark.qualify("kubernetes")
@@ -160,12 +160,12 @@ def test_static_pod(scenario):
     print(static_pod(scenario))
 
 
-def test_stacked_restored(scenario):
-    print(stacked_restored(scenario))
+def test_stacked_restored(env, directory):
+    stacked_restored(env, directory)
 
 
-def test_restored_by_agents(scenario):
-    print(restored_by_agents(scenario))
+def test_external_restored(env, directory):
+    external_restored(env, directory)
 
 
 def test_events_and_leases_in_their_own_clusters(env, directory):

@@ -23,6 +23,7 @@ from controlplane import API
 from harness import ROOT
 from harness.checks import expect
 from harness.cluster import until
+from harness.kubelet import command_for_nodes
 from harness.lab import booted, debian_package
 from systemdlab import requirements
 from users import Users
@@ -255,6 +256,39 @@ def test_migration_from_etcd_and_back(plane, images):
     expect(plane.members() == before, "%s came back as %s" % (before, plane.members()))
     plane.is_same_everywhere()
     print("etcd %s, Covey as %s, and back; %s; %s" % (*set(before.values()), *set(ours.values()), output, plane.probes()))
+
+
+@pytest.mark.qualify("kubelets-restore")
+@pytest.mark.parametrize("engine", ["covey", "etcd"])
+def test_restore_of_three_nodes(plane, images, options, engine):
+    """Follows the guide. Nothing but the members is stopped."""
+    plane.create(images.image_for_kubeadm if engine == "covey" else "")
+    for host in plane.hosts:
+        host.put(options.covey, "/usr/local/bin/covey", mode=0o755)
+    plane.kubectl("create", "configmap", "kept")
+    files = ["--cacert=%s/ca.crt" % ETCD_PKI, "--cert=%s/server.crt" % ETCD_PKI, "--key=%s/server.key" % ETCD_PKI]
+    plane.first.run(["covey", "ctl", "--endpoints=https://127.0.0.1:2379", *files, "snapshot", "save", "/root/monday.db"])
+    plane.kubectl("create", "configmap", "lost")
+    snapshot, before = os.path.join(plane.directory, "monday.db"), set(plane.members())
+    plane.first.get("/root/monday.db", snapshot)
+
+    members = ",".join("%s=https://%s:2380" % (host.name, host.address) for host in plane.hosts)
+    plan = plane.first.run(["covey", "kubeadm", "restore", "/root/monday.db", "--members", members]).stdout
+    for host in plane.hosts:
+        host.put(snapshot, "/root/monday.db")
+        print(host.run(command_for_nodes(plan), timeout=1200).stdout)
+    plane.settle()
+
+    administrator = Administrator(plane.first, plane.directory)
+    for api in (API(host.address, administrator) for host in plane.hosts):
+        def cached(api=api):
+            status, response = api.request("GET", "/api/v1/namespaces/default/configmaps?resourceVersion=0")
+            return {item["metadata"]["name"] for item in response["items"]} if status == 200 else set()
+        until("the API server has the restored objects", lambda: cached() & {"kept", "lost"} == {"kept"}, 300, 1)
+    plane.kubectl("create", "deployment", "web", "--image=none")
+    until("the controllers work", lambda: plane.kubectl("get", "pods", "--output=name", check=False), 600, 1)
+    expect(len(after := set(plane.members())) == 3 and not after & before, "the members are %s" % after)
+    plane.is_same_everywhere()
 
 
 class Operator:
