@@ -226,6 +226,31 @@ def test_etcd_creates_its_log_in_a_separate_directory(site, etcd35):
     site.expect_intact()
 
 
+def test_a_connector_survives_a_reboot_and_is_removed(site, options):
+    site.describe(None, "auth: {enabled: true}")
+    site.create()
+    host, unit = site.extra, "covey-connector@app"
+    host.put(options.covey, "/root/covey", mode=0o755)
+    sh(host, "useradd app; install /root/covey /usr/local/bin/etcdctl")
+    connect = f"umask 077; /root/covey connect app {site.hosts[0].address} --user app"
+    done = host.run(["sh", "-c", connect])
+    site.edit("spec:\n", "spec:\n" + done.stderr[done.stderr.index("  applications:"):])
+    site.run("covey apply")
+    put = ["runuser", "-u", "app", "--", "sh", "-c", done.stdout + "etcdctl put /app/a 1"]
+    host.run(put)
+
+    process = host.property(unit, "MainPID")
+    assert sh(host, connect) == done.stdout and host.property(unit, "MainPID") == process
+    assert re.search(r"CapEff:\s0+\n", sh(host, f"cat /proc/{process}/status")) and host.property(unit, "User") == "app"
+    host.wait_rebooted(host.reboot())
+    until(lambda: "3 of 3" in host.property(unit, "StatusText"), 60, "the connector has not returned")
+    host.run(put)
+
+    sh(host, "/root/covey connect app --remove")
+    assert sh(host, "find /etc/systemd /var/lib/covey-connector /opt -path '*connector*' ! -type d") == ""
+    site.wait_for_status("application.connector")
+
+
 def test_a_server_that_cannot_start_is_quoted_by_the_bootstrap(site):
     dropin = f"/etc/systemd/system/{UNIT}.d"
     sh(site.hosts[1], f"mkdir -p {dropin}; printf '[Service]\\nLimitFSIZE=1M\\n' > {dropin}/site.conf")

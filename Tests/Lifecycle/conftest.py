@@ -8,7 +8,6 @@ import pytest
 
 from harness.lab import booted
 from reference.deployment import HOST_COUNT, Deployment
-from reference.oracle import KnownDefect
 from reference.steps import STEPS
 from systemdlab import requirements
 
@@ -21,8 +20,6 @@ def pytest_generate_tests(metafunc):
         shuffled = random.Random(f"{metafunc.config.option.seed} {life.name}").sample(list(STEPS), len(STEPS))
         for name in life.steps or shuffled:
             marks = [pytest.mark.xdist_group(life.name), *life.marks]
-            if defect := STEPS[name].defect:
-                marks.append(pytest.mark.xfail(reason=defect, raises=KnownDefect, strict=True))
             parameters.append(pytest.param(life, name, id=f"{life.name}-{name}", marks=marks))
     metafunc.parametrize("life, name", parameters)
 

@@ -83,6 +83,12 @@ def authentication(site):
     assert "permission denied" in site.operator.run(". nobody/env; covey ctl get key", status=[1])
 
 
+@item("connectors")
+def connectors(site):
+    for host in site.patroni.hosts:
+        assert "leads to 3 of 3 members" in host.property("covey-connector@shop", "StatusText")
+
+
 @item("encrypted to two keys")
 def backups(site):
     for key in ("key", "second-key"):

@@ -28,17 +28,8 @@ def test_step(deploy, options, life, name):
         life.oracle.check()
     site, oracle, step = life.site, life.oracle, STEPS[name]
 
-    # Applications have static endpoints, so the operator updates them after each change of the membership.
-    if site.voters() != site.configured_voters:
-        site.configure_applications()
-        oracle.expect_working()
-
-    oracle.observed_defect = None
     with contextlib.nullcontext() if step.has_outage else oracle.expecting_no_outage():
         step.run(site, oracle, random.Random(f"{options.seed} {life.name} {name}"))
         oracle.check()
         assert len(site.voters()) == 3
         life.unfinished = None
-
-    if oracle.observed_defect:
-        raise oracle.observed_defect

@@ -4,7 +4,6 @@ from unittest import mock
 
 import pytest
 
-from harness.checks import Failure
 from reference.applications import NotRunning, NotWorking
 from reference.oracle import REVISION_BUMP, Oracle, longest_failure, missing_writes, watch_errors
 
@@ -21,11 +20,6 @@ def test_only_a_stated_loss_is_accepted():
 def test_a_watch_sees_each_write_once_and_in_order(events, is_valid):
     log = [("watch", 5), *(("event", revision) for revision in events), *(("write", revision) for revision in (4, 5, 6, 7))]
     assert (not watch_errors([{"kind": kind, "revision": revision} for kind, revision in log])) == is_valid
-
-
-def test_a_known_defect_hides_no_other_failure():
-    with pytest.raises(Failure), Oracle(None).known_defect("says HEALTHY"):
-        raise Failure("a write is lost")
 
 
 def test_an_outage_is_remembered_after_the_recovery():

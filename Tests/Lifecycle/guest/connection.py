@@ -1,26 +1,20 @@
-"""A grpcio channel with the files that `covey certs issue` writes."""
+"""A grpcio channel with the settings that `covey connect` prints."""
 
 import re
-import socket
 from pathlib import Path
 
 import grpc
 
 from drills.client import Message, encode
 
-FILES = Path("/etc/app")
+SETTINGS = dict(re.findall(r"ETCDCTL_(\w+)=(\S+)", Path("/etc/app/env").read_text()))
 
 
 class Connection:
-    def __init__(self, *endpoints):
-        endpoints = endpoints or re.findall(r"https://([\w.:]+)", (FILES / "env").read_text())
-        # gRPC takes a list only of addresses.
-        endpoints = [f"{socket.gethostbyname(host)}:{port}" for host, port in (endpoint.split(":") for endpoint in endpoints)]
-        tls = grpc.ssl_channel_credentials(*((FILES / name).read_bytes() for name in ("ca.crt", "client.key", "client.crt")))
-        self.channel = grpc.secure_channel("ipv4:" + ",".join(endpoints), tls, [
-            # One channel verifies one name, and every member's certificate has this one.
-            ("grpc.ssl_target_name_override", "localhost"),
-            ("grpc.lb_policy_name", "round_robin"), ("grpc.max_reconnect_backoff_ms", 1000),
+    def __init__(self, endpoint=SETTINGS["ENDPOINTS"].removeprefix("https://")):
+        tls = grpc.ssl_channel_credentials(*(Path(SETTINGS[name]).read_bytes() for name in ("CACERT", "KEY", "CERT")))
+        self.channel = grpc.secure_channel(endpoint, tls, [
+            ("grpc.max_reconnect_backoff_ms", 1000),
             ("grpc.keepalive_time_ms", 10_000), ("grpc.keepalive_timeout_ms", 5000), ("grpc.http2.ping_timeout_ms", 5000),
             ("grpc.http2.max_pings_without_data", 0), ("grpc.max_receive_message_length", -1)])
 

@@ -16,7 +16,7 @@ from systemdlab.processes import run
 from .hosts import GUEST, TESTS, install_unit, script, write
 from .operator import guide
 
-WHEELS = "/opt/wheels"
+WHEELS, DOWNLOADS = "/opt/wheels", "/root/downloads"
 PYTHON = ["env", f"PYTHONPATH={WHEELS}:{TESTS}/Lab:{TESTS}/Support", "python3"]
 # These applications are restarted as after a crash, which is quick, and leaves PostgreSQL running.
 CRASH = ("KillSignal=SIGKILL", "KillMode=process")
@@ -58,6 +58,8 @@ def request(connection, method, path, body=None, **headers):
 
 class Application(abc.ABC):
     unit: str
+    # The guide and its section that have the command for the connector.
+    connection: tuple[str, str]
 
     def __init__(self, operator, hosts):
         self.operator, self.hosts = operator, hosts
@@ -71,13 +73,20 @@ class Application(abc.ABC):
         """The revision of every acknowledged write, by its name."""
         return dict(self.writes)
 
-    @abc.abstractmethod
-    def install(self):
-        """Installs the software, and creates its user in the cluster."""
+    def connect(self, member):
+        """Installs the connectors and the software. Returns the application's part of the inventory."""
+        command = guide(*self.connection)[0].removeprefix("sudo ").replace("10.0.0.11", member)
+        entries = []
+        for host in self.hosts:
+            done = host.run(["sh", "-c", f"PATH={DOWNLOADS}:$PATH {command}"])
+            self.install(host, done.stdout)
+            *head, entry = done.stderr.partition("  applications:\n")[2].strip("\n").splitlines(keepends=True)
+            entries.append(entry + "\n")
+        return "".join(head + entries)
 
     @abc.abstractmethod
-    def configure(self):
-        """Installs new credentials and the current endpoints."""
+    def install(self, host, configuration):
+        """Installs the software with what `covey connect` has printed. Nobody changes that later."""
 
     @abc.abstractmethod
     def exercise(self, retry):
@@ -109,7 +118,7 @@ def download_wheels():
 class Recorder(Application):
     """grpcio: see guest/recorder.py."""
 
-    unit = "recorder"
+    unit, connection = "recorder", ("applications", "Install a connector")
     LOG = "/var/log/recorder"
     LOAD_NODES = 300
 
@@ -117,16 +126,10 @@ class Recorder(Application):
         super().__init__(operator, [host])
         self.host = host
 
-    def install(self):
-        self.host.run(["touch", self.LOG])
-        install_unit(self.host, self.unit, " ".join([*PYTHON, f"{GUEST}/recorder.py run {self.LOG}"]), *CRASH)
-        self.operator.run(*guide("authentication", "Enable users and roles"))
-
-    def configure(self):
-        [issue] = guide("authentication", "Issue a client certificate")
-        self.operator.run("rm -rf app\n" + issue)
-        for name in ("ca.crt", "client.crt", "client.key", "env"):
-            write(self.host, f"/etc/app/{name}", self.operator.read(f"app/{name}"))
+    def install(self, host, configuration):
+        host.run(["touch", self.LOG])
+        write(host, "/etc/app/env", configuration)
+        install_unit(host, self.unit, " ".join([*PYTHON, f"{GUEST}/recorder.py run {self.LOG}"]), *CRASH)
 
     def bulk(self, *words):
         output(self.host, *PYTHON, f"{GUEST}/bulk.py", *words, timeout=600)
@@ -160,7 +163,7 @@ class Recorder(Application):
         require(latest["kind"] == "write", latest.get("error"))
 
     def try_each(self, hosts):
-        """The load balancer would hide a member that this client rejects."""
+        """The connector would hide a member that this client rejects."""
         output(self.host, *PYTHON, f"{GUEST}/recorder.py", "try", *(host.name for host in hosts))
 
     def lock_revisions(self):
@@ -172,7 +175,7 @@ class Recorder(Application):
 
 
 class Patroni(Application):
-    unit = "patroni-node"
+    unit, connection = "patroni-node", ("patroni", "Connect Patroni")
     LEADER_KEY = "/service/shop/leader"
     CONFIGURATION = """\
 scope: shop
@@ -191,23 +194,11 @@ postgresql:
   authentication: {{superuser: {{username: postgres}}, replication: {{username: replicator}}}}
 """
 
-    def install(self):
-        for host in self.hosts:
-            install_unit(host, self.unit, " ".join([*PYTHON, "-m patroni /etc/patroni/patroni.yml"]), "User=postgres", *CRASH)
-        self.operator.run(*guide("patroni", "Create a user"))
-        self.password = self.operator.read("patroni.password").strip()
-
-    def configure(self):
-        self.operator.run(*guide("patroni", "Issue a certificate"))
-        endpoints = re.findall(r"https://([\w.:]+)", self.operator.run("covey env"))
-        [etcd] = guide("patroni", "Configure Patroni", "yaml")
-        etcd = re.sub(r"\[.*\]", json.dumps(endpoints), etcd).replace("PASSWORD", self.password)
-        for host in self.hosts:
-            for path in ("patroni.crt", "patroni.key", ".covey/main/client/ca.crt"):
-                write(host, f"/etc/patroni/{Path(path).name}", self.operator.read(path), "postgres")
-            binaries = script(host, "echo -n /usr/lib/postgresql/*/bin")
-            own = self.CONFIGURATION.format(name=host.name, address=host.address, binaries=binaries)
-            write(host, "/etc/patroni/patroni.yml", own + etcd, "postgres")
+    def install(self, host, configuration):
+        binaries = script(host, "echo -n /usr/lib/postgresql/*/bin")
+        own = self.CONFIGURATION.format(name=host.name, address=host.address, binaries=binaries)
+        write(host, "/etc/patroni/patroni.yml", own + configuration, "postgres")
+        install_unit(host, self.unit, " ".join([*PYTHON, "-m patroni /etc/patroni/patroni.yml"]), "User=postgres", *CRASH)
 
     def api(self, host, method, path, body=None):
         return request(http.client.HTTPConnection(host.address, 8008, timeout=30), method, path, body)
@@ -260,7 +251,7 @@ postgresql:
 
 
 class Kubernetes(Application):
-    unit = "kube-apiserver"
+    unit, connection = "kube-apiserver", ("kubernetes", "External cluster")
     OBJECTS = "/api/v1/namespaces/default/configmaps"
     TOKEN = "drill"
 
@@ -268,21 +259,12 @@ class Kubernetes(Application):
         super().__init__(operator, [host])
         self.host, self.binaries = host, binaries
 
-    def install(self):
-        self.host.put(Path(self.binaries, "kube-apiserver"), "/usr/local/bin/kube-apiserver")
-        write(self.host, "/etc/kubernetes/tokens", f"{self.TOKEN},admin,admin,system:masters\n")
-        script(self.host, "openssl genrsa -out /etc/kubernetes/accounts.key")
-        _, create_user = guide("kubernetes", "External cluster")
-        self.operator.run(create_user)
-
-    def configure(self):
-        print_configuration, _ = guide("kubernetes", "External cluster")
-        self.operator.run(print_configuration)
-        configuration = self.operator.read("etcd.yaml")
+    def install(self, host, configuration):
+        host.put(Path(self.binaries, "kube-apiserver"), "/usr/local/bin/kube-apiserver")
+        write(host, "/etc/kubernetes/tokens", f"{self.TOKEN},admin,admin,system:masters\n")
+        script(host, "openssl genrsa -out /etc/kubernetes/accounts.key")
         flags = ["--etcd-servers=" + ",".join(re.findall(r"https://[\w.:]+", configuration))]
-        for kind, path in re.findall(r"(ca|cert|key)File: (\S+)", configuration):
-            write(self.host, path, self.operator.read(f"kubeadm-etcd/{Path(path).name}"))
-            flags.append(f"--etcd-{kind}file={path}")
+        flags += [f"--etcd-{kind}file={path}" for kind, path in re.findall(r"(ca|cert|key)File: (\S+)", configuration)]
         flags += [
             f"--advertise-address={self.host.address}", "--token-auth-file=tokens", "--service-cluster-ip-range=10.96.0.0/16",
             "--service-account-issuer=https://drill", "--service-account-key-file=accounts.key",

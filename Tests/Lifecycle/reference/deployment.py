@@ -9,7 +9,7 @@ from harness.checks import Failure
 from systemdlab.lab import Lab
 from systemdlab.processes import LabError, run, until
 
-from .applications import WHEELS, Kubernetes, Patroni, Recorder, download_wheels
+from .applications import DOWNLOADS, WHEELS, Kubernetes, Patroni, Recorder, download_wheels
 from .clock import Clock
 from .hosts import GUEST, TESTS, concurrently, install_unit, script, start_sshd, write
 from .operator import SAFE, USER, Operator
@@ -55,14 +55,12 @@ class Deployment:
         self._start_bastion(second, servers)
         self._prepare(servers)
         self._bootstrap()
-        self.team = Team(self.operator)
 
         self.recorder, self.patroni = Recorder(self.operator, second), Patroni(self.operator, [first, second])
-        self.applications = [self.recorder, self.patroni]
         self.api_servers = [Kubernetes(self.operator, first, self.kubernetes)] if self.kubernetes else []
-        self.applications += self.api_servers
-        concurrently(lambda application: application.install(), self.applications)
-        self.configure_applications()
+        self.applications = [self.recorder, self.patroni, *self.api_servers]
+        self._connect_applications([first, second])
+        self.team = Team(self.operator)
         if self.megabytes:
             self.recorder.add_bulk_data(self.megabytes)
         self.save_cas()
@@ -99,6 +97,15 @@ class Deployment:
             self.add_spare(name)
         self.enroll(names)
         operator.run("covey apply")
+
+    def _connect_applications(self, hosts):
+        for host in hosts:
+            host.run(["mkdir", "-p", DOWNLOADS])
+            host.put(self.binary, f"{DOWNLOADS}/covey", mode=0o755)
+        entries = "".join(application.connect(self.hosts["kv1"].name) for application in self.applications)
+        self.operator.edit_inventory("spec:\n", "spec:\n  applications:\n" + entries)
+        self.operator.run("covey apply --soak 0s")
+        concurrently(lambda application: application.restart(), self.applications)
 
     # Hosts
 
@@ -156,16 +163,10 @@ class Deployment:
         self.operator.run(f"covey kit export --output-file {KIT}.new; mv {KIT}.new {KIT}")
         self.operator.run("covey backup now")
 
-    def configure_applications(self):
-        """Gives every application new credentials and the current endpoints, and restarts it."""
-        for application in self.applications:
-            application.configure()
-        concurrently(lambda application: application.restart(), self.applications)
-        self.configured_voters = self.voters()
-
     def journal_tails(self):
         units = [(host, f"covey-{unit}") for host in self.hosts.values() for unit in ("server@main", "agent", "backup@main")]
-        units += [(host, application.unit) for application in self.applications for host in application.hosts]
+        units += [
+            (host, unit) for application in self.applications for host in application.hosts for unit in (application.unit, "covey-connector@*")]
         for host, unit in units:
             if host.init_pid():
                 yield f"{unit} on {host.name}", host.run(["journalctl", "-n", "25", f"--unit={unit}"], check=False).stdout

@@ -10,19 +10,15 @@ from harness.checks import Failure, expect
 from .applications import NotRunning, NotWorking
 from .hosts import concurrently
 
-# For how long an application is retried. The first only limits how long a broken run takes; the second is spent on each known outage.
-TIMEOUT_SECONDS, KNOWN_OUTAGE_SECONDS = 180, 20
+# For how long an application is retried. It only limits how long a broken run takes.
+TIMEOUT_SECONDS = 180
 # This many failed probes in a row are an outage. Fewer allow for an election, and for a client to give up on a dead member.
 OUTAGE_PROBES, PROBE_INTERVAL_SECONDS = 15, 2
 REVISION_BUMP = 1_000_000_000
 
 
-class KnownDefect(Exception):
-    """The only failure that a step's expected-failure mark accepts."""
-
-
-def retry(function, seconds=TIMEOUT_SECONDS):
-    deadline = time.monotonic() + seconds
+def retry(function):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while True:
         try:
             return function()
@@ -71,26 +67,15 @@ class Oracle:
     def __init__(self, deployment):
         self.deployment = deployment
         self.stated_losses = []
-        self.observed_defect = None
 
     def accept_loss_after(self, revision):
         """A confirmed plan has given up the rest of this revision's timeline."""
         self.stated_losses.append(range(revision + 1, revision + REVISION_BUMP))
 
-    @contextlib.contextmanager
-    def known_defect(self, symptom):
-        """Postpones a failure whose message has `symptom`, so that the step can work around it and still be checked."""
-        try:
-            yield
-        except Failure as failure:
-            if symptom not in str(failure):
-                raise
-            self.observed_defect = KnownDefect(str(failure))
-
-    def expect_working(self, seconds=TIMEOUT_SECONDS):
+    def expect_working(self):
         def problem(application):
             try:
-                application.exercise(lambda function: retry(function, seconds))
+                application.exercise(retry)
             except NotWorking as error:
                 return f"{application.unit}: {error}"
             return None
@@ -98,9 +83,9 @@ class Oracle:
         if problems := list(filter(None, concurrently(problem, self.deployment.applications))):
             raise Failure(f"applications do not work, and Covey says {self.deployment.status()['level']}: {problems}")
 
-    def expect_working_after_restart(self, seconds=TIMEOUT_SECONDS):
+    def expect_working_after_restart(self):
         concurrently(lambda application: application.restart(), self.deployment.applications)
-        self.expect_working(seconds)
+        self.expect_working()
 
     def expect_outage_reported(self):
         expect(self.deployment.status()["level"] != "HEALTHY", "Covey says HEALTHY during an outage")

@@ -13,10 +13,8 @@ from systemdlab.processes import until
 
 from .deployment import BACKUP_KEYS, CREDENTIALS, KIT
 from .hosts import concurrently, script
-from .operator import ANY_STATUS, SAFE
-from .oracle import KNOWN_OUTAGE_SECONDS, retry
-
-FALSELY_HEALTHY = "applications do not work, and Covey says HEALTHY"
+from .operator import ANY_STATUS, SAFE, guide
+from .oracle import retry
 
 
 @dataclasses.dataclass
@@ -24,8 +22,6 @@ class Step:
     run: Callable
     # The applications may lose their locks, and PostgreSQL its primary.
     has_outage: bool = False
-    # Makes the step a strict expected failure. It must observe the defect within `Oracle.known_defect`.
-    defect: str | None = None
 
 
 STEPS = {}
@@ -51,7 +47,7 @@ def setting(site, usual, temporary):
 # Membership
 
 
-@step(has_outage=True, defect="replacing every member leaves the applications without an endpoint, and the status is HEALTHY")
+@step()
 def replace_every_member(site, oracle, random):
     spares = site.spares()
     for old, new in zip(random.sample(site.voters(), 3), spares):
@@ -59,11 +55,6 @@ def replace_every_member(site, oracle, random):
         site.team.run_as_colleague(f"covey member replace {old} {new} --yes")
     assert site.voters() == spares
     site.operator.run("covey certs distribute-cas")
-    site.wait_until_healthy()
-
-    with oracle.known_defect(FALSELY_HEALTHY):
-        oracle.expect_working_after_restart(KNOWN_OUTAGE_SECONDS)
-    site.configure_applications()
 
 
 @step()
@@ -153,17 +144,20 @@ def rotate_the_agent_ca(site, oracle, random):
 @step()
 def rotate_the_client_ca(site, oracle, random):
     with replacing_certificates(site, field="issuer"):
-        site.operator.run("covey certs rotate-ca client --yes", status=[4])
-    finish_rotating_the_client_ca(site, oracle)
+        output = site.operator.run("covey certs rotate-ca client --yes", status=[4])
+    finish_rotating_the_client_ca(site, oracle, output)
     site.save_cas()
 
 
-def finish_rotating_the_client_ca(site, oracle):
-    oracle.expect_working_after_restart()
-    site.configure_applications()
+def finish_rotating_the_client_ca(site, oracle, output):
+    """Only grpcio does not read its files again."""
+    assert re.search(r"(?m)^ *app ", output.partition("STILL NEEDS")[2])
+    site.recorder.restart()
+    oracle.expect_working()
     # Members notice a closed connection with a short delay.
     finish = "covey certs rotate-ca client --quiet-period 0s --yes"
     until(lambda: "has replaced" in site.operator.run(finish, status=[0, 4]), 15, "the old CA is not removed", pause=1)
+    oracle.expect_working()
 
 
 @step()
@@ -172,7 +166,7 @@ def let_an_operator_leave(site, oracle, random):
     team.run_as_colleague("covey apply --dry-run; covey ctl endpoint health")
     with replacing_certificates(site, field="issuer"):
         checklist = operator.run("covey operator revoke bob --yes", status=[4])
-    finish_rotating_the_client_ca(site, oracle)
+    finish_rotating_the_client_ca(site, oracle, checklist)
     team.run_as_colleague("covey inventory pull || true; git checkout .; covey op pause --reason revenge", status=[3])
     team.run_as_colleague("covey ctl get none --command-timeout 2s", status=range(1, 256))
 
@@ -185,23 +179,15 @@ def let_an_operator_leave(site, oracle, random):
     team.admit_colleague()
 
 
-@step(has_outage=True, defect="the applications' certificates expire after a year, and the status is HEALTHY")
-def let_a_year_pass(site, oracle, random):
-    def advance():
-        # Members' certificates are valid for 30 days, and due after 20.
-        with replacing_certificates(site):
-            site.clock.advance(days=27)
-
-    for _ in range(13):
-        advance()
-    oracle.expect_working_after_restart()
-
-    advance()
-    site.wait_until_healthy()
-    with oracle.known_defect(FALSELY_HEALTHY):
-        oracle.expect_working_after_restart(KNOWN_OUTAGE_SECONDS)
-    site.configure_applications()
-    site.team.admit_pipeline()
+@step()
+def let_two_years_pass(site, oracle, random):
+    for _ in range(2):
+        for _ in range(14):
+            # Members' certificates are valid for 30 days, and due after 20.
+            with replacing_certificates(site):
+                site.clock.advance(days=27)
+        oracle.expect_working_after_restart()
+        site.team.admit_pipeline()
 
 
 # Releases
@@ -273,21 +259,17 @@ def wait_for_backup(site):
 
 
 def restore(site, oracle, options, at_least):
-    """Returns the restored revision. The Kubernetes guide requires that API servers are stopped meanwhile."""
-    for server in site.api_servers:
-        server.host.run(["systemctl", "stop", server.unit])
     plan = site.operator.run(f"covey restore {options} {BACKUP_KEYS} --yes")
     revision = int(re.search(r"holds revision (\d+)", plan)[1])
     assert revision >= at_least
     if "LOST: everything" in plan:
         oracle.accept_loss_after(revision)
-    for server in site.api_servers:
-        server.restart()
-    return revision
+    return plan
 
 
 @step(has_outage=True)
 def restore_to_a_point_in_time(site, oracle, random):
+    """Follows the Patroni guide."""
     revision = wait_for_backup(site)
     moment = int(site.clock.now()) + 1
     until(lambda: site.clock.now() > moment + 1, 5, "the clock has stopped")
@@ -295,22 +277,27 @@ def restore_to_a_point_in_time(site, oracle, random):
     site.operator.run(f"covey ctl del {next(iter(site.recorder.acknowledged()))}")
     oracle.expect_working()
     wait_for_backup(site)
+    primary, replica = retry(site.patroni.roles)
+    replica.run(["systemctl", "stop", site.patroni.unit])
     restore(site, oracle, time.strftime("--at %Y-%m-%dT%H:%M:%SZ", time.gmtime(moment)), revision)
+    site.operator.run(*guide("patroni", "Restore the cluster under Patroni"))
+    retry(lambda: site.patroni.api(primary, "GET", "/primary"))
+    replica.run(["systemctl", "start", site.patroni.unit])
+    assert retry(site.patroni.roles) == (primary, replica)
 
 
-@step(has_outage=True, defect="a restore hands Patroni's leader lock back to its former holder")
+@step(has_outage=True)
 def restore_to_before_a_switchover(site, oracle, random):
-    # With the default of 30 seconds, a slow restore would outlast the lock, and hide the defect.
+    # With the default of 30 seconds, a slow restore would outlast a lock that has returned.
     retry(lambda: site.patroni.set_lock_ttl(600))
     revision = wait_for_backup(site)
     former, successor = retry(site.patroni.roles)
     site.patroni.api(former, "POST", "/switchover", {"leader": former.name, "candidate": successor.name})
     oracle.expect_working()
-    restore(site, oracle, f"--revision {revision}", revision)
+    assert "/service/" in restore(site, oracle, f"--revision {revision}", revision).partition("DELETED: all leased keys")[2]
 
     locks = site.operator.json(f"covey ctl get {site.patroni.LEADER_KEY} -w json").get("kvs", [])
-    with oracle.known_defect("has the lock again"):
-        expect(all(lock["create_revision"] > revision for lock in locks), f"{former.name} has the lock again")
+    expect(all(lock["create_revision"] > revision for lock in locks), f"{former.name} has the lock again")
     retry(lambda: site.patroni.set_lock_ttl(30))
 
 
