@@ -171,7 +171,7 @@ def test_every_moment_on_every_timeline_is_restored_exactly(env, directory):
 
     def restore():
         earlier = generator.choice(history)
-        operator.covey("restore", "--at", earlier.moment, "-i", "key.txt", "--yes")
+        operator.covey("restore", "--at", earlier.moment, "-i", "key.txt", "--keep-leases", "--yes")
         assert contents(operator.ctl) == earlier.contents
 
     events = [compact, fail_over, replace, restore, restore, cluster.back_up, cluster.back_up]
