@@ -344,7 +344,7 @@ def test_a_rotation_waits_for_an_idle_application(env, directory):
 
 
 @pytest.mark.parametrize("kind", ENGINES)
-def test_a_restore_returns_no_lock_unless_it_is_told_to(env, directory, kind):
+def test_a_restore_returns_no_lock_unless_the_leases_are_kept(env, directory, kind):
     operator = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap().operator
     lease = operator.ctl("lease", "grant", "3600").stdout.split()[1]
     operator.ctl("put", "/service/shop/leader", "db1", "--lease", lease)

@@ -167,7 +167,8 @@ def test_inventory_needs_no_edit_after_a_replacement_and_a_member_can_move(env, 
     for host, port in zip((cluster.n1, cluster.n3, cluster.n4), free_ports(3)):
         operator.edit("client: %d," % host.ports["client"], "client: %d," % port)
         host.ports["client"] = port
-    operator.covey("apply", "--soak", "0s")
+    assert "CUTS OFF kubeadm" in operator.covey("apply", "--soak", "0s", code=3)
+    operator.covey("apply", "--soak", "0s", "--yes")
     operator.wait_until_healthy(["n1", "n3", "n4"])
     assert "Nothing to do" in operator.covey("apply")
     operator.expect_keys()

@@ -10,7 +10,8 @@ package enum JournalReader {
     private static let bytesMax = 400
     private static let error = 3
     private static let warning = 4
-    private static let spawnFailed = "641257651c1b4ec9a8624d7a40a9e1e7"
+    /// systemd's own message that it could not set up a process.
+    private static let spawnFailed = "MESSAGE_ID=641257651c1b4ec9a8624d7a40a9e1e7"
 
     /// The unit's last error, or its last message if there was no error. Empty without a journal, and for a unit that has logged
     /// nothing.
@@ -21,7 +22,7 @@ package enum JournalReader {
         // A process that systemd could not set up may end before the journal has found out its unit.
         guard unsafe sd_journal_add_match(journal, "_SYSTEMD_UNIT=\(unit)", 0) >= 0, unsafe sd_journal_add_disjunction(journal) >= 0,
             unsafe sd_journal_add_match(journal, "UNIT=\(unit)", 0) >= 0,
-            unsafe sd_journal_add_match(journal, "MESSAGE_ID=\(spawnFailed)", 0) >= 0, unsafe sd_journal_seek_tail(journal) >= 0
+            unsafe sd_journal_add_match(journal, spawnFailed, 0) >= 0, unsafe sd_journal_seek_tail(journal) >= 0
         else { return "" }
         var last = ""
         for _ in 0..<entriesMax where unsafe sd_journal_previous(journal) > 0 {

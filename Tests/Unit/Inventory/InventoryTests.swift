@@ -25,8 +25,8 @@ import Testing
     static let wrong: [Case] = [
         Case(
             "", "c.yaml:1:1: error: metadata: is missing; it must be a group with the keys generation, name, uid",
-            "c.yaml:1:1: error: spec: is missing; it must be a group with the keys auth, backup, hooks, hosts, instance, limits, log, "
-                + "maintenance, network, policy, server, ssh, storage, supervisor, tls, tuning"
+            "c.yaml:1:1: error: spec: is missing; it must be a group with the keys applications, auth, backup, hooks, hosts, instance, "
+                + "limits, log, maintenance, network, policy, server, ssh, storage, supervisor, tls, tuning"
         ),
         Case("a: [1\nb", "c.yaml:3:1: error: did not find expected ',' or ']'"),
         Case("- a", "c.yaml:1:1: error: a list is not a group with the keys apiVersion, kind, metadata, spec"),
@@ -93,13 +93,13 @@ import Testing
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 10.0.0.300}}",
-            "c.yaml:2:21: error: spec.hosts.kv1.address: \"10.0.0.300\" is not an address; allowed: an IP address or a DNS name, "
-                + "without a port"
+            "c.yaml:2:21: error: spec.hosts.kv1.address: \"10.0.0.300\" is not an address; allowed: an IP address, or a DNS name "
+                + "without underscores, a final dot or a port"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 'kv1:2379'}}",
-            "c.yaml:2:21: error: spec.hosts.kv1.address: \"kv1:2379\" is not an address; allowed: an IP address or a DNS name, "
-                + "without a port"
+            "c.yaml:2:21: error: spec.hosts.kv1.address: \"kv1:2379\" is not an address; allowed: an IP address, or a DNS name "
+                + "without underscores, a final dot or a port"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: {zone: a}}}",

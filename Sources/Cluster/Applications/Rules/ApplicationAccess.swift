@@ -46,6 +46,12 @@ extension AgentPB.Access {
         if users.contains(where: { $0.roles.contains(Self.compactorRole) }) { roles.append(.init(name: Self.compactorRole)) }
     }
 
+    /// What they need once `target` is in effect.
+    package init(of record: ClusterRecord, under target: Inventory) {
+        let ended = AgentPB.IssuedCertificate.ended(in: record, by: target)
+        self.init(of: target, record.credentials.filter { !ended.contains($0) })
+    }
+
     package static func isManaged(role: String) -> Bool { role.hasPrefix(rolePrefix) || role == compactorRole }
 
     /// The role that a user of this name has if it belongs to an application.
@@ -128,45 +134,30 @@ extension AgentPB.IssuedCertificate {
 extension ClusterRecord {
     /// The applications' certificates that are not revoked, in the order in which they were issued.
     package var credentials: [AgentPB.IssuedCertificate] { issued.filter { $0.application != nil } }
+}
 
-    /// Those that end with this inventory, because it no longer has their application or their connector.
-    package func credentials(endedBy target: Inventory) -> [AgentPB.IssuedCertificate] {
-        credentials.filter { credential in
+extension AgentPB.IssuedCertificate {
+    /// The credentials that end with `target`, because it no longer has their application or their connector.
+    package static func ended(in record: ClusterRecord, by target: Inventory) -> [Self] {
+        record.credentials.filter { credential in
             guard let application = target.applications.first(where: { $0.name == credential.application }) else {
-                return credential.isDeclared || inventory.inventory.applications.contains { $0.name == credential.application }
+                return credential.isDeclared || record.inventory.inventory.applications.contains { $0.name == credential.application }
             }
             return !credential.connector.isEmpty && !application.connectors.contains { $0.entry.id == credential.connector }
         }
     }
+}
 
-    package func access(under target: Inventory) -> AgentPB.Access {
-        let ended = credentials(endedBy: target)
-        return AgentPB.Access(of: target, credentials.filter { !ended.contains($0) })
-    }
-
+extension [AgentPB.IssuedCertificate] {
     /// Replaces an entry that the operator's index has supplied without its details, and predecessors that have expired.
     package mutating func add(credential: AgentPB.IssuedCertificate) {
-        issued.removeAll {
+        removeAll {
             $0.serial == credential.serial
                 || $0.owner == credential.owner && $0.connector == credential.connector && $0.passwordHash == credential.passwordHash
                     && $0.notAfter < credential.notBefore
         }
         // A connector fetches only the newest one.
-        for index in issued.indices where issued[index].connector == credential.connector { issued[index].der = [] }
-        issued.append(credential)
+        for index in indices where self[index].connector == credential.connector { self[index].der = [] }
+        append(credential)
     }
-
-    package func bulletin(forConnector id: String, ca: [UInt8]) -> AgentPB.ConnectorBulletin {
-        let members = hosts.filter { membership?.member(named: $0.name) != nil }
-        return AgentPB.ConnectorBulletin(
-            uid: uid, cluster: inventory.inventory.name, ca: ca,
-            agents: hosts.map { "\(AddressText.inURL($0.address)):\($0.instance.metricsPort)" }.sorted(),
-            members: members.map { "\(AddressText.inURL($0.address)):\($0.clientPort)" }.sorted(), trust: connectorTrust,
-            certificate: credentials.last { !id.isEmpty && $0.connector == id }?.der ?? [])
-    }
-}
-
-extension AgentPB.ConnectorBulletin {
-    /// On an agent's metrics port, followed by the connector's ID.
-    package static let path = "/connector/"
 }

@@ -246,13 +246,13 @@ private struct CARotationSteps: Sendable {
             try await share()
             if let role = CARole(rawValue: role.rawValue) { try await CertificateProvisioner(operation).recordRotation(role) }
             if role == .agent, store.previous != nil { try await recordBackupCAs(store) }
-            if role == .client { try await ApplicationSteps(operation).certifyConnectors() }
+            if role == .client { try await ConnectorSteps(operation).certify() }
             let hosts = try await trustedCAs(store)
             let mayBegin = store.names.current == rotation.from || issuer.cas.localCA(role) == nil
             guard CARotation.stage(store.names, hosts) ?? .trust <= last else { return }
             var step = CARotation.next(store.names, hosts, mayBegin: mayBegin)
             if case .trust(_, let caSet) = step, caSet == [store.names.current], !rotation.isCompromised {
-                if role == .client { try await ApplicationSteps(operation).waitForConnectors() }
+                if role == .client { try await ConnectorSteps(operation).waitForCertificates() }
                 step = CARotation.next(store.names, hosts, waiting: try await dependentClients(store), mayBegin: mayBegin)
             }
             guard step != previous else {
@@ -325,7 +325,7 @@ private struct CARotationSteps: Sendable {
         try store.markPreviousAsUnused()
         try await share()
         try reloadCredentials()
-        try await ApplicationSteps(operation).certifyConnectors()
+        try await ConnectorSteps(operation).certify()
     }
 
     /// Hosts prune only the backups that they can verify.

@@ -59,7 +59,7 @@ package struct CertificateRenewal: Procedure {
             .unlisted { try await provisioner.updateIntermediatesOfSpares() },
             // Their own CA may have been rotated.
             .unlisted {
-                if try await ApplicationSteps(operation).certifyConnectors() { try await ApplicationSteps(operation).waitForConnectors() }
+                if try await ConnectorSteps(operation).certify() { try await ConnectorSteps(operation).waitForCertificates() }
             },
         ]
     }

@@ -51,7 +51,8 @@ final class MetricsEndpoint {
             let record = try ClusterRecord(payload: AgentPB.SignedRecord(decoding: FileSystem.read(paths.recordCopy)).payload)
             let bundle = try FileSystem.readIfExists("\(paths.tls)/\(CARole.client.bundle)")
             let ca = try bundle.map { try Certificate.chain(pem: $0)[0].pem } ?? []
-            respond(call, record.bulletin(forConnector: connector, ca: ca).encoded(), type: "application/octet-stream")
+            respond(
+                call, AgentPB.ConnectorBulletin(of: record, forConnector: connector, ca: ca).encoded(), type: "application/octet-stream")
         } catch { respond(call, Array("this host has no usable cluster record\n".utf8), status: 503) }
     }
 

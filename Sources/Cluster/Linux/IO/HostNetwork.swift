@@ -77,7 +77,7 @@ package struct LinuxNetwork: HostNetwork {
             var failure = HandshakeProbe.Failure(error)
             if failure.isTimeout { failure.description = "no response within \(Self.connectSeconds) s" }
             guard failure.isRefused else { return failure }
-            // If this cannot be told, the refusal still shows that there is a route.
+            // If this check fails, the refusal still shows that there is a route.
             let isRejected = try? SocketAddress.resolve(host: address, port: String(port)).allSatisfy(Socket.isRejectedByFirewall)
             return isRejected == true ? HandshakeProbe.Failure(description: "a firewall rejects the connection") : nil
         }

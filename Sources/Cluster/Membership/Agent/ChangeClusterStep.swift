@@ -33,7 +33,7 @@ struct ChangeClusterStep: LongRunningStep {
     func begin() throws(AgentError) -> (client: any MemberAPI, request: AgentPB.ChangeClusterRequest) {
         try host.memberGuard.check(request.request, request.step)
         var call = request.request
-        call.access = call.action == .configureApplications ? request.step.record.access(under: request.step.inventory) : nil
+        call.access = call.action == .configureApplications ? AgentPB.Access(of: request.step.record, under: request.step.inventory) : nil
         return (try host.member.client(), call)
     }
 

@@ -205,7 +205,7 @@ package final class ApplyProcedure: Procedure {
         desired.hadData = try coordinator.environment.certificates?.isInherited() ?? false
         desired.mayRevoke = coordinator.environment.signatures.principal.isOperator
         desired.now = coordinator.environment.runtime.now
-        desired.certifiesConnectors = try ApplicationSteps.check(target.inventory, view, coordinator.environment)
+        desired.certifiesConnectors = try ConnectorSteps.check(target.inventory, view, coordinator.environment)
         desired.undoesChanges = desired.mayRevoke && self.target != nil && coordinator.undoesChanges
         if coordinator.environment.signatures.principal.isOperator, self.target != nil, let record = view.record {
             desired.endsDeviations =

@@ -89,7 +89,7 @@ package struct ChangePlanner {
 
     private mutating func planApplications() throws(Refusal) {
         guard let record = view.record?.content, let applications = Applications(view, now: desired.now) else { return }
-        let endsCredentials = !record.credentials(endedBy: inventory).isEmpty
+        let endsCredentials = !AgentPB.IssuedCertificate.ended(in: record, by: inventory).isEmpty
         guard desired.certifiesConnectors || endsCredentials || applications.needsAccessChanges(for: inventory) else { return }
         if inventory.applications.contains(where: \.kind.usesPassword), view.members.values.contains(where: \.runsEtcd34) {
             throw Refusal(

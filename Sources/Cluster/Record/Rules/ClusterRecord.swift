@@ -160,7 +160,7 @@ package struct ClusterRecord: Sendable, Equatable {
     /// Takes over who is trusted, and which files are outdated, from a newer record that only a backup target has kept.
     package mutating func inheritTrust(from stored: ClusterRecord, now: Int64) {
         // An operator's index lacks the details of credentials.
-        for credential in stored.credentials { add(credential: credential) }
+        for credential in stored.credentials { issued.add(credential: credential) }
         connectorTrust = stored.connectorTrust
         let known = Set(issued.map(\.serial))
         issued += stored.issued.filter { !known.contains($0.serial) }

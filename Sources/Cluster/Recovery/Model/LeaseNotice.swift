@@ -12,7 +12,8 @@ package enum LeaseNotice {
             areDropped
             ? "  - DELETED: all leased keys, so that no lock returns to a former holder. Applications that run take theirs again. "
                 + "To keep them: --keep-leases\n"
-            : "  - KEPT: all leased keys, with their full time to live. A LOCK MAY RETURN to a former holder, and two may act as its owner.\n"
+            : "  - KEPT: all leased keys, with their full time to live. A LOCK MAY RETURN to a former holder, "
+                + "and two may act as its owner.\n"
         let largest = (counts ?? []).sorted { ($1.count, $0.prefix) < ($0.count, $1.prefix) }
         let rest = largest.dropFirst(prefixesMax).reduce(0) { $0 + $1.count }
         let lines = largest.prefix(prefixesMax).map { "\($0.prefix)  \($0.count)" } + (rest > 0 ? ["elsewhere  \(rest)"] : [])

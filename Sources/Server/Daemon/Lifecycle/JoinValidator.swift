@@ -126,8 +126,8 @@ final class JoinValidator {
                     done(.success(WALMemberIdentity(member: own, cluster: remote.id)))
                 }
             }
-            let patience = hasTimedOut ? Self.timeoutOfSlowNetwork : misfit == nil ? 0 : Self.timeout
-            guard Linux.Clock.monotonic() < start + patience else {
+            let timeout = hasTimedOut ? Self.timeoutOfSlowNetwork : misfit == nil ? 0 : Self.timeout
+            guard Linux.Clock.monotonic() < start + timeout else {
                 let silence = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
                 return done(.failure(misfit ?? Failure(description: silence)))
             }

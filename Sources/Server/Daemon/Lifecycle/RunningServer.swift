@@ -588,26 +588,10 @@ final class RunningServer {
         }
     }
 
-    private func defragmentAtStart(_ member: Replica) {
-        let threshold = configuration.bootstrapDefragThresholdMegabytes
-        guard threshold > 0 else { return }
-        let free = member.store.allocatedBytes - member.store.usedBytes
-        guard UInt64(free) >> 20 >= threshold else {
-            return logger.info(
-                "Skipping defragmentation",
-                [
-                    "current-db-size-bytes": .integer(member.store.allocatedBytes),
-                    "current-db-size-in-use-bytes": .integer(member.store.usedBytes),
-                    "experimental-bootstrap-defrag-threshold-bytes": .unsigned(threshold << 20),
-                ])
-        }
-        member.maintenance.defragment { _ in }
-    }
-
     private func serveClients() {
         guard !isServing, !isStopping, let member else { return }
         isServing = true
-        defragmentAtStart(member)
+        member.defragmentAtStart(configuration, logger)
         log(
             "published local member to cluster through raft",
             [

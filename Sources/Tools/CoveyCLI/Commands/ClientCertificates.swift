@@ -114,15 +114,15 @@ extension ClusterCommand {
         TerminalOutput.data(rows.map { $0[0] + String(repeating: " ", count: 13 - $0[0].count) + $0[1] + "\n" }.joined())
         return 0
     }
+}
 
-    private func access(of name: String, _ application: Application?, _ view: ClusterView) -> String {
-        if name == OperatorCertificateGrant.root { return "FULL, also with authentication on, because root is etcd's administrator" }
-        guard view.members.values.contains(where: \.isAuthenticationEnabled) else { return "full, because authentication is off" }
-        guard let application else {
-            return "that of the etcd user \(name). List it in spec.applications, or create it: \(Remedy.client(.addUser(name)))"
-        }
-        return (application.writePrefixes.map { "write \($0)" } + application.readPrefixes.map { "read \($0)" }).joined(separator: ", ")
+private func access(of name: String, _ application: Application?, _ view: ClusterView) -> String {
+    if name == OperatorCertificateGrant.root { return "FULL, also with authentication on, because root is etcd's administrator" }
+    guard view.members.values.contains(where: \.isAuthenticationEnabled) else { return "full, because authentication is off" }
+    guard let application else {
+        return "that of the etcd user \(name). List it in spec.applications, or create it: \(Remedy.client(.addUser(name)))"
     }
+    return (application.writePrefixes.map { "write \($0)" } + application.readPrefixes.map { "read \($0)" }).joined(separator: ", ")
 }
 
 extension ApplicationConfiguration {

@@ -16,7 +16,7 @@ extension Subcommand {
             ])
     ) { command in
         guard !command.values.isSet("application") else {
-            return command.run { command, session throws(OperationError) in try await command.handOutEndpoints(session) }
+            return command.run { command, session throws(OperationError) in try await handOutEndpoints(command, session) }
         }
         return command.reportingFailureSync { () throws(OperationError) in
             let environment = try ClientEnvironment(command.file, command.directory)
@@ -26,27 +26,25 @@ extension Subcommand {
     }
 }
 
-extension ClusterCommand {
-    fileprivate func handOutEndpoints(_ session: OperatorSession) async throws(OperationError) -> Int32 {
-        let (name, view) = (values.text("application"), await session.reader.observe(.full))
-        _ = try session.membership(view)
-        @Sendable func isCopiedByHand(_ credential: AgentPB.IssuedCertificate) -> Bool {
-            credential.application == name && credential.connector.isEmpty
-        }
-        guard let record = view.record?.content, record.issued.contains(where: isCopiedByHand) else {
-            let what = "no certificate was issued to \(name.reported) by hand, and a connector needs no endpoints"
-            throw OperationError(.usage, text: "\(what). See: \(Remedy.show(.operators))")
-        }
-        let endpoints = try memberEndpoints()
-        let update = RecordUpdate(["env", name]) { record in
-            for index in record.issued.indices where isCopiedByHand(record.issued[index]) { record.issued[index].endpoints = endpoints }
-        }
-        try await session.coordinator.run(update, view: view)
-        let kind = record.inventory.inventory.applications.first { $0.name == name }?.kind
-        let configuration = ApplicationConfiguration(
-            kind ?? (name == AgentPB.IssuedCertificate.kubeadm.application ? .kubernetes : .generic), cluster: inventory.name,
-            endpoints: endpoints, files: nil)
-        if values.asJSON { TerminalOutput.json(["variables": configuration.json]) } else { TerminalOutput.data(configuration.text) }
-        return 0
+private func handOutEndpoints(_ command: ClusterCommand, _ session: OperatorSession) async throws(OperationError) -> Int32 {
+    let (name, view) = (command.values.text("application"), await session.reader.observe(.full))
+    _ = try session.membership(view)
+    @Sendable func isCopiedByHand(_ credential: AgentPB.IssuedCertificate) -> Bool {
+        credential.application == name && credential.connector.isEmpty
     }
+    guard let record = view.record?.content, record.issued.contains(where: isCopiedByHand) else {
+        let what = "no certificate was issued to \(name.reported) by hand, and a connector needs no endpoints"
+        throw OperationError(.usage, text: "\(what). See: \(Remedy.show(.operators))")
+    }
+    let endpoints = try command.memberEndpoints()
+    let update = RecordUpdate(["env", name]) { record in
+        for index in record.issued.indices where isCopiedByHand(record.issued[index]) { record.issued[index].endpoints = endpoints }
+    }
+    try await session.coordinator.run(update, view: view)
+    let kind = record.inventory.inventory.applications.first { $0.name == name }?.kind
+    let configuration = ApplicationConfiguration(
+        kind ?? (name == AgentPB.IssuedCertificate.kubeadm.application ? .kubernetes : .generic), cluster: command.inventory.name,
+        endpoints: endpoints, files: nil)
+    if command.values.asJSON { TerminalOutput.json(["variables": configuration.json]) } else { TerminalOutput.data(configuration.text) }
+    return 0
 }

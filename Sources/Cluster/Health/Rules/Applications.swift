@@ -38,8 +38,8 @@ package struct Applications {
     package var seesClients: Bool { !reports.isEmpty }
 
     package func needsAccessChanges(for target: Inventory) -> Bool {
-        let wanted = record.access(under: target)
-        return access.map { !$0.changes(to: wanted).isEmpty } ?? (wanted != record.access(under: inventory))
+        let wanted = AgentPB.Access(of: record, under: target)
+        return access.map { !$0.changes(to: wanted).isEmpty } ?? (wanted != AgentPB.Access(of: record, under: inventory))
     }
 
     // MARK: What was handed out, and what is seen
@@ -49,7 +49,7 @@ package struct Applications {
     private var seen: [AgentPB.SeenClient] { reports.sorted { $0.key < $1.key }.flatMap(\.value.entries) }
 
     /// Those of the last day that the record does not know. Operators are left out.
-    private var strangers: [AgentPB.SeenClient] {
+    private var unlisted: [AgentPB.SeenClient] {
         let known = Set((record.issued + record.revoked).map(\.serial))
         return seen.filter { $0.age < Self.day && $0.name != "root" && !known.contains($0.serial) }
     }
@@ -104,7 +104,7 @@ package struct Applications {
             guard case let prefixes = application.prefixes(lostIn: successor), !prefixes.isEmpty else { continue }
             found.append((application.name, "it loses access to \(prefixes.joined(separator: ", "))"))
         }
-        let others = record.credentials(endedBy: target).filter { ended in !found.contains { $0.name == ended.application } }
+        let others = Credential.ended(in: record, by: target).filter { ended in !found.contains { $0.name == ended.application } }
         return found + others.map { (holder(of: $0), "the inventory no longer has it, so its credential is revoked") }
     }
 
@@ -126,7 +126,7 @@ package struct Applications {
             }
         }
         let staying = inventory.voters.filter { after.contains($0.clientURL) }.compactMap { reports[$0.name] }.flatMap(\.entries)
-        for client in strangers where client.age == 0 && !staying.contains(where: { $0.serial == client.serial }) {
+        for client in unlisted where client.age == 0 && !staying.contains(where: { $0.serial == client.serial }) {
             found.append(
                 (client.label, "it has used no member that stays. Check that it has these endpoints: \(after.joined(separator: ","))"))
         }
@@ -137,7 +137,7 @@ package struct Applications {
     private func refusals(_ target: Inventory) -> Reasons {
         let healthy = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }
         let isEnabling = target.enablesAuthentication && healthy.contains { !$0.isAuthenticationEnabled }
-        let wanted = record.access(under: target)
+        let wanted = AgentPB.Access(of: record, under: target)
         var users = Set((access?.users ?? []).map(\.name) + wanted.users.map(\.name) + ["root"])
         var deleted: Set<String> = []
         for case .deleteUser(let name) in access?.changes(to: wanted) ?? [] { deleted.insert(name) }
@@ -145,7 +145,7 @@ package struct Applications {
         let declare = "First list it in spec.applications, and give it its credential: docs/how-to/applications.md"
         let gateway = "it uses the JSON gateway, which then refuses a certificate with a common name"
         var found: Reasons = []
-        for credential in valid where !record.credentials(endedBy: target).contains(credential) {
+        for credential in valid where !Credential.ended(in: record, by: target).contains(credential) {
             let isInUse =
                 hasSeen(credential.serial) || !valid.contains { $0.owner == credential.owner && $0.notBefore > credential.notBefore }
             guard isInUse, isEnabling || deleted.contains(credential.user) else { continue }
@@ -159,7 +159,7 @@ package struct Applications {
             }
         }
         guard isEnabling else { return found }
-        for client in strangers where client.usesGateway || !users.contains(client.name) {
+        for client in unlisted where client.usesGateway || !users.contains(client.name) {
             found.append((client.label, "\(client.usesGateway ? gateway : "it needs a password, or a user of its name"). \(declare)"))
         }
         guard !seesClients || inventory.clientCA.isNone else { return found }
@@ -182,7 +182,7 @@ package struct Applications {
 
     var symptoms: [Symptom] {
         var found = expiringCredentials + expiringConnections + shrunkenEndpoints + connectorProblems
-        let isOutdated = needsAccessChanges(for: inventory) || !record.credentials(endedBy: inventory).isEmpty
+        let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
             found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
         }
@@ -217,7 +217,7 @@ package struct Applications {
         var reported: Set<String> = []
         return seen.compactMap { client in
             let credential = superseded.first { $0.serial == client.serial }
-            guard credential != nil || strangers.contains(client) && client.notAfter - client.notBefore > 30 * Self.day,
+            guard credential != nil || unlisted.contains(client) && client.notAfter - client.notBefore > 30 * Self.day,
                 let state = expiry(client.notBefore, client.notAfter),
                 client.age == 0
                     || client.age < Self.day && !seen.contains(where: { $0.name == client.name && $0.notAfter > client.notAfter }),

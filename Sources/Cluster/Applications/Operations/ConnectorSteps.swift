@@ -1,0 +1,73 @@
+// Publishes certificates and CAs for connectors, and waits until they have fetched them (ADR 55).
+
+import Advice
+import AgentProtocol
+import Inventory
+import Rules
+
+package struct ConnectorSteps: Sendable {
+    /// A connector asks the agents every ten seconds.
+    private static let fetchSeconds = 25
+
+    private let operation: OpenOperation
+
+    package init(_ operation: OpenOperation) { self.operation = operation }
+
+    /// Refuses connectors that this machine could not certify. Returns whether it has anything for connectors.
+    static func check(_ target: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError) -> Bool {
+        if let issuer = environment.certificates, !issuer.lostCAs.contains(.client) {
+            return try !issuer.connectorUpdate(target, view.record?.content).isEmpty
+        }
+        let admitted = view.record?.inventory.inventory.applications.flatMap(\.connectors).map(\.entry) ?? []
+        guard let new = target.applications.flatMap(\.connectors).first(where: { !admitted.contains($0.entry) }) else { return false }
+        throw OperationError(
+            .refused,
+            text: "APPLICATIONS: the connector on \(new.name) needs a certificate, so an operator with the key of the client CA must apply "
+                + "this change: \(Remedy.show(.operators))")
+    }
+
+    /// Returns whether a connector has a new certificate to fetch.
+    @discardableResult
+    package func certify() async throws(OperationError) -> Bool {
+        guard let update = try operation.environment.certificates?.connectorUpdate(operation.inventory, operation.record) else {
+            return false
+        }
+        try await operation.commit { record in
+            for credential in update.credentials { record.issued.add(credential: credential) }
+            record.connectorTrust = update.trust ?? record.connectorTrust
+        }
+        return !update.credentials.isEmpty
+    }
+
+    /// Waits until the connectors use their newest certificates, and then makes their applications do the same. Without that, an open
+    /// connection would hide whether an application reads its files again.
+    package func waitForCertificates() async throws(OperationError) {
+        let newest = operation.record.credentials.filter { !$0.der.isEmpty }
+        let end = operation.runtime.deadline(.seconds(Self.fetchSeconds))
+        var late = newest
+        while !late.isEmpty {
+            let view = await operation.probeMembers(isDetailed: true)
+            guard let applications = Applications(view, now: operation.runtime.now), applications.seesClients else {
+                return operation.console.log("these members do not report their clients, so check the connectors on their hosts")
+            }
+            late.removeAll { applications.hasSeen($0.serial) }
+            if operation.runtime.monotonic >= end {
+                for one in late {
+                    operation.console.log("! the connector of \(applications.holder(of: one)) has not fetched its certificate")
+                }
+                break
+            }
+            if !late.isEmpty { try await operation.runtime.pause(.milliseconds(300), before: "the connectors have their certificates") }
+        }
+        let superseded = operation.record.credentials.filter { !$0.connector.isEmpty && $0.der.isEmpty }.map(\.serial)
+        guard !superseded.isEmpty else { return }
+        let members = await operation.probeMembers(isDetailed: true).members.filter { _, member in
+            member.clients?.entries.contains { $0.age == 0 && superseded.contains($0.serial) } == true
+        }
+        for name in members.keys.sorted() {
+            try await HostSteps(operation).changeCluster(.reconnectClients, "reconnect-clients", on: name)
+        }
+        // A member gives open calls two seconds, and clients need a moment to return.
+        if !members.isEmpty { try await operation.runtime.pause(.seconds(3), before: "the applications have reconnected") }
+    }
+}

@@ -1,0 +1,78 @@
+// Gives applications what the operation's inventory says, and takes it from those that it no longer has (ADR 55).
+
+import AgentProtocol
+import Inventory
+import Rules
+
+package struct ApplicationSteps: Sendable {
+    private let operation: OpenOperation
+    private var isOperator: Bool { operation.environment.signatures.principal.isOperator }
+
+    package init(_ operation: OpenOperation) { self.operation = operation }
+
+    func configure() async throws(OperationError) {
+        let hasRevoked = try await revokeFormerCredentials()
+        let isCertified = try await ConnectorSteps(operation).certify()
+        try await updateAccess()
+        if hasRevoked, operation.inventory.engine != .covey { try await endOpenConnections() }
+        if isCertified { try await ConnectorSteps(operation).waitForCertificates() }
+    }
+
+    /// The store's users are as old as its data, and its members have no clients yet.
+    func configureRestoredData() async throws(OperationError) {
+        _ = try await revokeFormerCredentials()
+        try await updateAccess()
+    }
+
+    private func revokeFormerCredentials() async throws(OperationError) -> Bool {
+        let ended = isOperator ? AgentPB.IssuedCertificate.ended(in: operation.record, by: operation.inventory) : []
+        guard !ended.isEmpty else { return operation.hasPassed("revoke-applications") }
+        operation.noteChange()
+        try await operation.pass("revoke-applications")
+        try await operation.commit { [now = operation.runtime.now] in $0.revoke(ended, now: now) }
+        return true
+    }
+
+    /// Makes the store's roles and users match the record.
+    package func updateAccess() async throws(OperationError) {
+        let wanted = AgentPB.Access(of: operation.record, under: operation.inventory)
+        try await MembershipChanger(operation).converge("configure-applications", "the applications' users are not in place") { view, _ in
+            guard let access = Applications(view, now: operation.runtime.now)?.access else {
+                return wanted.roles.isEmpty ? .done : .wait("no member reports them")
+            }
+            return access.changes(to: wanted).isEmpty ? .done : .call(.configureApplications)
+        }
+    }
+
+    private func endOpenConnections() async throws(OperationError) {
+        guard !operation.inventory.hosts.contains(where: \.isMonitoredOnly) else {
+            return operation.console.log("! etcd keeps the connections that are open. To end them, restart its members one by one")
+        }
+        try await MemberRestarter(operation).roll(Set(operation.voters), into: .unchanged)
+    }
+}
+
+/// Records a credential that an operator's machine has issued, and creates its user if it has a password.
+package struct CredentialIssue: Procedure {
+    package static let kind = "issue"
+    package let arguments: [String]
+    private var credential: AgentPB.IssuedCertificate?
+
+    package init(_ credential: AgentPB.IssuedCertificate) {
+        arguments = [credential.application ?? ""]
+        self.credential = credential
+    }
+
+    package init(_ arguments: [String], _ options: OperationOptions) { self.arguments = arguments }
+
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) -> Proposal {
+        var proposal = Proposal()
+        proposal.ignoresPause = true
+        if let credential { proposal.change = { $0.issued.add(credential: credential) } }
+        return proposal
+    }
+
+    package func phases(_ operation: OpenOperation) -> [Phase] {
+        credential?.passwordHash.isEmpty == true ? [] : [.unlisted { try await ApplicationSteps(operation).updateAccess() }]
+    }
+}
