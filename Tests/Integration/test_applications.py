@@ -357,3 +357,19 @@ def test_a_restore_returns_no_lock_unless_the_leases_are_kept(env, directory, ki
     operator.expect_keys()
     assert "A LOCK MAY RETURN" in operator.covey("restore", "old.db", "--yes", "--keep-leases")
     assert "db1" in operator.ctl("get", "/service/shop/leader")
+
+
+@pytest.mark.parametrize("kind", ["patroni", pytest.param("generic", marks=long)])
+def test_an_application_moves_from_a_copied_certificate_to_a_connector(env, directory, kind):
+    applications = "{app: {kind: %s, write: [/app/]}}" % kind
+    cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION, applications=applications).bootstrap()
+    operator = cluster.operator
+    copy, connected = Copied(cluster, "app"), Connected(cluster, "app", kind)
+    admit(cluster, connected)
+    assert copy.works("/app/a") and "covey certs revoke app" in operator.covey("member", "replace", "n1", "n2", code=3)
+
+    assert "keep their access" in operator.covey("certs", "revoke", "app", "--yes")
+    assert connected.works("/app/a") and not copy.works("/app/a")
+    assert "Nothing to do" in operator.covey("apply")
+    assert "CUTS OFF" not in operator.covey("member", "replace", "n1", "n2", "--yes")
+    until(lambda: connected.works("/app/b"), "the connector has not followed")

@@ -75,6 +75,12 @@ package struct Applications {
         return Dictionary(latest) { $1 }.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
     }
 
+    /// Advice for an application that may have moved to its connectors.
+    private func unusedCopies(of name: String) -> String {
+        guard record.credentials.contains(where: { $0.application == name && !$0.connector.isEmpty }) else { return "" }
+        return "\n    If it now uses only its connectors, revoke its copied certificates: \(Remedy.revokeCertificate(application: name))"
+    }
+
     /// The applications that know `host`, but no other voter except those that are `missing`.
     package func dependingOn(_ host: String, missing: [String]) -> [String] {
         let others = inventory.voters.filter { !missing.contains($0.name) && $0.name != host }.map(\.clientURL)
@@ -114,9 +120,8 @@ package struct Applications {
         guard !before.allSatisfy(after.contains) else { return [] }
         var found: Reasons = endpoints.filter { $0.urls.contains(where: before.contains) && !$0.urls.contains(where: after.contains) }.map {
             let advice = "First add \(after.joined(separator: ",")) to its configuration, and afterwards run"
-            return (
-                $0.application, "none of its endpoints stays a member. \(advice): \(Remedy.printEndpoints(application: $0.application))"
-            )
+            let text = "none of its endpoints stays a member. \(advice): \(Remedy.printEndpoints(application: $0.application))"
+            return ($0.application, text + unusedCopies(of: $0.application))
         }
         for application in inventory.applications where !before.contains(where: after.contains) {
             for connector in application.connectors where !isGradual || !isConnected(connector) {
@@ -236,7 +241,8 @@ package struct Applications {
             // HEALTHY promises that applications survive the failures that the cluster does.
             let level: ClusterReport.HealthLevel = left == 0 ? .atRisk : left <= inventory.tolerance ? .degraded : .healthy
             let text = left == 0 ? "no endpoint of \(name) is a member any more" : "\(name) knows only \(left) of \(voters.count) members"
-            return Symptom(.applicationEndpoints, level, "\(text). Configure it with", [.printEndpoints(application: name)])
+            let remedies: [Remedy] = [.printEndpoints(application: name), .revokeCertificate(application: name)]
+            return Symptom(.applicationEndpoints, level, "\(text). Configure it again, or revoke its copied certificates", remedies)
         }
     }
 

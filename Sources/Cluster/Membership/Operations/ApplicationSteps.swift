@@ -52,9 +52,9 @@ package struct ApplicationSteps: Sendable {
     }
 }
 
-/// Records a credential that an operator's machine has issued, and creates its user if it has a password.
-package struct CredentialIssue: Procedure {
-    package static let kind = "issue"
+/// Records a credential that an operator's machine has issued. One with a password has a user, which comes and goes with it.
+package struct CredentialChange: Procedure {
+    package static let kind = "credential"
     package let arguments: [String]
     private var credential: AgentPB.IssuedCertificate?
 
@@ -62,6 +62,8 @@ package struct CredentialIssue: Procedure {
         arguments = [credential.application ?? ""]
         self.credential = credential
     }
+
+    package init(revokedFrom application: String) { arguments = [application] }
 
     package init(_ arguments: [String], _ options: OperationOptions) { self.arguments = arguments }
 

@@ -38,15 +38,20 @@ extension Subcommand {
         let name = try command.applicationName()
         let owners = try await CertificateOwners(session)
         let view = await session.reader.observe(.full)
-        if view.record?.inventory.inventory.applications.contains(where: { $0.name == name && !$0.connectors.isEmpty }) == true {
-            throw OperationError(
-                .refused,
-                text: "the inventory lists connectors of \(name), which would get new certificates. Delete their entries, or the whole "
-                    + "application, and run: \(Remedy.apply.command(file: command.file.path))")
-        }
-        let theirs = try owners.certificates(
+        let all = try owners.certificates(
             of: AgentPB.IssuedCertificate.applicationPrefix + name, unknown: "no certificate was issued to \(name)", view)
-        return try await owners.revoke(theirs, of: name, commandName: command.name, view)
+        // A connector would only get a new certificate.
+        let copies = all.filter(\.connector.isEmpty)
+        if all.contains(where: { !$0.connector.isEmpty && $0.revoked == 0 }) {
+            let notice =
+                "the connectors of \(name) keep their access. To end it, delete their entries from the inventory, and run: "
+                + Remedy.apply.command(file: command.file.path)
+            guard !copies.isEmpty else { throw OperationError(.refused, text: "no certificate was issued by hand, and " + notice) }
+            session.console.log("! " + notice)
+        }
+        let code = try await owners.revoke(copies, of: name, commandName: command.name, view)
+        if copies.contains(where: { !$0.passwordHash.isEmpty }) { try await session.coordinator.run(CredentialChange(revokedFrom: name)) }
+        return code
     }
 }
 
@@ -83,7 +88,7 @@ extension ClusterCommand {
             to: name, isDeclared: application != nil, key: key, passwordHash: secret?.hash ?? "", seconds: seconds, now: caSet.now)
         credential.endpoints = try memberEndpoints()
         // No certificate leaves this machine before any other operator's machine could revoke it.
-        try await session.coordinator.run(CredentialIssue(credential), view: view)
+        try await session.coordinator.run(CredentialChange(credential), view: view)
         try caSet.issuedIndex.add([credential], now: caSet.now)
 
         let files = ApplicationConfiguration.Files(in: output)

@@ -104,7 +104,7 @@ extension Subcommand {
             let view = await session.reader.observe(.hosts, policy: .probe)
             do throws(OperationError) {
                 _ = try session.membership(view)
-                try await session.coordinator.run(CredentialIssue(credential), view: view)
+                try await session.coordinator.run(CredentialChange(credential), view: view)
             } catch {
                 session.console.log("! only this machine lists the certificate, until its next operation: \(error.text)")
             }
