@@ -20,6 +20,7 @@ def everywhere(variables):
 HARMLESS = {
     "k0sctl-1135-login-shell": "usermod --shell /usr/bin/fish admin",
     "k0sctl-695-secure-path": """echo 'Defaults secure_path="/usr/bin:/bin"' > /etc/sudoers.d/path""",
+    "sudo-logs-its-input": "echo 'Defaults log_input, log_output' > /etc/sudoers.d/00-audit",
     "k0sctl-172-same-default-address": """
         ip link add nat0 type veth peer name nat1; ip link set nat0 up; ip link set nat1 up
         ip address add 10.0.2.15/24 dev nat0; ip route add default via 10.0.2.2""",

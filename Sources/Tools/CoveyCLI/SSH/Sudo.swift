@@ -30,7 +30,8 @@ struct Sudo: Sendable, Equatable {
         let sudo = needsPassword ? "sudo -k -S -p ''" : "sudo -n"
         // printf is built into the shell, so its arguments are on no command line.
         let password = #"printf '%s\n' "$password""#
-        let check = needsPassword ? "IFS= read -r password; \(password) | LC_ALL=C \(sudo) true" : "LC_ALL=C \(sudo) true"
+        // With log_input, sudo consumes input that its command never reads.
+        let check = needsPassword ? "IFS= read -r password; \(password) | LC_ALL=C \(sudo) true" : "LC_ALL=C \(sudo) true < /dev/null"
         let run = needsPassword ? #"{ \#(password); cat; } | \#(sudo) "$@""# : #"\#(sudo) "$@""#
         let script = """
             if [ "$(id -u)" = 0 ]; then run() { "$@"; }; else \(check) || exit \(Self.refusal); run() { \(run); }; fi; \
