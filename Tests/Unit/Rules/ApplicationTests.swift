@@ -31,6 +31,12 @@ import Testing
         #expect(try applications(credential(daysLeft: -1)).losses(under: wholly).isEmpty)
     }
 
+    @Test func `a later certificate does not hide the endpoints of an earlier one`() throws {
+        let known = try applications(credential(knowing: [1]), credential(serial: "2"))
+        #expect(known.symptoms.map(\.level) == [.degraded] && known.dependingOn("kv1", missing: []) == ["app"])
+        #expect(try known.losses(under: Fixture.document([2, 3, 4]).inventory).map(\.key) == ["cut off app"])
+    }
+
     @Test func `an unknown client that has used only a leaving member is named`() throws {
         let known = try applications(seen: [.init(serial: "9", name: "vault", address: "10.0.1.1")])
         #expect(try known.losses(under: Fixture.document([2, 3, 4]).inventory).map(\.key) == ["cut off vault at 10.0.1.1"])

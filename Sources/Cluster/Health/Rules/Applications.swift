@@ -69,10 +69,14 @@ package struct Applications {
         return (credential.application ?? credential.owner) + (host.map { " on \($0)" } ?? "")
     }
 
-    /// For each application that is configured by hand, the endpoints that it was last given.
-    private var endpoints: [(application: String, urls: [String])] {
-        let latest = valid.filter { !$0.endpoints.isEmpty }.map { ($0.application ?? "", $0.endpoints) }
-        return Dictionary(latest) { $1 }.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
+    /// For each application that is configured by hand, the endpoints of the copy that knows the fewest of `members`. Any valid
+    /// credential may be on some host, with the endpoints that came with it.
+    private func endpoints(among members: [String], where isIncluded: ([String]) -> Bool = { _ in true })
+        -> [(application: String, urls: [String])]
+    {
+        let copies = valid.filter { !$0.endpoints.isEmpty && isIncluded($0.endpoints) }.map { ($0.application ?? "", $0.endpoints) }
+        let worst = Dictionary(copies) { $0.count(where: members.contains) < $1.count(where: members.contains) ? $0 : $1 }
+        return worst.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
     }
 
     /// Advice for an application that may have moved to its connectors.
@@ -85,7 +89,7 @@ package struct Applications {
     package func dependingOn(_ host: String, missing: [String]) -> [String] {
         let others = inventory.voters.filter { !missing.contains($0.name) && $0.name != host }.map(\.clientURL)
         let own = inventory.hosts.first { $0.name == host }?.clientURL ?? ""
-        return endpoints.filter { $0.urls.contains(own) && !$0.urls.contains(where: others.contains) }.map(\.application)
+        return endpoints(among: others) { $0.contains(own) && !$0.contains(where: others.contains) }.map(\.application)
     }
 
     // MARK: Losses
@@ -118,7 +122,8 @@ package struct Applications {
         let before = inventory.voters.map(\.clientURL)
         let after = target.voters.map(\.clientURL)
         guard !before.allSatisfy(after.contains) else { return [] }
-        var found: Reasons = endpoints.filter { $0.urls.contains(where: before.contains) && !$0.urls.contains(where: after.contains) }.map {
+        let cutOff = endpoints(among: after) { $0.contains(where: before.contains) && !$0.contains(where: after.contains) }
+        var found: Reasons = cutOff.map {
             let advice = "First add \(after.joined(separator: ",")) to its configuration, and afterwards run"
             let text = "none of its endpoints stays a member. \(advice): \(Remedy.printEndpoints(application: $0.application))"
             return ($0.application, text + unusedCopies(of: $0.application))
@@ -175,7 +180,7 @@ package struct Applications {
     package func notes(under target: Inventory) -> [String] {
         let after = target.voters.map(\.clientURL)
         guard !inventory.voters.allSatisfy({ after.contains($0.clientURL) }) else { return [] }
-        let shrinking = endpoints.compactMap { name, urls -> String? in
+        let shrinking = endpoints(among: after).compactMap { name, urls -> String? in
             guard case let left = urls.count(where: after.contains), left > 0, left < urls.count else { return nil }
             return
                 "\(name) keeps \(left) of its \(urls.count) endpoints. Afterwards, update it: \(Remedy.printEndpoints(application: name))"
@@ -235,14 +240,15 @@ package struct Applications {
 
     private var shrunkenEndpoints: [Symptom] {
         let voters = inventory.voters.map(\.clientURL)
-        return endpoints.compactMap { name, urls in
+        return endpoints(among: voters).compactMap { name, urls in
             guard case let left = urls.count(where: voters.contains), left < min(urls.count, voters.count) || left <= inventory.tolerance
             else { return nil }
             // HEALTHY promises that applications survive the failures that the cluster does.
             let level: ClusterReport.HealthLevel = left == 0 ? .atRisk : left <= inventory.tolerance ? .degraded : .healthy
             let text = left == 0 ? "no endpoint of \(name) is a member any more" : "\(name) knows only \(left) of \(voters.count) members"
             let remedies: [Remedy] = [.printEndpoints(application: name), .revokeCertificate(application: name)]
-            return Symptom(.applicationEndpoints, level, "\(text). Configure it again, or revoke its copied certificates", remedies)
+            return Symptom(
+                .applicationEndpoints, level, "\(text). Configure it again on each host, or revoke its copied certificates", remedies)
         }
     }
 
