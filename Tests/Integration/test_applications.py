@@ -331,6 +331,10 @@ def test_enabling_authentication_names_who_is_refused(env, directory):
     operator.covey("kubeadm")
     shop.put_through_gateway("/service/shop/leader")
 
+    operator.ctl("user", "grant-role", "app", "root")
+    operator.configure(applications="{k8s: {kind: kubernetes}, shop: {kind: patroni, write: [/service/]}, app: {write: [/app/]}}")
+    assert "CUTS OFF app: its user loses the role root" in operator.covey("apply", code=3)
+
 
 def test_a_rotation_waits_for_an_idle_application(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()

@@ -150,11 +150,15 @@ package struct Applications {
         let wanted = AgentPB.Access(of: record, under: target)
         var users = Set((access?.users ?? []).map(\.name) + wanted.users.map(\.name) + ["root"])
         var deleted: Set<String> = []
-        for case .deleteUser(let name) in access?.changes(to: wanted) ?? [] { deleted.insert(name) }
+        let changes = access?.changes(to: wanted) ?? []
+        for case .deleteUser(let name) in changes { deleted.insert(name) }
         users.subtract(deleted)
         let declare = "First list it in spec.applications, and give it its credential: docs/how-to/applications.md"
         let gateway = "it uses the JSON gateway, which then refuses a certificate with a common name"
         var found: Reasons = []
+        for case .revokeRole("root", let user) in changes where !inventory.applications.contains(where: { $0.name == user }) {
+            found.append((user, "its user loses the role root. Check that its prefixes cover all keys that it uses"))
+        }
         for credential in valid where !Credential.ended(in: record, by: target).contains(credential) {
             let isInUse =
                 hasSeen(credential.serial) || !valid.contains { $0.owner == credential.owner && $0.notBefore > credential.notBefore }
