@@ -149,3 +149,7 @@ extension Inventory {
         return found
     }
 }
+
+extension Inventory {
+    package var listsPatroni: Bool { applications.contains { $0.kind == .patroni } }
+}

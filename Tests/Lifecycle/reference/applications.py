@@ -242,6 +242,12 @@ postgresql:
         retry(lambda: require(token in self.api(replica, "GET", "/config"), "the replica has an old configuration"))
         retry(lambda: require(token in self.sql(replica, "select token from orders"), "the replica is behind"))
 
+    def commit(self, primary):
+        """Writes a row that a stopped replica lacks."""
+        token = uuid.uuid4().hex
+        self.sql(primary, f"insert into orders values ('{token}')")
+        self.writes[token] = 0
+
     def probe(self):
         for host in self.hosts:
             self.api(host, "GET", "/cluster")

@@ -279,7 +279,9 @@ def restore_to_a_point_in_time(site, oracle, random):
     wait_for_backup(site)
     primary, replica = retry(site.patroni.roles)
     replica.run(["systemctl", "stop", site.patroni.unit])
-    restore(site, oracle, time.strftime("--at %Y-%m-%dT%H:%M:%SZ", time.gmtime(moment)), revision)
+    site.patroni.commit(primary)
+    plan = restore(site, oracle, time.strftime("--at %Y-%m-%dT%H:%M:%SZ", time.gmtime(moment)), revision)
+    assert "FIRST stop Patroni on the replicas" in plan
     site.operator.run(*guide("patroni", "Restore the cluster under Patroni"))
     retry(lambda: site.patroni.api(primary, "GET", "/primary"))
     replica.run(["systemctl", "start", site.patroni.unit])

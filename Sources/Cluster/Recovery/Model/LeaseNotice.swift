@@ -2,9 +2,20 @@
 
 package enum LeaseNotice {
     private static let prefixesMax = 12
+    private static let patroniNamespace = "/service/"
+    private static let patroniWarning = """
+          - PATRONI CAN LOSE COMMITTED ROWS: its record of the primary's position goes back too, so a lagging replica may promote itself.
+            FIRST stop Patroni on the replicas, and start them when the primary has the lock again: docs/how-to/patroni.md
+
+        """
 
     /// For a plan. `counts` has the leased keys by prefix; nil if they are unknown.
-    package static func text(_ counts: [(prefix: String, count: Int64)]?, areDropped: Bool) -> String {
+    package static func text(_ counts: [(prefix: String, count: Int64)]?, areDropped: Bool, listsPatroni: Bool = false) -> String {
+        let hasPatroni = listsPatroni || counts?.contains { $0.prefix.hasPrefix(patroniNamespace) } == true
+        return leases(counts, areDropped: areDropped) + (hasPatroni ? patroniWarning : "")
+    }
+
+    private static func leases(_ counts: [(prefix: String, count: Int64)]?, areDropped: Bool) -> String {
         guard counts?.isEmpty != true else {
             return "  - The data has no leased keys, and so no lock that could return to a former holder.\n"
         }

@@ -91,7 +91,8 @@ extension Subcommand {
                 + "  - LOST: everything that is not in that data. \(current ?? "No reachable host has current data.")\n"
                 + (command.inventory.voters.contains { $0.name == host }
                     ? "" : "  - \(host) is a spare, and becomes an additional voter. Afterwards, \(Remedy.apply) removes it again.\n")
-                + LeaseNotice.text(nil, areDropped: recovery.dropsLeases) + UnreachableHostsNotice.confirmationText(view))
+                + LeaseNotice.text(nil, areDropped: recovery.dropsLeases, listsPatroni: command.inventory.listsPatroni)
+                + UnreachableHostsNotice.confirmationText(view))
         try await session.coordinator.run(recovery, view: view)
         return 0
     }

@@ -44,7 +44,9 @@ extension Subcommand {
             var recovery = try await planner.recovery(plan, view)
             recovery.storedRecord = await StoredRecordFinder.record(missedBy: view, command)?.newest
             // Without a lost write, every lock still has its latest holder.
-            let leases = recovery.dropsLeases ? LeaseNotice.text(nil, areDropped: !command.flag("keep-leases")) : ""
+            let leases =
+                recovery.dropsLeases
+                ? LeaseNotice.text(nil, areDropped: !command.flag("keep-leases"), listsPatroni: command.inventory.listsPatroni) : ""
             if command.flag("keep-leases") { recovery.dropsLeases = false }
             session.console.show(notice + leases)
             try await session.coordinator.run(recovery, view: view)
@@ -67,7 +69,8 @@ extension Subcommand {
         spec.branchRevision = backup.revision
         spec.dropsLeases = !command.flag("keep-leases")
         let recovery = DisasterRecovery(spec, fetchedTo: file.path, storedRecord: stored?.newest)
-        session.console.show(notice + LeaseNotice.text(snapshot.leasedKeys, areDropped: spec.dropsLeases))
+        session.console.show(
+            notice + LeaseNotice.text(snapshot.leasedKeys, areDropped: spec.dropsLeases, listsPatroni: command.inventory.listsPatroni))
         try await session.coordinator.run(recovery, view: view)
         return 0
     }

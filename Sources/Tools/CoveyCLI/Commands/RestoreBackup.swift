@@ -180,7 +180,8 @@ private struct RestoreBackupCommand {
         let bump = try RecoveryPlanner.bump(restored: backup.revision, seen: highest, view)
         let dropsLeases = !command.flag("keep-leases")
         let text =
-            lossSummary(backup, path, seen, view, host) + LeaseNotice.text(backup.leasedKeys, areDropped: dropsLeases)
+            lossSummary(backup, path, seen, view, host)
+            + LeaseNotice.text(backup.leasedKeys, areDropped: dropsLeases, listsPatroni: command.inventory.listsPatroni)
             + (fetched?.givesUpRevocations == true ? Self.lostRevocationsNotice : "") + UnreachableHostsNotice.confirmationText(view)
         guard !command.values.bool("dry-run") else {
             if TerminalOutput.isJSONMode.isSet {
