@@ -17,6 +17,8 @@ public struct ClientConfiguration: Sendable {
         public var serverName: String
         /// Disables verification of the server's certificate. This allows man-in-the-middle attacks.
         public var insecureSkipVerify: Bool
+        /// The server name to send if an address is verified.
+        package var indicatedName = ""
 
         /// Creates TLS settings. By default the server is verified against the system's CAs, and no client certificate is sent.
         public init(

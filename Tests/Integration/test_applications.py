@@ -245,12 +245,11 @@ def test_connectors_follow_rotations_of_the_client_ca(env, directory, kind):
     original = shutil.copy(app.files()[0], app.directory)
     rotate = ["certs", "rotate-ca", "client", "--yes", *(["--waive=n1"] if kind != "covey" else ["--quiet-period=0s"])]
     if kind == "covey":
-        with writing(env, app, b"/app/a"):
-            output = cluster.operator.covey(*rotate, code=4)
-        assert re.search(r"(?m)^ *app ", output.output.partition("STILL NEEDS")[2])
+        # The connector's own use of the new certificate says nothing about an application that is idle.
+        assert re.search(r"(?m)^ *app ", cluster.operator.covey(*rotate, code=4).output.partition("STILL NEEDS")[2])
     for _ in range(2):
         issuer = app.client_credentials().field("issuer")
-        until(lambda: "has replaced" in cluster.operator.covey(*rotate, code=(0, 4)), "the rotation does not end")
+        until(lambda: app.works("/app/a") and "has replaced" in cluster.operator.covey(*rotate, code=(0, 4)), "the rotation does not end")
         until(lambda: app.files()[0].read_text().count("BEGIN") == 1 and app.works("/app/a"), "the connector has not followed")
     assert app.client_credentials().field("issuer") != issuer
 

@@ -100,6 +100,7 @@ extension ClientConfiguration {
             trustedCA: files.trustedCA, certificate: files.certificate, key: files.key,
             insecureSkipVerify: files.insecureSkipVerify)
         wanted.serverName = files.serverName
+        wanted.indicatedName = files.indicatedName
         return wanted
     }
 }

@@ -51,6 +51,8 @@ package struct TLSConfiguration: Sendable, Equatable {
     package var applicationProtocols: [String] = []
     /// Clients verify this name instead of the host to which they connect.
     package var serverName = ""
+    /// Clients that verify an address, which cannot be sent as a server name (SNI), send this instead.
+    package var indicatedName = ""
     /// Reject key files that are world-readable.
     package var rejectsWorldReadableKeys = false
 

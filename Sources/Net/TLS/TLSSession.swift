@@ -64,6 +64,7 @@ import Primitives
         let rules = unsafe SSL_get0_param(ssl)
         if let address = IPAddressText.parse(bare) {
             unsafe X509_VERIFY_PARAM_set1_ip(rules, address, address.count)
+            if case let name = material.configuration.indicatedName, !name.isEmpty { unsafe covey_server_name(ssl, name) }
         } else {
             unsafe SSL_set_hostflags(ssl, UInt32(X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS))
             unsafe SSL_set1_host(ssl, bare)

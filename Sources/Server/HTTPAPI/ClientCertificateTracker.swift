@@ -26,11 +26,13 @@ package struct ClientCertificateTracker: Sendable {
         var subject: String
         var host: String
         var serial: [UInt8]
+        var isProbe: Bool
 
         init(_ certificate: VerifiedClientCertificate, _ host: String) {
             ca = certificate.ca
             subject = certificate.subject
             serial = certificate.serial
+            isProbe = certificate.isProbe
             self.host = host
         }
     }
@@ -123,7 +125,7 @@ package struct ClientCertificateTracker: Sendable {
                             .init("issuer", .string(entry.certificate.issuer)), .init("notAfter", .number(entry.certificate.notAfter)),
                             .init("address", .string(entry.host)), .init("open", .number(entry.open)), .init("last", .number(entry.last)),
                             .init("serial", .string(Hexadecimal.encode(entry.certificate.serial))),
-                            .init("notBefore", .number(entry.certificate.notBefore)),
+                            .init("notBefore", .number(entry.certificate.notBefore)), .init("isProbe", .bool(entry.certificate.isProbe)),
                         ])
                     })),
         ])

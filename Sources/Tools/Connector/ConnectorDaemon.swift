@@ -93,7 +93,8 @@ final class ConnectorDaemon: ProxyRouting {
         // The application verifies this name, which the original certificate of an adopted member may lack.
         let channel =
             channels[member]
-            ?? GRPCChannel(address: host, port: port, serverName: "127.0.0.1", credentials: directory.credentials, login: state.login)
+            ?? GRPCChannel(
+                address: host, port: port, serverName: "127.0.0.1", isProbe: true, credentials: directory.credentials, login: state.login)
         channels[member] = channel
         let (mailbox, bound) = (loop.mailbox, EventLoopBound(self))
         Task {

@@ -1921,11 +1921,12 @@ package enum AgentPB {
         package var notAfter: Int64 = 0
         package var age: Int64 = 0
         package var usesGateway: Bool = false
+        package var isProbe: Bool = false
 
         package init() {}
         package init(
             serial: String = "", name: String = "", address: String = "", notBefore: Int64 = 0, notAfter: Int64 = 0, age: Int64 = 0,
-            usesGateway: Bool = false
+            usesGateway: Bool = false, isProbe: Bool = false
         ) {
             self.serial = serial
             self.name = name
@@ -1934,6 +1935,7 @@ package enum AgentPB {
             self.notAfter = notAfter
             self.age = age
             self.usesGateway = usesGateway
+            self.isProbe = isProbe
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1946,12 +1948,14 @@ package enum AgentPB {
                 case 5: try reader.read(&notAfter)
                 case 6: try reader.read(&age)
                 case 7: try reader.read(&usesGateway)
+                case 8: try reader.read(&isProbe)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(8, isProbe)
             writer.field(7, usesGateway)
             writer.field(6, age)
             writer.field(5, notAfter)
@@ -1971,6 +1975,7 @@ package enum AgentPB {
                 FieldDescriptor(5, "not_after", .int64),
                 FieldDescriptor(6, "age", .int64),
                 FieldDescriptor(7, "uses_gateway", .bool),
+                FieldDescriptor(8, "is_probe", .bool),
             ])
     }
 

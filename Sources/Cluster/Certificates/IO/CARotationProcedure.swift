@@ -443,12 +443,12 @@ private struct CARotationSteps: Sendable {
         let replaced = outdated.filter { one in
             credentials.contains {
                 $0.owner == one.owner && $0.connector == one.connector && !old.contains($0.serial)
-                    && (applications?.seesClients != true || applications?.hasSeen($0.serial) == true)
+                    && (applications?.seesClients != true || applications?.hasAdopted($0) == true)
             }
         }
         let names = Dictionary(credentials.map { ($0.serial, $0.application ?? "") }) { first, _ in first }
-        // Copies that were made by hand may be on any number of hosts, so only the quiet period shows that none is in use.
-        let fetched = Set(replaced.filter { !$0.connector.isEmpty }.map(\.serial))
+        // Others may be on any number of hosts, or in any number of processes, so only the quiet period shows that none is in use.
+        let fetched = Set(replaced.filter { !$0.connector.isEmpty && applications?.rereadsFiles($0) == true }.map(\.serial))
         var clients: [CARotation.Client] = []
         for (member, usage) in await operation.agents.clientCertificateUsage(of: members) {
             if let usage {

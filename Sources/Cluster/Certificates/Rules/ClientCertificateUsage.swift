@@ -17,6 +17,8 @@ package struct ClientCertificateUsage: Sendable, Equatable {
         /// Empty and 0 for a member of release 0.1.
         package var serial = ""
         package var notBefore: Int64 = 0
+        /// These are a connector's own connections, and not its application's.
+        package var isProbe = false
 
         fileprivate var isOfHost: Bool { subject.split(separator: ",").contains { $0.hasPrefix("OU=host:") } }
     }
@@ -44,20 +46,23 @@ package struct ClientCertificateUsage: Sendable, Equatable {
             return Client(
                 ca: ca, subject: subject.reported, issuer: one["issuer"]?.string ?? "", notAfter: one["notAfter"]?.int64?.bounded ?? 0,
                 address: address.reported, open: Int(clamping: one["open"]?.int64 ?? 0), last: (one["last"]?.int64 ?? now).bounded,
-                serial: one["serial"]?.string ?? "", notBefore: one["notBefore"]?.int64?.bounded ?? 0)
+                serial: one["serial"]?.string ?? "", notBefore: one["notBefore"]?.int64?.bounded ?? 0, isProbe: one["isProbe"]?.bool == true
+            )
         }
     }
 
     /// The most recent use of each certificate that is not a host's; nil if the member does not report serial numbers.
     package var summary: AgentPB.SeenClients? {
         guard !clients.contains(where: \.serial.isEmpty) else { return nil }
-        var serials: Set<String> = []
-        let latest = clients.filter { !$0.isOfHost }.sorted { age($0) < age($1) }.filter { serials.insert($0.serial).inserted }
+        var uses: Set<String> = []
+        let latest = clients.filter { !$0.isOfHost }.sorted { age($0) < age($1) }.filter {
+            uses.insert("\($0.serial) \($0.isProbe)").inserted
+        }
         let entries = latest.prefix(AgentPB.SeenClients.entriesMax).map { client in
             let name = client.subject.contains("CN=") ? DistinguishedName.common(client.subject) : ""
             return AgentPB.SeenClient(
                 serial: client.serial, name: name, address: client.address, notBefore: client.notBefore, notAfter: client.notAfter,
-                age: client.open > 0 ? 0 : max(1, age(client)), usesGateway: gatewayUsers.contains(name))
+                age: client.open > 0 ? 0 : max(1, age(client)), usesGateway: gatewayUsers.contains(name), isProbe: client.isProbe)
         }
         return AgentPB.SeenClients(knownSeconds: now - completeSince, entries: entries.filter { $0.name != Self.probeName })
     }
@@ -74,7 +79,7 @@ package struct ClientCertificateUsage: Sendable, Equatable {
         var all = clients.filter { client in
             // Ignore the hosts and the caller: they already have new certificates, so their earlier ones do not matter.
             let isRequester = client.address == requesterAddress && DistinguishedName.common(client.subject) == "root" && client.open == 0
-            let isOwn = client.isOfHost || isRequester || client.open == 0 && replaced.contains(client.serial)
+            let isOwn = client.isOfHost || isRequester || client.open == 0 && (client.isProbe || replaced.contains(client.serial))
             return DistinguishedName.common(client.ca) == ca && !isOwn && (client.open > 0 || age(client) < quiet)
         }.map { CARotation.Client(name: names[$0.serial] ?? DistinguishedName.common($0.subject), address: $0.address, age: age($0)) }
         if now - completeSince < quiet {

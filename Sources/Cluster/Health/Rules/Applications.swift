@@ -56,6 +56,16 @@ package struct Applications {
 
     package func hasSeen(_ serial: String) -> Bool { seen.contains { $0.serial == serial } }
 
+    /// Whether the application has loaded this credential, or does so for its next connection. A connector's own use shows only that the
+    /// files are in place, which is enough for the kinds that read them again.
+    package func hasAdopted(_ credential: AgentPB.IssuedCertificate) -> Bool {
+        seen.contains { $0.serial == credential.serial && (!$0.isProbe || rereadsFiles(credential)) }
+    }
+
+    package func rereadsFiles(_ credential: AgentPB.IssuedCertificate) -> Bool {
+        inventory.applications.contains { $0.name == credential.application && $0.kind != .generic }
+    }
+
     /// Whether the connector, or its application, uses any of its certificates now.
     package func isConnected(_ connector: Application.Connector) -> Bool {
         let serials = valid.filter { $0.connector == connector.entry.id }.map(\.serial)
@@ -229,6 +239,7 @@ package struct Applications {
     private var expiringConnections: [Symptom] {
         let superseded = record.credentials.filter { !newest.contains($0) }
         var reported: Set<String> = []
+        let seen = seen.filter { !$0.isProbe }
         return seen.compactMap { client in
             let credential = superseded.first { $0.serial == client.serial }
             guard credential != nil || unlisted.contains(client) && client.notAfter - client.notBefore > 30 * Self.day,

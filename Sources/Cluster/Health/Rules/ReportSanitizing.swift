@@ -94,7 +94,7 @@ extension AgentPB.SeenClients {
         let entries = entries.prefix(Self.entriesMax).map {
             AgentPB.SeenClient(
                 serial: $0.serial.reported, name: $0.name.reported, address: $0.address.reported, notBefore: $0.notBefore.bounded,
-                notAfter: $0.notAfter.bounded, age: $0.age.bounded, usesGateway: $0.usesGateway)
+                notAfter: $0.notAfter.bounded, age: $0.age.bounded, usesGateway: $0.usesGateway, isProbe: $0.isProbe)
         }
         return Self(knownSeconds: knownSeconds.bounded, entries: entries)
     }

@@ -55,14 +55,16 @@ package final class GRPCChannel: Sendable {
     private let configuration: ClientConfiguration
     private let connection = Mutex<Connection?>(nil)
 
-    /// `serverName` is the name that the server's certificate must have; if empty, the address.
+    /// `serverName` is the name that the server's certificate must have; if empty, the address. `isProbe` is for a connector's checks.
     package init(
-        address: String, port: Int, serverName: String = "", credentials: TLSCredentials, login: (user: String, password: String)? = nil
+        address: String, port: Int, serverName: String = "", isProbe: Bool = false, credentials: TLSCredentials,
+        login: (user: String, password: String)? = nil
     ) {
         let endpoint = "\(credentials.isPlaintext ? "http" : "https")://\(AddressText.inURL(address)):\(port)"
         var configuration = ClientConfiguration(endpoints: [endpoint], timeout: .seconds(5))
         configuration.tls = credentials.tls
         configuration.tls?.serverName = serverName
+        if isProbe { configuration.tls?.indicatedName = VerifiedClientCertificate.probeServerName }
         configuration.credentials = login.map { .init(user: $0.user, password: $0.password) }
         configuration.checksHealth = false
         configuration.connectTimeout = .seconds(3)

@@ -35,6 +35,6 @@ extension TLSSession: TLSEngine {
         guard let peer = peer(), peer.isVerified, let leaf = peer.chain.first, let ca = peer.chain.last else { return nil }
         return VerifiedClientCertificate(
             subject: leaf.subject, issuer: leaf.issuer, ca: ca.subject, serial: leaf.serial, notBefore: leaf.notBefore,
-            notAfter: leaf.notAfter)
+            notAfter: leaf.notAfter, isProbe: requestedServerName == VerifiedClientCertificate.probeServerName)
     }
 }

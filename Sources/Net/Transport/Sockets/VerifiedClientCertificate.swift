@@ -9,14 +9,22 @@ package struct VerifiedClientCertificate: Sendable, Hashable {
     /// The certificate's validity, in seconds since 1970.
     package var notBefore: Int64
     package var notAfter: Int64
+    /// A connector has presented it for its own checks, which says nothing about what its application has loaded.
+    package var isProbe: Bool
 
-    package init(subject: String, issuer: String, ca: String, serial: [UInt8] = [], notBefore: Int64 = 0, notAfter: Int64) {
+    /// The server name with which a connector marks such a connection.
+    package static let probeServerName = "probe.covey.invalid"
+
+    package init(
+        subject: String, issuer: String, ca: String, serial: [UInt8] = [], notBefore: Int64 = 0, notAfter: Int64, isProbe: Bool = false
+    ) {
         self.subject = subject
         self.issuer = issuer
         self.ca = ca
         self.serial = serial
         self.notBefore = notBefore
         self.notAfter = notAfter
+        self.isProbe = isProbe
     }
 }
 
