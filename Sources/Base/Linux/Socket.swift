@@ -35,11 +35,11 @@ package enum Socket {
         if let prepared = address.prepared { return try prepared.take() }
         let descriptor = try make(address)
         if !address.isUnix { prepare(descriptor) }
-        if let own = source?.address(toward: address) {
+        // Behind NAT, the host does not have the address that it advertises.
+        if let own = source?.address(toward: address), isLocalAddress(own.host) {
             // Leaves the choice of the port to `connect`, so that the same port can serve connections to different members.
             set(descriptor, Int32(IPPROTO_IP), IP_BIND_ADDRESS_NO_PORT, 1)
-            // Behind NAT, the host does not have the address that it advertises.
-            guard unsafe own.withSockaddr({ unsafe covey_bind(descriptor, $0, $1) }) == 0 || errno == EADDRNOTAVAIL else {
+            guard unsafe own.withSockaddr({ unsafe covey_bind(descriptor, $0, $1) }) == 0 else {
                 let error = SystemError("connect from \(own.host)", address.description)
                 close(descriptor)
                 throw error
@@ -82,11 +82,15 @@ package enum Socket {
         _ = unsafe setsockopt(descriptor, level, option, &value, socklen_t(MemoryLayout<Int32>.size))
     }
 
-    /// Whether the IP address is local to this host. This is tested by binding a socket to it.
+    /// Whether the IP address is local to this host. Nothing is sent.
     package static func isLocalAddress(_ host: String) -> Bool {
-        guard let address = SocketAddress.literal(host: host, port: "0"), let descriptor = try? make(address) else { return false }
+        guard let address = SocketAddress.literal(host: host, port: "0") else { return false }
+        let descriptor = socket(address.family, Int32(SOCK_DGRAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
+        guard descriptor >= 0 else { return false }
         defer { close(descriptor) }
-        return unsafe address.withSockaddr { unsafe covey_bind(descriptor, $0, $1) } == 0
+        guard unsafe address.withSockaddr({ unsafe covey_bind(descriptor, $0, $1) }) == 0 else { return false }
+        // With net.ipv4.ip_nonlocal_bind, any address can be bound, but no route starts at a foreign one.
+        return unsafe address.family != AF_INET || address.withSockaddr { unsafe covey_connect(descriptor, $0, $1) } == 0
     }
 
     /// False if the kernel was started without it.
