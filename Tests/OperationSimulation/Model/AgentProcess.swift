@@ -153,7 +153,7 @@ extension AgentProcess: HostNetwork {
     func resolutionNote(_ address: String) -> String { "" }
 
     func checkCanListen(_ address: String, _ port: Int) throws(SystemError) {
-        if address != host.address { throw SystemError("bind", address, code: EADDRNOTAVAIL) }
+        if address != host.address, address != "127.0.0.1" { throw SystemError("bind", address, code: EADDRNOTAVAIL) }
         if host.server != nil { throw SystemError("bind", address, code: EADDRINUSE) }
     }
 
