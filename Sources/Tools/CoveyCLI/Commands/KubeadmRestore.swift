@@ -37,7 +37,7 @@ extension Subcommand {
                 throw OperationError(.usage, text: "specify a snapshot file, as `etcdctl snapshot save` writes it")
             }
             let restore = try StackedRestore(snapshot: StateDirectory.absolute(snapshot), typed.values)
-            if typed.values.isSet("id") { try restore.run(id: typed.values.text("id")) } else { restore.showPlan() }
+            if typed.values.isSet("id") { try restore.run(id: typed.values.text("id")) } else { try restore.showPlan() }
             return 0
         } catch { return CommandFailure.report(error, of: typed.name) }
     }
@@ -46,6 +46,9 @@ extension Subcommand {
 private struct StackedRestore {
     /// The new revision follows from the time, because a node cannot know how far the others have got, or an earlier restore.
     private static let revisionsPerSecond: Int64 = 100_000
+    /// Above the known revision. A larger one would outrun the clock, on which a later restore without a quorum depends.
+    private static let margin = revisionsPerSecond
+    private static let keptPrefix = "member.before-"
 
     private let path: String
     private let values: OptionValues
@@ -89,9 +92,17 @@ private struct StackedRestore {
         "\(revision)-\(InventoryHash.of("\(revision) \(snapshot.sha256) \(memberList) \(dropsLeases)").prefix(12))"
     }
 
-    func showPlan() {
+    /// The highest revision that this node is known to have had, except through the restore `id`.
+    private func knownRevision(_ state: StaticMember.State?, except id: String = "") throws(SystemError) -> Int64 {
+        let ids = try FileSystem.namesIfExists(in: member.data).filter { $0.hasPrefix(Self.keptPrefix) }.map {
+            $0.dropFirst(Self.keptPrefix.count)
+        }
+        return ids.filter { $0 != id }.compactMap { Int64($0.prefix { $0 != "-" }) }.reduce(state?.revision ?? 0, max)
+    }
+
+    func showPlan() throws(SystemError) {
         let state = member.state()
-        let highest = min(max(snapshot.revision, state?.revision ?? 0), RevisionBump.revisionMax) + RevisionBump.distance
+        let highest = min(max(snapshot.revision, try knownRevision(state)), RevisionBump.revisionMax) + Self.margin
         let id = id(revision: max(highest, Int64(Clock.wall() / 1_000_000_000) * Self.revisionsPerSecond))
         let options = (dropsLeases ? [] : ["--keep-leases"]) + (values.isSet("manifests") ? ["--manifests", values.text("manifests")] : [])
         let arguments = ([path, "--members", memberList] + options + ["--id", id]).map(ShellQuoting.quoted).joined(separator: " ")
@@ -120,9 +131,9 @@ private struct StackedRestore {
         let founders = InitialMembers(token: "restored-\(id)", members: members.map { ($0.name, [$0.peerURL]) })
         guard let own = founders.member(named: member.name) else { unreachable("the list has this node's member") }
         let identity = WALMemberIdentity(member: own.id, cluster: founders.cluster)
-        let (staging, kept) = ("\(member.data)/.restore-\(id)", "\(member.data)/member.before-\(id)")
+        let (staging, kept) = ("\(member.data)/.restore-\(id)", "\(member.data)/\(Self.keptPrefix)\(id)")
         if try !holds(identity, in: member.data) {
-            if let present = member.state()?.revision, present >= revision {
+            if try knownRevision(member.state(), except: id) >= revision {
                 throw OperationError(.refused, text: "this node is past revision \(revision), so the ID is outdated. Run this without --id")
             }
             if try !holds(identity, in: staging + "/data") { try stage(in: staging, id: id, revision: revision) }

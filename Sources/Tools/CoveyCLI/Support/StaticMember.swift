@@ -40,7 +40,9 @@ struct StaticMember: Sendable {
         setAside = FileSystem.parent(of: StateDirectory.absolute(manifests)) + "/etcd.yaml.restoring"
         guard let bytes = try FileSystem.readIfExists(manifest) ?? FileSystem.readIfExists(setAside) else {
             throw OperationError(
-                .refused, text: "there is no \(manifest). If the control plane's etcd is an external cluster, use: \(Remedy.restore)")
+                .refused,
+                text: "there is no \(manifest). If you have moved it away, put it back. "
+                    + "If the control plane's etcd is an external cluster, use: \(Remedy.restore)")
         }
         pod = StaticPod(String(decoding: bytes, as: UTF8.self))
         guard let name = pod.flags["name"], let peerURL = pod.flags["initial-advertise-peer-urls"], let data = pod.flags["data-dir"] else {
