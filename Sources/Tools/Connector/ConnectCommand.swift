@@ -90,6 +90,9 @@ package struct ConnectCommand {
 
     /// A spare has no CA to show, but knows the members.
     private func fetchBulletin(_ member: String, connector: String) throws -> AgentPB.ConnectorBulletin {
+        guard !member.contains("/"), AddressText.isIP(member) || HostPort.split(member)?.port != "2379" else {
+            throw OperationError(.usage, text: "specify only the member's address, without a scheme or its client port")
+        }
         let hasPort = !AddressText.isIP(member) && HostPort.split(member) != nil
         let agent = hasPort ? member : "\(AddressText.inURL(member)):\(AgentInstance.first.metricsPort)"
         let first: AgentPB.ConnectorBulletin
@@ -137,6 +140,9 @@ package struct ConnectCommand {
     private func port(_ kind: Application.Kind, old: Int?) throws -> Int {
         let fixed = values.isSet("port") ? Int(values.unsigned("port")) : old ?? (kind == .kubernetes ? Self.firstPort : nil)
         if let old, fixed == old { return old }
+        guard unit == nil || fixed ?? Self.firstPort >= 1_024 else {
+            throw OperationError(.usage, text: "--port must be at least 1024, because a connector has no privileges")
+        }
         let reserved = try unit?.portsOfOthers() ?? []
         func isFree(_ port: Int) -> Bool {
             guard port > 0, !reserved.contains(port), let address = SocketAddress.literal(host: "127.0.0.1", port: String(port)) else {

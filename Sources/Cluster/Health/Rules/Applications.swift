@@ -279,7 +279,8 @@ package struct Applications {
                 }
                 guard isConclusive, !isConnected(connector) else { return nil }
                 let check = Remedy.checkConnector(application: application.name, host: connector.name)
-                return Symptom(.connector, .degraded, "\(name) is not connected to any member", [check])
+                return Symptom(
+                    .connector, .degraded, "\(name) is not connected to any member", [check, .connect(application: application.name)])
             }
         }
     }
