@@ -1610,7 +1610,9 @@ def test_a_rotation_of_the_client_ca_names_idle_holders_and_their_status_says_wh
     cluster = Deployment(env, directory, voters=1).bootstrap()
     bob = cluster.add_operator("bob", "--full")
     cluster.operator.covey("certs", "issue", "weekly")
-    assert "client weekly, operator bob" in cluster.operator.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", "--yes")
+    rotate = ["certs", "rotate-ca", "client", "--quiet-period", "0s", "--yes"]
+    assert "weekly" in cluster.operator.covey(*rotate, code=4)
+    assert "client weekly, operator bob" in cluster.operator.covey(*rotate, "--waive=weekly")
     bob.follow(re.search(r"To get a new one: (.*)", bob.covey("status").output)[1])
     bob.expect_keys()
 
@@ -1633,7 +1635,7 @@ def test_files_that_are_issued_while_a_rotation_waits_lack_the_old_client_ca(env
     assert [file.read_text() for file in files] == [new] * 4
     carol.expect_keys()
     assert cluster.n1.accepts("client", old)
-    operator.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", "--yes")
+    operator.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", "--waive=shop", "--yes")
     carol.expect_keys()
 
 
@@ -1783,7 +1785,8 @@ def test_a_full_operator_outlasts_rotations_repairs_a_host_and_removes_the_found
     assert "through the old client CA" in bob.covey("operator", "revoke", "root", "--yes", code=4)
     assert cluster.n1.accepts("client", shop) and access(bob)["operator", "root"]["state"] == "leaving"
     assert "root has the key of a trusted client CA" in bob.covey("status", code=11)
-    until(lambda: bob.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", code=(0, 4)).code == 0, "the old CA stays")
+    finish = ["certs", "rotate-ca", "client", "--quiet-period", "0s", "--waive=shop"]
+    until(lambda: bob.covey(*finish, code=(0, 4)).code == 0, "the old CA stays")
 
     founder.covey("inventory", "pull", code=(0, 3))
     assert ca_keys(founder).isdisjoint(ca_keys(bob))
