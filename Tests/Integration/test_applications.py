@@ -316,6 +316,9 @@ def test_enabling_authentication_names_who_is_refused(env, directory):
         operator.ctl("user", "add", name, "--no-password")
     assert app.works("a")
     operator.configure(auth=AUTHENTICATION)
+    assert "CUTS OFF app: there will be no user app with a role" in operator.covey("apply", code=3)
+    operator.ctl("role", "add", "own")
+    operator.ctl("user", "grant-role", "app", "own")
     plan = operator.covey("apply", code=3)
     assert "CUTS OFF kubeadm" in plan and "CUTS OFF patroni: it uses the JSON gateway" in plan and "CUTS OFF app" not in plan
 

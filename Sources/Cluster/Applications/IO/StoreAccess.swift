@@ -27,11 +27,8 @@ struct StoreAccess {
             access.roles.append(.init(name: text(name), grants: grants))
         }
         for name in try await call(RPC.Auth.userList, AuthUserListRequest(), AuthUserListResponse.self).users {
-            var user = AgentPB.AccessUser(name: text(name))
-            if access.roles.contains(where: { $0.name == AgentPB.Access.role(ofUser: user.name) }) {
-                user.roles = try await call(RPC.Auth.userGet, AuthUserGetRequest(name: name), AuthUserGetResponse.self).roles.map(text)
-            }
-            access.users.append(user)
+            let roles = try await call(RPC.Auth.userGet, AuthUserGetRequest(name: name), AuthUserGetResponse.self).roles
+            access.users.append(.init(name: text(name), roles: roles.map(text)))
         }
         return access
     }

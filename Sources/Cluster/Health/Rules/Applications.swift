@@ -158,7 +158,7 @@ package struct Applications {
         let healthy = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }
         let isEnabling = target.enablesAuthentication && healthy.contains { !$0.isAuthenticationEnabled }
         let wanted = AgentPB.Access(of: record, under: target)
-        var users = Set((access?.users ?? []).map(\.name) + wanted.users.map(\.name) + ["root"])
+        var users = Set((access?.users ?? []).filter { !$0.roles.isEmpty }.map(\.name) + wanted.users.map(\.name) + ["root"])
         var deleted: Set<String> = []
         let changes = access?.changes(to: wanted) ?? []
         for case .deleteUser(let name) in changes { deleted.insert(name) }
@@ -177,14 +177,15 @@ package struct Applications {
             if seen.contains(where: { $0.serial == credential.serial && $0.usesGateway }) {
                 found.append((name, "\(gateway). \(declare)"))
             } else if !users.contains(credential.user) {
-                found.append((name, "there will be no user \(credential.user). \(declare)"))
+                found.append((name, "there will be no user \(credential.user) with a role. \(declare)"))
             } else if !credential.isDeclared, !hasSeen(credential.serial), !wanted.users.contains(where: { $0.name == credential.user }) {
                 found.append((name, "this happens only if \(gateway), as Patroni does. No member has seen it"))
             }
         }
         guard isEnabling else { return found }
         for client in unlisted where client.usesGateway || !users.contains(client.name) {
-            found.append((client.label, "\(client.usesGateway ? gateway : "it needs a password, or a user of its name"). \(declare)"))
+            found.append(
+                (client.label, "\(client.usesGateway ? gateway : "it needs a password, or a user of its name with a role"). \(declare)"))
         }
         guard !seesClients || inventory.clientCA.isNone else { return found }
         return found + [("other clients", "those without a user are refused. These members do not report who is connected")]
