@@ -299,10 +299,12 @@ def test_the_loss_of_endpoints_is_announced(env, directory, kind):
 def test_an_expiry_is_announced(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     operator = cluster.operator
-    Copied(cluster, "app", "--lifetime=20s")
+    app = Copied(cluster, "app", "--lifetime=20s")
     [finding] = until(lambda: findings(cluster, "application.expiry"), "the expiry is not announced")
     assert "certificate of app" in finding["cause"]
     operator.follow(finding["remedies"][0])
+    app.renew()
+    assert app.works("a")
     operator.wait_until_healthy(["n1"])
 
 

@@ -206,7 +206,7 @@ package struct Applications {
     // MARK: Symptoms
 
     var symptoms: [Symptom] {
-        var found = expiringCredentials + expiringConnections + shrunkenEndpoints + connectorProblems
+        var found = expiringCredentials + expiringConnections + unusedSuccessors + shrunkenEndpoints + connectorProblems
         let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
             found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
@@ -251,6 +251,20 @@ package struct Applications {
             else { return nil }
             let name = credential.map { "\(holder(of: $0)) at \(client.address)" } ?? client.label
             return Symptom(.applicationExpiry, .degraded, "\(name) uses a certificate that \(state). Give it a new one, and restart it")
+        }
+    }
+
+    /// An idle application shows nothing, and a new certificate may never have been copied to it.
+    private var unusedSuccessors: [Symptom] {
+        let copies = seesClients ? record.credentials.filter(\.connector.isEmpty) : []
+        return newest.filter(\.connector.isEmpty).compactMap { successor -> Symptom? in
+            let own = copies.filter { $0.owner == successor.owner }
+            guard !seen.contains(where: { client in client.age < Self.day && own.contains { $0.serial == client.serial } }),
+                !hasSeen(successor.serial), let old = own.last(where: { $0.notAfter < successor.notAfter }),
+                now - old.notAfter < 30 * Self.day, let state = expiry(old.notBefore, old.notAfter)
+            else { return nil }
+            let text = "the certificate of \(holder(of: old)) \(state), and no member has seen its successor. Copy that to the application"
+            return Symptom(.applicationExpiry, .degraded, text)
         }
     }
 
