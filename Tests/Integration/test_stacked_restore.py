@@ -141,3 +141,19 @@ def test_nodes_cannot_be_restored_differently(env, directory):
     for node in plane.nodes:
         node.run(*command)
     plane.expect_restored()
+
+
+@pytest.mark.qualify("applications")
+def test_repeated_restores_never_lower_the_revision(env, directory):
+    plane = Plane(env, directory, "covey")
+    first, revisions = plane.nodes[0], []
+    for _ in range(2):
+        command = command_for_nodes(first.plan(plane.snapshot, "--members", plane.members).stdout)
+        for node in plane.nodes:
+            node.run(*command)
+        revisions.append(json.loads(first.ctl("put", "after", "1", "-w", "json").stdout)["header"]["revision"])
+    for node in plane.nodes[1:]:
+        (node.manifests / "etcd.yaml").unlink()
+    until(lambda: "does not respond" in first.plan(plane.snapshot, "--members", plane.members), "the quorum is not lost")
+    identifier = command_for_nodes(first.plan(plane.snapshot, "--members", plane.members).stdout)[-1]
+    assert revisions[0] < revisions[1] < int(identifier.partition("-")[0])
