@@ -3,12 +3,15 @@
 import base64
 import contextlib
 import json
+import os
 import pathlib
 import re
 import shutil
 import signal
 import ssl
+import statistics
 import threading
+import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
@@ -37,11 +40,11 @@ class Client(Machine):
     def files(self):
         return [pathlib.Path(self.settings["ETCDCTL_" + name]) for name in ("CACERT", "KEY", "CERT")]
 
-    def channel(self):
+    def channel(self, endpoint=None):
         """It never reads the files again."""
         tls = grpc.ssl_channel_credentials(*(path.read_bytes() for path in self.files()))
         options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
-        return grpc.secure_channel(self.settings["ETCDCTL_ENDPOINTS"].split(",")[0].removeprefix("https://"), tls, options)
+        return grpc.secure_channel(endpoint or self.settings["ETCDCTL_ENDPOINTS"].split(",")[0].removeprefix("https://"), tls, options)
 
     def post(self, path, body, **headers):
         ca, key, certificate = self.files()
@@ -116,20 +119,26 @@ def call(env, channel, method, **fields):
     return response.FromString(channel.unary_unary(method)(request(**fields).SerializeToString(), timeout=20))
 
 
+def duration(env, channel, method, **fields):
+    start = time.perf_counter()
+    call(env, channel, method, **fields)
+    return time.perf_counter() - start
+
+
 @contextlib.contextmanager
 def writing(env, client, key):
-    """Writes on several connections, which go to different members. No write may fail, and none is retried."""
-    is_over = threading.Event()
+    """Writes on several connections, which go to different members. No write may fail, and none is retried. Yields their durations."""
+    is_over, durations = threading.Event(), []
 
     def write(channel):
         with channel:
             while not is_over.is_set():
-                call(env, channel, "/etcdserverpb.KV/Put", key=key)
+                durations.append(duration(env, channel, "/etcdserverpb.KV/Put", key=key))
 
     with ThreadPoolExecutor(3) as pool:
         writers = [pool.submit(write, client.channel()) for _ in range(3)]
         try:
-            yield
+            yield durations
         finally:
             is_over.set()
     for writer in writers:
@@ -165,6 +174,27 @@ def test_no_write_fails_while_members_are_replaced_and_restarted(env, directory)
     app.run("kill", "-STOP", cluster.n2.server_pid())
     until(lambda: "2 of 3" in app.process.output.partition("3 of 3")[2], "the connector still uses the member", lambda: app.process.output)
     assert all(app.works("/app/a") for _ in range(4))
+
+
+@long
+def test_a_large_store_is_served_through_a_replacement_and_a_restart(env, directory):
+    """With -s, it prints the figures in docs/PERFORMANCE.md."""
+    cluster = Deployment(env, directory, auth=AUTHENTICATION, storage="{maxFsyncP99: 1s, quota: 1GiB}").bootstrap()
+    app = Connected(cluster, "app")
+    admit(cluster, app)
+    app.process.wait_for("3 of 3")
+    with app.channel() as proxied, app.channel(f"{cluster.n1.address}:{cluster.n1.ports['client']}") as direct:
+        read = dict(method="/etcdserverpb.KV/Range", key=b"/app/a", serializable=True)
+        reads = [(duration(env, direct, **read), duration(env, proxied, **read)) for _ in range(5000)]
+        print("\nmedian read: %.3f ms directly, %.3f ms through the connector" % tuple(statistics.median(one) * 1000 for one in zip(*reads)))
+        for index in range(10_000):
+            call(env, proxied, "/etcdserverpb.KV/Put", key=b"/app/%d" % index, value=os.urandom(50_000))
+    for operation in (["member", "replace", "n1", "n4", "--yes"], ["restart", "--soak=0s"]):
+        with writing(env, app, b"/app/a") as durations:
+            cluster.operator.covey(*operation)
+        print("%s: the longest of %d writes took %.3f s" % (operation[0], len(durations), max(durations)))
+    peak = int(re.search(r"VmHWM:\s*(\d+) kB", pathlib.Path(f"/proc/{app.process.popen.pid}/status").read_text())[1]) / 1024
+    print("the connector's peak memory: %.1f MiB" % peak)
 
 
 @pytest.mark.parametrize("kind", ENGINES)
