@@ -242,9 +242,13 @@ def test_a_connector_survives_a_reboot_and_is_removed(site, options):
     process = host.property(unit, "MainPID")
     assert sh(host, connect) == done.stdout and host.property(unit, "MainPID") == process
     assert re.search(r"CapEff:\s0+\n", sh(host, f"cat /proc/{process}/status")) and host.property(unit, "User") == "app"
+    # Like Patroni, which releases its lock when it stops.
+    sh(host, f"cat > /root/stop <<'END'\n{done.stdout}etcdctl put /app/stopping 1 && etcdctl put /app/stopped yes\nEND")
+    sh(host, "systemd-run --remain-after-exit -p After=network.target -p 'ExecStop=/bin/sh /root/stop' true")
     host.wait_rebooted(host.reboot())
     until(lambda: "3 of 3" in host.property(unit, "StatusText"), 60, "the connector has not returned")
     host.run(put)
+    assert "yes" in sh(host, done.stdout + "etcdctl get /app/stopped")
 
     sh(host, "/root/covey connect app --remove")
     assert sh(host, "find /etc/systemd /var/lib/covey-connector /opt -path '*connector*' ! -type d") == ""

@@ -242,7 +242,9 @@ package enum UnitFiles {
         [Unit]
         Description=Covey connector of \(application)
         Documentation=man:covey-connect(1)
-        After=network.target
+        # Applications are ordered after this target. So they stop first, and can release their locks at a shutdown.
+        Before=network.target
+        Wants=network.target
         StartLimitIntervalSec=0
 
         [Service]
