@@ -267,6 +267,14 @@ def test_a_connector_of_another_cluster_is_not_admitted_and_ignores_its_bulletin
         assert not message("ConnectorBulletin").FromString(page.read()).certificate
 
 
+def test_a_connector_with_a_password_is_not_admitted_under_another_name(env, directory):
+    cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION).bootstrap()
+    patroni = Connected(cluster, "shop", "patroni")
+    patroni.name = "postgres"
+    declare(cluster, patroni)
+    assert "list it under shop" in cluster.operator.covey("apply", code=2)
+
+
 @pytest.mark.parametrize("kind", ENGINES)
 def test_connectors_follow_rotations_of_the_client_ca(env, directory, kind):
     cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION, server=server_setting(env, kind)).bootstrap()

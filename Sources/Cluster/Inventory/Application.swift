@@ -77,17 +77,17 @@ package struct ConnectorEntry: Sendable, Equatable {
 
     package init?(_ text: String) {
         guard text.hasPrefix(Self.version), let bytes = Base64.decode(text.dropFirst(Self.version.count).utf8),
-            [0, Self.hashBytes].contains(bytes.count - Self.pointBytes - Self.pinBytes)
+            case let loginBytes = bytes.count - Self.pointBytes - Self.pinBytes, loginBytes == 0 || loginBytes > Self.hashBytes
         else { return nil }
         self.bytes = bytes
     }
 
     /// Nil unless the key is a P-256 key.
-    package init?(publicKeyPEM: [UInt8], caFingerprint: [UInt8], passwordHash: [UInt8]) {
+    package init?(publicKeyPEM: [UInt8], caFingerprint: [UInt8], passwordHash: String, application: String) {
         let body = publicKeyPEM.split(separator: 0x0a).filter { $0.first != 0x2d }.joined()
         guard let der = Base64.decode(body), der.starts(with: Self.keyHeader) else { return nil }
-        self.init(
-            Self.version + Base64.encode(Array(der.dropFirst(Self.keyHeader.count)) + caFingerprint.prefix(Self.pinBytes) + passwordHash))
+        let login = passwordHash.isEmpty ? [] : Array((passwordHash + application).utf8)
+        self.init(Self.version + Base64.encode(Array(der.dropFirst(Self.keyHeader.count)) + caFingerprint.prefix(Self.pinBytes) + login))
     }
 
     package var text: String { Self.version + Base64.encode(bytes) }
@@ -98,8 +98,11 @@ package struct ConnectorEntry: Sendable, Equatable {
         return Array("-----BEGIN PUBLIC KEY-----\n\(body.prefix(64))\n\(body.dropFirst(64))\n-----END PUBLIC KEY-----\n".utf8)
     }
 
+    private var login: ArraySlice<UInt8> { bytes.dropFirst(Self.pointBytes + Self.pinBytes) }
     /// Empty if the connector has no password.
-    package var passwordHash: String { String(decoding: bytes.dropFirst(Self.pointBytes + Self.pinBytes), as: UTF8.self) }
+    package var passwordHash: String { String(decoding: login.prefix(Self.hashBytes), as: UTF8.self) }
+    /// With a password, the application's name is a part of the user's in its configuration. Otherwise any name works, and this is nil.
+    var application: String? { login.isEmpty ? nil : String(decoding: login.dropFirst(Self.hashBytes), as: UTF8.self) }
 
     /// Whether this is the CA that the connector was shown when it was installed.
     package func trusts(caFingerprint: [UInt8]) -> Bool {
@@ -131,6 +134,9 @@ extension Inventory {
                 let own = "\(path).connectors.\(connector.name)"
                 if connector.entry.passwordHash.isEmpty == application.kind.usesPassword {
                     report(own, "was made for another kind of application", "connect that host again, with --kind \(application.kind)")
+                } else if let other = connector.entry.application, other != application.name {
+                    let name = ValidatedName(other)?.description ?? "another name"
+                    report(own, "logs in as a user of \(name)", "list it under \(name), or connect that host again as \(application.name)")
                 }
                 if let first = owners.updateValue(own, forKey: connector.entry.publicKeyPEM) {
                     report(own, "has the same key as \(first)", "each host and application needs a connector of its own")

@@ -123,7 +123,8 @@ package struct ConnectCommand {
         if !isTrusted || kind.usesPassword == state.password.isEmpty {
             let secret = kind.usesPassword ? try ApplicationCertificates.newPassword() : (password: "", hash: "")
             let key = try PrivateKey(pem: state.key).publicPEM
-            guard let entry = ConnectorEntry(publicKeyPEM: key, caFingerprint: ca.fingerprint, passwordHash: Array(secret.hash.utf8)) else {
+            guard let entry = ConnectorEntry(publicKeyPEM: key, caFingerprint: ca.fingerprint, passwordHash: secret.hash, application: name)
+            else {
                 throw OperationError(text: "\(directory.path) has a key of another type than P-256")
             }
             state = .init(application: name, uid: state.uid, key: state.key, password: secret.password, entry: entry.text, bundle: ca.pem)
