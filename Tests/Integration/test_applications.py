@@ -389,6 +389,25 @@ def test_a_rotation_waits_for_an_idle_application(env, directory):
     assert app.works("a")
 
 
+def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory):
+    cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION).bootstrap()
+    operator = cluster.operator
+    operator.ctl("snapshot", "save", "old.db")
+    app = Copied(cluster, "app")
+    operator.ctl("user", "add", "app", "--no-password")
+    operator.ctl("user", "grant-role", "app", "root")
+    assert app.works("/app/a") and not findings(cluster, "application.access")
+
+    assert "MAY CUT OFF app" in operator.covey("restore", "old.db", "--yes")
+    assert not app.works("/app/a")
+    [finding] = until(lambda: findings(cluster, "application.access"), "the missing user is not noticed")
+    assert "no user app" in finding["cause"]
+    operator.configure(applications="{app: {write: [/app/]}}")
+    operator.covey("apply")
+    assert app.works("/app/a")
+    operator.wait_until_healthy(["n1"])
+
+
 @pytest.mark.parametrize("kind", ENGINES)
 def test_a_restore_returns_no_lock_unless_the_leases_are_kept(env, directory, kind):
     operator = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap().operator

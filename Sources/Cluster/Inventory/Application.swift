@@ -155,7 +155,3 @@ extension Inventory {
         return found
     }
 }
-
-extension Inventory {
-    package var listsPatroni: Bool { applications.contains { $0.kind == .patroni } }
-}

@@ -11,6 +11,7 @@ package struct Applications {
     private static let day: Int64 = 86_400
     /// A connector that runs reaches every member within this many seconds.
     private static let connectorTimeMax: Int64 = 30
+    private static let adviceToDeclare = "List it in spec.applications, and give it its credential: docs/how-to/applications.md"
 
     private let record: ClusterRecord
     private let view: ClusterView
@@ -52,6 +53,11 @@ package struct Applications {
     private var unlisted: [AgentPB.SeenClient] {
         let known = Set((record.issued + record.revoked).map(\.serial))
         return seen.filter { $0.age < Self.day && $0.name != "root" && !known.contains($0.serial) }
+    }
+
+    /// The newest credential of each application that the inventory does not list, and whose user therefore is only in the store.
+    private var unmanaged: [Credential] {
+        newest.filter { one in one.notAfter > now && !inventory.applications.contains { $0.name == one.application } }
     }
 
     package func hasSeen(_ serial: String) -> Bool { seen.contains { $0.serial == serial } }
@@ -163,7 +169,7 @@ package struct Applications {
         let changes = access?.changes(to: wanted) ?? []
         for case .deleteUser(let name) in changes { deleted.insert(name) }
         users.subtract(deleted)
-        let declare = "First list it in spec.applications, and give it its credential: docs/how-to/applications.md"
+        let declare = Self.adviceToDeclare
         let gateway = "it uses the JSON gateway, which then refuses a certificate with a common name"
         var found: Reasons = []
         for case .revokeRole("root", let user) in changes where !inventory.applications.contains(where: { $0.name == user }) {
@@ -203,10 +209,18 @@ package struct Applications {
         return shrinking + (seesClients ? [] : ["these members do not report their clients, so only what Covey has handed out was checked"])
     }
 
+    /// For the plan of a restore; empty if all known applications are in the inventory.
+    package var restoreNotice: String {
+        guard !unmanaged.isEmpty else { return "" }
+        return "  - MAY CUT OFF \(unmanaged.map(holder).joined(separator: ", ")): users, roles and whether authentication is enabled "
+            + "are restored too. Only the applications in spec.applications get their present users back.\n"
+    }
+
     // MARK: Symptoms
 
     var symptoms: [Symptom] {
         var found = expiringCredentials + expiringConnections + unusedSuccessors + shrunkenEndpoints + connectorProblems
+        found += missingUsers
         let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
             found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
@@ -265,6 +279,16 @@ package struct Applications {
             else { return nil }
             let text = "the certificate of \(holder(of: old)) \(state), and no member has seen its successor. Copy that to the application"
             return Symptom(.applicationExpiry, .degraded, text)
+        }
+    }
+
+    /// A restore, or a command of `covey ctl`, may have deleted the user or enabled authentication.
+    private var missingUsers: [Symptom] {
+        guard let access, view.members.values.contains(where: { $0.isHealthy && $0.isAuthenticationEnabled }) else { return [] }
+        let users = access.users.filter { !$0.roles.isEmpty }.map(\.name)
+        return unmanaged.filter { one in !users.contains(one.user) && seen.contains { $0.name == one.user && $0.age < Self.day } }.map {
+            let text = "\(holder(of: $0)) connects, but authentication is enabled, and there is no user \($0.user) with a role"
+            return Symptom(.applicationAccess, .degraded, "\(text). \(Self.adviceToDeclare)")
         }
     }
 

@@ -91,7 +91,7 @@ extension Subcommand {
                 + "  - LOST: everything that is not in that data. \(current ?? "No reachable host has current data.")\n"
                 + (command.inventory.voters.contains { $0.name == host }
                     ? "" : "  - \(host) is a spare, and becomes an additional voter. Afterwards, \(Remedy.apply) removes it again.\n")
-                + LeaseNotice.text(nil, areDropped: recovery.dropsLeases, listsPatroni: command.inventory.listsPatroni)
+                + session.restoreNotice(leasedKeys: nil, areDropped: recovery.dropsLeases, view)
                 + UnreachableHostsNotice.confirmationText(view))
         try await session.coordinator.run(recovery, view: view)
         return 0

@@ -46,7 +46,7 @@ extension Subcommand {
             // Without a lost write, every lock still has its latest holder.
             let leases =
                 recovery.dropsLeases
-                ? LeaseNotice.text(nil, areDropped: !command.flag("keep-leases"), listsPatroni: command.inventory.listsPatroni) : ""
+                ? session.restoreNotice(leasedKeys: nil, areDropped: !command.flag("keep-leases"), view) : ""
             if command.flag("keep-leases") { recovery.dropsLeases = false }
             session.console.show(notice + leases)
             try await session.coordinator.run(recovery, view: view)
@@ -69,8 +69,7 @@ extension Subcommand {
         spec.branchRevision = backup.revision
         spec.dropsLeases = !command.flag("keep-leases")
         let recovery = DisasterRecovery(spec, fetchedTo: file.path, storedRecord: stored?.newest)
-        session.console.show(
-            notice + LeaseNotice.text(snapshot.leasedKeys, areDropped: spec.dropsLeases, listsPatroni: command.inventory.listsPatroni))
+        session.console.show(notice + session.restoreNotice(leasedKeys: snapshot.leasedKeys, areDropped: spec.dropsLeases, view))
         try await session.coordinator.run(recovery, view: view)
         return 0
     }

@@ -181,7 +181,7 @@ private struct RestoreBackupCommand {
         let dropsLeases = !command.flag("keep-leases")
         let text =
             lossSummary(backup, path, seen, view, host)
-            + LeaseNotice.text(backup.leasedKeys, areDropped: dropsLeases, listsPatroni: command.inventory.listsPatroni)
+            + session.restoreNotice(leasedKeys: backup.leasedKeys, areDropped: dropsLeases, view)
             + (fetched?.givesUpRevocations == true ? Self.lostRevocationsNotice : "") + UnreachableHostsNotice.confirmationText(view)
         guard !command.values.bool("dry-run") else {
             if TerminalOutput.isJSONMode.isSet {
@@ -316,6 +316,14 @@ private struct RestoreBackupCommand {
             lines.append("LOST: everything that clients write until the members are stopped.")
         }
         return "\(cluster) will be restored from this backup, starting on \(host):\n" + lines.map { "  - \($0)\n" }.joined()
+    }
+}
+
+extension OperatorSession {
+    /// What applications lose besides data if the cluster goes back in time.
+    func restoreNotice(leasedKeys: [(prefix: String, count: Int64)]?, areDropped: Bool, _ view: ClusterView) -> String {
+        LeaseNotice.text(leasedKeys, areDropped: areDropped, listsPatroni: inventory.applications.contains { $0.kind == .patroni })
+            + (Applications(view, now: runtime.now)?.restoreNotice ?? "")
     }
 }
 
