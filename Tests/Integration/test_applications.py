@@ -19,7 +19,7 @@ import grpc
 import pytest
 
 from harness.addresses import free_port
-from harness.agents import AGENT_METRICS_PORT, Credentials, Deployment, Machine, Process, message, server_setting, until
+from harness.agents import AGENT_METRICS_PORT, Credentials, Deployment, Machine, Process, message, openssl, server_setting, until
 
 pytestmark = pytest.mark.thorough
 
@@ -387,6 +387,39 @@ def test_a_rotation_waits_for_an_idle_application(env, directory):
     assert app.works("a")
     until(lambda: "has replaced" in cluster.operator.covey(*rotate, code=(0, 4)), "the rotation does not end")
     assert app.works("a")
+
+
+@long
+def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
+    def create(name):
+        ca = Credentials.at(f"{directory}/{name}")
+        openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "3000", "-subj", "/CN=" + name,
+                "-keyout", ca.key, "-out", ca.certificate, "-addext", "keyUsage=keyCertSign,cRLSign")
+        return ca
+
+    def renew(*bundle, options=(), code=0):
+        own.certificate.write_text("".join(ca.certificate.read_text() for ca in bundle))
+        shutil.copy(bundle[0].key, own.key)
+        return cluster.operator.covey("certs", "renew", *options, code=code)
+
+    old, new, unknown = create("old"), create("new"), create("unknown")
+    own = old.copy(f"{directory}/own")
+    tls = "{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key)
+    cluster = Deployment(env, directory, voters=1, tls=tls).bootstrap()
+    app, copy = Connected(cluster, "app"), Copied(cluster, "hand")
+    admit(cluster, app)
+    renew(old, new)
+    until(lambda: app.files()[0].read_text().count("BEGIN") == 2, "the connector lacks the new CA")
+    assert "CUTS OFF hand: it was not given the new CA" in renew(new, old, code=3) and copy.works("a")
+    copy.renew()
+    for bundle in ((new, old), (new,)):
+        renew(*bundle)
+        assert copy.works("a")
+    until(lambda: app.works("a"), "the connector has not followed")
+
+    assert "CUTS OFF the connectors of app" in renew(unknown, new, options=["--yes"])
+    assert "CUTS OFF hand: its certificate is from a CA that leaves" in renew(unknown, options=["--yes"])
+    until(lambda: any("hand is from a CA" in one["cause"] for one in findings(cluster, "application.access")), "hand is not reported")
 
 
 def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory):

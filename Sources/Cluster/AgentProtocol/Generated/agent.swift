@@ -3560,12 +3560,13 @@ package enum AgentPB {
         package var connector: String = ""
         package var der: Bytes = []
         package var isDeclared: Bool = false
+        package var cas: [String] = []
 
         package init() {}
         package init(
             ca: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0, hasCaKeys: Bool = false,
             address: String = "", notBefore: Int64 = 0, endpoints: [String] = [], passwordHash: String = "", connector: String = "",
-            der: Bytes = [], isDeclared: Bool = false
+            der: Bytes = [], isDeclared: Bool = false, cas: [String] = []
         ) {
             self.ca = ca
             self.serial = serial
@@ -3580,6 +3581,7 @@ package enum AgentPB {
             self.connector = connector
             self.der = der
             self.isDeclared = isDeclared
+            self.cas = cas
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -3598,12 +3600,14 @@ package enum AgentPB {
                 case 11: try reader.read(&connector)
                 case 12: try reader.read(&der)
                 case 13: try reader.read(&isDeclared)
+                case 14: try reader.read(&cas)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(14, cas)
             writer.field(13, isDeclared)
             writer.field(12, der)
             writer.field(11, connector)
@@ -3635,6 +3639,7 @@ package enum AgentPB {
                 FieldDescriptor(11, "connector", .string),
                 FieldDescriptor(12, "der", .bytes),
                 FieldDescriptor(13, "is_declared", .bool),
+                FieldDescriptor(14, "cas", .string, .repeated),
             ])
     }
 

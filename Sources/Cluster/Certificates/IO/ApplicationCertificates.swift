@@ -46,6 +46,8 @@ package struct ApplicationCertificates {
         credential.notBefore = leaf.notBefore
         credential.passwordHash = passwordHash
         credential.isDeclared = isDeclared
+        let others = try Certificate.chain(pem: cas.bundleForClients).map(\.fingerprint).filter { $0 != issuer.certificate.fingerprint }
+        credential.cas = ([issuer.certificate.fingerprint] + others).map { Hexadecimal.encode($0) }
         return (leaf, credential)
     }
 
@@ -82,6 +84,7 @@ package struct ApplicationCertificates {
                     seconds: application.lifetime, now: now)
                 credential.connector = id
                 credential.der = leaf.der
+                credential.cas = []
                 update.credentials.append(credential)
             }
         }

@@ -62,6 +62,12 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 
     package func fingerprint(_ role: CARole) -> String? { cas.localCA(CAKind(role)).map { Hexadecimal.encode($0.certificate.fingerprint) } }
 
+    package func trustedFingerprints(_ role: CARole) throws(OperationError) -> [String] {
+        do throws(PKIError) {
+            return try Certificate.chain(pem: bundle(role)).map { Hexadecimal.encode($0.fingerprint) }
+        } catch { throw OperationError(error) }
+    }
+
     package var lostCAs: [CARole] { CARole.allCases.filter { cas.currentCA(CAKind($0)) != nil && cas.localCA(CAKind($0)) == nil } }
 
     package func replaceLostCA(_ role: CARole) throws(OperationError) {

@@ -17,7 +17,10 @@ package struct CertificateRenewal: Procedure {
         if Self.newOwnCAs(inventory, view, coordinator.environment).isEmpty {
             try CertificateProvisioner.checkCanProvision(arguments, inventory, view, coordinator.environment)
         }
-        return Proposal()
+        guard inventory.clientCA.files != nil, let issuer = coordinator.environment.certificates, let ca = issuer.fingerprint(.client),
+            let applications = Applications(view, now: coordinator.environment.runtime.now)
+        else { return Proposal() }
+        return Proposal(impact: Impact(losses: applications.losses(ifIssuedBy: ca, trusting: try issuer.trustedFingerprints(.client))))
     }
 
     /// The user's CAs that the members do not trust yet, and whose bundle has another one. If the old key is lost, the new CA has to come

@@ -152,6 +152,8 @@ package protocol CertificateIssuer: Sendable {
     func bundle(_ role: CARole) -> [UInt8]
     /// The SHA-256 of the issuing CA's certificate; nil if its key is not on this machine.
     func fingerprint(_ role: CARole) -> String?
+    /// The SHA-256 of each certificate in `bundle`.
+    func trustedFingerprints(_ role: CARole) throws(OperationError) -> [String]
     /// The CAs that this machine knows, but whose keys were lost.
     var lostCAs: [CARole] { get }
     /// Creates a CA that takes over at once. The lost one stays trusted until its rotation is completed.

@@ -60,6 +60,12 @@ package struct Applications {
         newest.filter { one in one.notAfter > now && !inventory.applications.contains { $0.name == one.application } }
     }
 
+    /// False if members have reported their client CAs, and none has this one.
+    private func isTrusted(_ ca: String) -> Bool {
+        let bundles = inventory.voters.compactMap { view.agents[$0.name]?.clientTrustDigests }.filter { !$0.isEmpty }
+        return bundles.isEmpty || bundles.contains { $0.contains(ca) }
+    }
+
     package func hasSeen(_ serial: String) -> Bool { seen.contains { $0.serial == serial } }
 
     /// Whether the application has loaded this credential, or does so for its next connection. A connector's own use shows only that the
@@ -197,6 +203,24 @@ package struct Applications {
         return found + [("other clients", "those without a user are refused. These members do not report who is connected")]
     }
 
+    /// What applications lose if the members get certificates from this CA of the user's, and trust only these CAs.
+    package func losses(ifIssuedBy ca: String, trusting trusted: [String]) -> [Loss] {
+        let copies = newest.compactMap { credential -> Loss? in
+            guard let name = credential.application, let issuer = credential.cas.first, credential.notAfter > now, isTrusted(issuer) else {
+                return nil
+            }
+            let renew = "\(Remedy.issueCertificate(application: name)), and give it the new files"
+            guard trusted.contains(issuer) else {
+                return .application(name, "its certificate is from a CA that leaves the bundle. First run \(renew)")
+            }
+            return credential.cas.contains(ca) ? nil : .application(name, "it was not given the new CA. First run \(renew)")
+        }
+        // A connector takes a new CA only with the signature of one that it has.
+        let connected = isTrusted(ca) ? [] : inventory.applications.filter { !$0.connectors.isEmpty }.map(\.name)
+        let reason = "they cannot verify the new CA. Afterwards, run on their hosts, and apply the new entries"
+        return copies + connected.map { .application("the connectors of \($0)", "\(reason): \(Remedy.connect(application: $0))") }
+    }
+
     /// For a plan that takes endpoints away, on what could not be checked.
     package func notes(under target: Inventory) -> [String] {
         let after = target.voters.map(\.clientURL)
@@ -220,7 +244,7 @@ package struct Applications {
 
     var symptoms: [Symptom] {
         var found = expiringCredentials + expiringConnections + unusedSuccessors + shrunkenEndpoints + connectorProblems
-        found += missingUsers
+        found += missingUsers + distrustedCredentials
         let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
             found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
@@ -289,6 +313,16 @@ package struct Applications {
         return unmanaged.filter { one in !users.contains(one.user) && seen.contains { $0.name == one.user && $0.age < Self.day } }.map {
             let text = "\(holder(of: $0)) connects, but authentication is enabled, and there is no user \($0.user) with a role"
             return Symptom(.applicationAccess, .degraded, "\(text). \(Self.adviceToDeclare)")
+        }
+    }
+
+    private var distrustedCredentials: [Symptom] {
+        newest.compactMap { credential in
+            guard let name = credential.application, let ca = credential.cas.first, credential.notAfter > now, !isTrusted(ca) else {
+                return nil
+            }
+            let remedies: [Remedy] = [.issueCertificate(application: name), .revokeCertificate(application: name)]
+            return Symptom(.applicationAccess, .degraded, "the certificate of \(name) is from a CA that no member trusts", remedies)
         }
     }
 
