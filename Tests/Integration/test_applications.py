@@ -252,6 +252,19 @@ def test_each_application_has_only_its_own_access_until_it_is_removed(env, direc
 
 
 @long
+def test_a_member_without_its_agent_is_named_when_a_connector_is_removed(env, directory):
+    cluster = Deployment(env, directory, auth=AUTHENTICATION).bootstrap()
+    staying, leaving = (Connected(cluster, "app", host=host) for host in ("web1", "web2"))
+    admit(cluster, staying, leaving)
+    cluster.n3.agent.send(signal.SIGSTOP)
+    declare(cluster, staying)
+    assert re.search(r"n3.*STILL ACCEPTS", cluster.operator.covey("apply", "--yes", code=4).output)
+    assert "n3 may still accept" in findings(cluster, "application.access")[0]["cause"]
+    cluster.n3.agent.send(signal.SIGCONT)
+    until(lambda: not cluster.n3.accepts("client", leaving.client_credentials()), "the member has not learned of the revocation")
+
+
+@long
 def test_a_connector_of_another_cluster_is_not_admitted_and_ignores_its_bulletins(env, directory):
     cluster, other = (Deployment(env, f"{directory}/{name}", voters=1).bootstrap() for name in ("one", "other"))
     app = Connected(other, "app", "patroni")

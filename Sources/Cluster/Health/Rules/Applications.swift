@@ -244,7 +244,7 @@ package struct Applications {
 
     var symptoms: [Symptom] {
         var found = expiringCredentials + expiringConnections + unusedSuccessors + shrunkenEndpoints + connectorProblems
-        found += missingUsers + distrustedCredentials
+        found += missingUsers + distrustedCredentials + unconfirmedRevocations
         let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
             found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
@@ -323,6 +323,14 @@ package struct Applications {
             }
             let remedies: [Remedy] = [.issueCertificate(application: name), .revokeCertificate(application: name)]
             return Symptom(.applicationAccess, .degraded, "the certificate of \(name) is from a CA that no member trusts", remedies)
+        }
+    }
+
+    private var unconfirmedRevocations: [Symptom] {
+        let names = Set(record.revoked.filter { $0.notAfter > now }.compactMap(\.application)).sorted().joined(separator: ", ")
+        return inventory.voters.filter { !names.isEmpty && view.agents[$0.name] == nil && view.members[$0.name]?.isHealthy == true }.map {
+            let text = "without its agent, \($0.name) may still accept revoked certificates of \(names)"
+            return Symptom(.applicationAccess, on: $0.name, .healthy, text, [.startAgent(host: $0.name, unit: $0.instance.unit)])
         }
     }
 

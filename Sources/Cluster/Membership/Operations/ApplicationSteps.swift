@@ -1,5 +1,6 @@
 // Gives applications what the operation's inventory says, and takes it from those that it no longer has (ADR 55).
 
+import Advice
 import AgentProtocol
 import Inventory
 import Rules
@@ -14,6 +15,7 @@ package struct ApplicationSteps: Sendable {
         let hasRevoked = try await revokeFormerCredentials()
         let isCertified = try await ConnectorSteps(operation).certify()
         try await updateAccess()
+        if hasRevoked { await reportMembersWithoutRevocations() }
         if hasRevoked, operation.inventory.engine != .covey { try await endOpenConnections() }
         if isCertified { try await ConnectorSteps(operation).waitForCertificates() }
     }
@@ -41,6 +43,15 @@ package struct ApplicationSteps: Sendable {
                 return wanted.roles.isEmpty ? .done : .wait("no member reports them")
             }
             return access.changes(to: wanted).isEmpty ? .done : .call(.configureApplications)
+        }
+    }
+
+    /// A member learns of a revocation only through its agent.
+    private func reportMembersWithoutRevocations() async {
+        let view = await operation.observe(.hosts)
+        for host in operation.voters where view.records[host] == nil || view.lacksRevocations(host) {
+            let start = Remedy.startAgent(host: host, unit: view.instance.unit)
+            operation.console.log(host, "! if its member runs, it STILL ACCEPTS the revoked certificates until its agent is back: \(start)")
         }
     }
 
