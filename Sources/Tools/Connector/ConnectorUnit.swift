@@ -31,8 +31,9 @@ struct ConnectorUnit {
         let installed = try FileSystem.readIfExists("/etc/systemd/system/covey-connector@\(application).service") ?? []
         let present = String(decoding: installed, as: UTF8.self).split(separator: "\n").first { $0.hasPrefix("User=") }?.dropFirst(5)
         self.application = application
-        // A user's name has at most 31 characters.
-        self.user = (user == "root" ? nil : user ?? present.map(String.init)) ?? String("connector-\(application)".prefix(31))
+        // A user's name has at most 31 characters. Two applications that shared a user could read each other's keys.
+        let own = application.count <= 20 ? application : "\(application.prefix(12))-\(InventoryHash.of(application).prefix(8))"
+        self.user = (user == "root" ? nil : user ?? present.map(String.init)) ?? "connector-\(own)"
         directory = ConnectorDirectory(path: "\(ConnectorDirectory.parent)/\(application)")
     }
 
