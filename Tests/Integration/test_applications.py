@@ -484,3 +484,4 @@ def test_an_application_moves_from_a_copied_certificate_to_a_connector(env, dire
     assert "Nothing to do" in operator.covey("apply")
     assert "CUTS OFF" not in operator.covey("member", "replace", "n1", "n2", "--yes")
     until(lambda: connected.works("/app/b"), "the connector has not followed")
+    assert "CUTS OFF app" in operator.covey("decommission", code=3)

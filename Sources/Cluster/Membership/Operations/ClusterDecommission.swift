@@ -16,6 +16,8 @@ package struct ClusterDecommission: Procedure {
         let members = try coordinator.checking { try view.activeMembership() }.members.map(\.name)
         try view.record?.inventory.inventory.refuseToStop(members)
         var proposal = Proposal(impact: .endingTimelines(view, clearing: members))
+        let applications = Set((view.record?.content.credentials ?? []).compactMap(\.application)).sorted()
+        proposal.impact.losses += applications.map { .application($0, "its cluster ends") }
         let revision = view.members.values.filter(\.isHealthy).compactMap(\.facts?.revision).min() ?? 0
         proposal.requiresAllHosts = true
         proposal.change = { $0.raiseRevisionFloor(to: revision) }
