@@ -186,7 +186,8 @@ def test_a_large_store_is_served_through_a_replacement_and_a_restart(env, direct
     with app.channel() as proxied, app.channel(f"{cluster.n1.address}:{cluster.n1.ports['client']}") as direct:
         read = dict(method="/etcdserverpb.KV/Range", key=b"/app/a", serializable=True)
         reads = [(duration(env, direct, **read), duration(env, proxied, **read)) for _ in range(5000)]
-        print("\nmedian read: %.3f ms directly, %.3f ms through the connector" % tuple(statistics.median(one) * 1000 for one in zip(*reads)))
+        medians = tuple(statistics.median(one) * 1000 for one in zip(*reads))
+        print("\nmedian read: %.3f ms directly, %.3f ms through the connector" % medians)
         for index in range(10_000):
             call(env, proxied, "/etcdserverpb.KV/Put", key=b"/app/%d" % index, value=os.urandom(50_000))
     for operation in (["member", "replace", "n1", "n4", "--yes"], ["restart", "--soak=0s"]):
