@@ -119,6 +119,6 @@ def test_cluster_and_backup_of_a_release_are_opened(env, directory, version):
 
     operator.ctl("del", "--prefix", "data/")
     unsigned = ["--accept-unsigned"] if version.startswith("0.1.") else []
-    operator.covey("restore", "--target", cluster.directory / "backups", "--identity", "backup.key", "--yes", *unsigned)
+    operator.covey("restore", "--target", cluster.directory / "backups", "--identity", "backup.key", "--keep-leases", "--yes", *unsigned)
     operator.wait_until_healthy()
     expect_contents(operator, expected, has_same_revisions=False)
