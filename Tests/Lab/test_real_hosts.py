@@ -80,10 +80,14 @@ def test_a_bind_mount_does_not_hide_a_late_disk(site, point, source, between):
     site.wait_for_status(f"kv2: {point} is not mounted")
     site.run("covey member rebuild kv2 --yes", status=3)
     sh(late, disk)
-    for _, target in binds:
-        site.wait_for_status(f"Run umount {target} first")
+    steps = {f"Run umount {binds[0][1]} first": f"umount {binds[0][1]}; mount -a"}
+    if between:
+        # That has bound the second directory again, on top of its private mount.
+        steps["Restart the agent"] = f"systemctl restart {AGENT}"
+    for advice, command in steps.items():
+        site.wait_for_status(advice)
         site.run("covey member rebuild kv2 --yes", status=3)
-        sh(late, f"umount {target}; mount -a")
+        sh(late, command)
     site.expect_intact()
     assert site.member_ids() == members
 

@@ -44,6 +44,13 @@ package struct DataMounts {
             else { continue }
             return "\(path) was bound before the file system of \(source) was mounted. Run umount \(path) first"
         }
+        // What is mounted on top of a private mount does not enter the agent's sandbox.
+        let own = MountTable(parsing: try machine.disk.textOrEmpty(machine.paths.root + "/proc/self/mountinfo"))
+        if ServiceSandbox.obstacle(to: directories[0], isWritten: false) == nil, let seen = own.mount(of: directories[0]),
+            let real = table.mount(of: directories[0]), seen.device != real.device
+        {
+            return "the agent does not see the file system that is now mounted at \(real.path). Restart the agent"
+        }
         return nil
     }
 
