@@ -204,9 +204,11 @@ def test_a_spare_that_cannot_start_the_unit_costs_no_member(site):
     for setting, cause in obstacles.items():
         sh(site.extra, f"mkdir -p {dropin}; echo '{setting}' > {dropin}/site.conf")
         assert cause in site.run("covey member replace kv2 kv4 --yes", status=3)
-    sh(site.extra, f"rm -r {dropin}; mount -t tmpfs -o nr_inodes=1 full /var/log")
+    sh(site.extra, f"""
+        rm -r {dropin}; mount -t tmpfs -o nr_inodes=2 full /mnt; mkdir /mnt/journal
+        mount --bind /var/log/journal /mnt/journal; mount --rbind /mnt /var/log""")
     assert "No space left" in site.run("covey member replace kv2 kv4 --yes", status=3)
-    sh(site.extra, "umount /var/log; systemd-run --unit=other systemd-socket-activate --listen 127.0.0.1:2381 cat")
+    sh(site.extra, "umount -l /var/log; systemd-run --unit=other systemd-socket-activate --listen 127.0.0.1:2381 cat")
     assert "port.2381" in site.run("covey host preflight", status=1)
     site.run("covey member replace kv2 kv4 --yes", status=3)
     sh(site.extra, "systemctl stop other")
