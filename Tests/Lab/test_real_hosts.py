@@ -261,6 +261,24 @@ def test_a_connector_survives_a_reboot_and_is_removed(site, options):
     site.wait_for_status("application.connector")
 
 
+def test_the_last_member_that_a_connector_reaches_is_not_removed_unasked(site, options):
+    site.describe()
+    site.add_spare()
+    site.create()
+    host = site.extra
+    host.put(options.covey, "/root/covey", mode=0o755)
+    done = host.run(["/root/covey", "connect", "app", site.hosts[0].address])
+    site.edit("spec:\n", "spec:\n" + done.stderr[done.stderr.index("  applications:"):])
+    for member in site.hosts[1:3]:
+        member.drop(f"ip saddr {host.address} tcp dport 2379", "reject")
+    site.run("covey apply")
+    site.wait_for_status("does not reach kv2, kv3")
+    assert re.search("CUTS OFF app on .*reaches no member that stays", site.run("covey member remove kv1", status=3))
+    site.hosts[1].heal()
+    site.wait_for_status("does not reach kv3")
+    assert "CUTS OFF" not in site.run("covey member replace kv1 kv4 --yes")
+
+
 def test_a_server_that_cannot_start_is_quoted_by_the_bootstrap(site):
     dropin = f"/etc/systemd/system/{UNIT}.d"
     sh(site.hosts[1], f"mkdir -p {dropin}; printf '[Service]\\nLimitFSIZE=1M\\n' > {dropin}/site.conf")

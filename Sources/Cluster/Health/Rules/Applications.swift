@@ -11,6 +11,7 @@ package struct Applications {
     private static let day: Int64 = 86_400
     /// A connector that runs reaches every member within this many seconds.
     private static let connectorTimeMax: Int64 = 30
+    package static let adviceToOpenPorts = "Let its host reach the ports of all cluster hosts: docs/how-to/ports-and-firewall.md"
     private static let adviceToDeclare = "List it in spec.applications, and give it its credential: docs/how-to/applications.md"
 
     private let record: ClusterRecord
@@ -79,9 +80,32 @@ package struct Applications {
     }
 
     /// Whether the connector, or its application, uses any of its certificates now.
-    package func isConnected(_ connector: Application.Connector) -> Bool {
+    private func isConnected(_ connector: Application.Connector) -> Bool { !members(reachedBy: connector).isEmpty }
+
+    /// A connector probes every member, so one that does not see it is out of its reach.
+    private func members(reachedBy connector: Application.Connector, within seconds: Int64 = connectorTimeMax) -> Set<String> {
         let serials = valid.filter { $0.connector == connector.entry.id }.map(\.serial)
-        return seen.contains { $0.age < Self.connectorTimeMax && serials.contains($0.serial) }
+        return Set(reports.filter { $1.entries.contains { $0.age < seconds && serials.contains($0.serial) } }.keys)
+    }
+
+    /// Those that have run for long enough to have seen every connector that can reach them.
+    private var settledMembers: Set<String> { Set(reports.filter { $1.knownSeconds >= Self.connectorTimeMax }.keys) }
+
+    private func connectors(where isIncluded: (Application.Connector) -> Bool) -> [String] {
+        inventory.applications.flatMap { application in
+            application.connectors.filter(isIncluded).map { "\(application.name) on \($0.name)" }
+        }
+    }
+
+    /// The connectors that reach some of these members, and no other.
+    package func connectors(reachingOnly hosts: Set<String>) -> [String] {
+        connectors { isConnected($0) && members(reachedBy: $0).isSubset(of: hosts) }
+    }
+
+    /// The connectors that no living member has ever seen, and that may therefore depend on a dead one.
+    package var unseenConnectors: [String] {
+        guard !settledMembers.isEmpty else { return [] }
+        return connectors { one in valid.contains { $0.connector == one.entry.id } && members(reachedBy: one, within: .max).isEmpty }
     }
 
     /// The application, and the host if it has a connector.
@@ -156,6 +180,10 @@ package struct Applications {
                 let again = Remedy.connect(application: application.name)
                 found.append(("\(application.name) on \(connector.name)", "its connector \(state). Afterwards, run there: \(again)"))
             }
+        }
+        let leaving = Set(inventory.voters.filter { !after.contains($0.clientURL) }.map(\.name))
+        if !settledMembers.isSubset(of: leaving) {
+            found += connectors(reachingOnly: leaving).map { ($0, "its connector reaches no member that stays. \(Self.adviceToOpenPorts)") }
         }
         let staying = inventory.voters.filter { after.contains($0.clientURL) }.compactMap { reports[$0.name] }.flatMap(\.entries)
         for client in unlisted where client.age == 0 && !staying.contains(where: { $0.serial == client.serial }) {
@@ -350,7 +378,6 @@ package struct Applications {
 
     private var connectorProblems: [Symptom] {
         guard record.openOperation == nil else { return [] }
-        let isConclusive = reports.values.contains { $0.knownSeconds >= Self.connectorTimeMax }
         return inventory.applications.flatMap { application in
             application.connectors.compactMap { connector in
                 let name = "the connector of \(application.name) on \(connector.name)"
@@ -358,8 +385,14 @@ package struct Applications {
                     let text = "\(name) has no certificate. If the client CA was lost, it needs a new entry"
                     return Symptom(.connector, .degraded, text, [.apply, .connect(application: application.name)])
                 }
-                guard isConclusive, !isConnected(connector) else { return nil }
+                let missing = settledMembers.subtracting(members(reachedBy: connector)).sorted()
+                guard !missing.isEmpty else { return nil }
                 let check = Remedy.checkConnector(application: application.name, host: connector.name)
+                if isConnected(connector) {
+                    let isFragile = inventory.voters.count - missing.count <= inventory.tolerance
+                    let text = "\(name) does not reach \(missing.joined(separator: ", ")). \(Self.adviceToOpenPorts)"
+                    return Symptom(.connector, isFragile ? .degraded : .healthy, text, [check])
+                }
                 return Symptom(
                     .connector, .degraded, "\(name) is not connected to any member", [check, .connect(application: application.name)])
             }

@@ -48,8 +48,13 @@ package struct MaintenanceRules: Sendable {
                 return .waiting(HealthProblem.pendingReplacement(of: name))
             }
             // The host may return, whereas a replacement would cut these off for good.
-            let dependent = Applications(view, now: wall)?.dependingOn(name, missing: detector.suspects).first
-            let candidates = candidates(for: name).filter { dependent == nil || $0 == name }
+            let applications = Applications(view, now: wall)
+            let dependent = applications?.dependingOn(name, missing: detector.suspects).first
+            let connector = applications?.unseenConnectors.first
+            let candidates = candidates(for: name).filter { dependent == nil && connector == nil || $0 == name }
+            if let connector, candidates.isEmpty {
+                return .needsOperator("\(name) is dead, and is not replaced: the connector of \(connector) has reached no other member")
+            }
             if let dependent, candidates.isEmpty {
                 let update = Remedy.printEndpoints(application: dependent)
                 return .needsOperator("\(name) is dead, and is not replaced: it is the last endpoint of \(dependent). First run: \(update)")

@@ -6,6 +6,9 @@ import Inventory
 import Rules
 
 package struct ApplicationSteps: Sendable {
+    /// A connector finds a new member within two.
+    private static let connectorSeconds = 20
+
     private let operation: OpenOperation
     private var isOperator: Bool { operation.environment.signatures.principal.isOperator }
 
@@ -18,6 +21,24 @@ package struct ApplicationSteps: Sendable {
         if hasRevoked { await reportMembersWithoutRevocations() }
         if hasRevoked, operation.inventory.engine != .covey { try await endOpenConnections() }
         if isCertified { try await ConnectorSteps(operation).waitForCertificates() }
+    }
+
+    /// A plan cannot know whether connectors will reach the members that it adds.
+    func waitUntilConnectorsCanLeave(_ host: String) async throws(OperationError) {
+        guard operation.inventory.applications.contains(where: { !$0.connectors.isEmpty }),
+            !operation.inventory.voters.contains(where: { $0.name == host })
+        else { return }
+        let end = operation.runtime.deadline(.seconds(Self.connectorSeconds))
+        while true {
+            let applications = Applications(await operation.probeMembers(isDetailed: true), now: operation.runtime.now)
+            let dependent = applications?.connectors(reachingOnly: [host]).first { !operation.record.allows(.application($0, "")) }
+            guard let dependent else { return }
+            guard operation.runtime.monotonic < end else {
+                let text = "\(host) was not removed, because the connector of \(dependent) reaches no other member"
+                throw OperationError(.stopped, text: "\(text). \(Applications.adviceToOpenPorts)")
+            }
+            try await operation.runtime.pause(.milliseconds(300), before: "removing \(host)")
+        }
     }
 
     /// The store's users are as old as its data, and its members have no clients yet.

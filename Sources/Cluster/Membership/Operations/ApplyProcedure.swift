@@ -365,6 +365,7 @@ package final class ApplyProcedure: Procedure {
             return phase {
                 // A host that gets a new member keeps the certificates that were prepared for it.
                 let keeping = plan.joining.contains(name) ? try await certificates.serials(of: name) : []
+                try await ApplicationSteps(operation).waitUntilConnectorsCanLeave(name)
                 try await members.remove(name, id: id, tolerance: tolerance, keeping: keeping)
                 if plan.joining.contains(name), operation.record.allows(.quarantine(host: name)) { try await hosts.clearForNewMember(name) }
             }
