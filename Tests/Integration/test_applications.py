@@ -348,6 +348,15 @@ def test_the_loss_of_endpoints_is_announced(env, directory, kind):
     operator.wait_until_healthy(["n2"])
 
 
+@long
+def test_draining_the_only_endpoint_is_announced(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app = Copied(cluster, "app")
+    cluster.operator.covey("member", "add", "n2", "n3", "--yes")
+    assert "CUTS OFF app" in cluster.operator.covey("host", "drain", "n1", code=3) and app.works("a")
+    cluster.operator.covey("host", "drain", "n2")
+
+
 def test_an_expiry_is_announced(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     operator = cluster.operator

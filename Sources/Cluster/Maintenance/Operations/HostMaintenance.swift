@@ -15,7 +15,14 @@ package struct HostDrain: Procedure {
     package init(_ arguments: [String], _ options: OperationOptions) { (self.arguments, self.options) = (arguments, options) }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        try await RollingRestart(arguments, options).proposeStop(coordinator, view, isResuming: isResuming)
+        var proposal = try await RollingRestart(arguments, options).proposeStop(coordinator, view, isResuming: isResuming)
+        guard !isResuming, let host = arguments.first, let applications = Applications(view, now: coordinator.environment.runtime.now)
+        else {
+            return proposal
+        }
+        let names = applications.dependingOn(host, missing: view.record?.drained ?? []) + applications.connectors(reachingOnly: [host])
+        proposal.impact.losses += names.map { .application($0, "\(host) is its only endpoint, and stays stopped") }
+        return proposal
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
