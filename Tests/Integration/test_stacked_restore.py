@@ -125,6 +125,9 @@ def test_nodes_cannot_be_restored_differently(env, directory):
     plane = Plane(env, directory, "covey")
     first, second, third = plane.nodes
     assert "lacks this node's member" in first.plan(plane.snapshot, "--members", plane.members.partition(",")[2], code=3)
+    copy = shutil.copy(first.manifests / "etcd.yaml", first.manifests / "etcd.yaml.bak")
+    assert "etcd.yaml.bak" in first.plan(plane.snapshot, "--members", plane.members, code=3)
+    copy.unlink()
     assert "NOT LISTED: cp3" in first.plan(plane.snapshot, "--members", plane.members.rpartition(",")[0])
 
     command = command_for_nodes(first.plan(plane.snapshot, "--members", plane.members).stdout)

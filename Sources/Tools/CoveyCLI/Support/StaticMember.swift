@@ -57,6 +57,12 @@ struct StaticMember: Sendable {
         if let flag = ["wal-dir", "force-new-cluster"].first(where: { String(decoding: bytes, as: UTF8.self).contains("--\($0)") }) {
             throw OperationError(.refused, text: "the restored member would not run with --\(flag). Remove that from \(manifest)")
         }
+        for name in try FileSystem.names(in: manifests) where name != "etcd.yaml" && !name.hasPrefix(".") {
+            guard case let path = "\(manifests)/\(name)", try FileSystem.status(path).isRegularFile,
+                StaticPod(String(decoding: try FileSystem.read(path), as: UTF8.self)).flags["data-dir"] == data
+            else { continue }
+            throw OperationError(.refused, text: "the kubelet would keep the member running from \(path). Move that out of \(manifests)")
+        }
     }
 
     // MARK: Stopping and starting
