@@ -157,6 +157,9 @@ package struct Applications {
                 found.append((application.name, "the inventory no longer has it, so its credentials are revoked and its users deleted"))
                 continue
             }
+            if application.kind == .kubernetes, successor.kind != .kubernetes {
+                found.append((application.name, "it can no longer compact"))
+            }
             guard case let prefixes = application.prefixes(lostIn: successor), !prefixes.isEmpty else { continue }
             found.append((application.name, "it loses access to \(prefixes.joined(separator: ", "))"))
         }
