@@ -81,6 +81,7 @@ def identities(site):
 def authentication(site):
     site.operator.run("covey certs issue nobody; covey ctl user add nobody --no-password")
     assert "permission denied" in site.operator.run(". nobody/env; covey ctl get key", status=[1])
+    site.operator.run("covey certs revoke nobody --yes")
 
 
 @item("connectors")
