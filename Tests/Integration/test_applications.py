@@ -194,8 +194,7 @@ def test_a_large_store_is_served_through_a_replacement_and_a_restart(env, direct
         with writing(env, app, b"/app/a") as durations:
             cluster.operator.covey(*operation)
         print("%s: the longest of %d writes took %.3f s" % (operation[0], len(durations), max(durations)))
-    peak = int(re.search(r"VmHWM:\s*(\d+) kB", pathlib.Path(f"/proc/{app.process.popen.pid}/status").read_text())[1]) / 1024
-    print("the connector's peak memory: %.1f MiB" % peak)
+    print("the connector's memory:", *re.findall(r"(?:VmHWM|RssAnon).*", pathlib.Path(f"/proc/{app.process.popen.pid}/status").read_text()))
 
 
 @pytest.mark.parametrize("kind", ENGINES)
