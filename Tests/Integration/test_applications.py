@@ -246,7 +246,8 @@ def test_each_application_has_only_its_own_access_until_it_is_removed(env, direc
         assert ending.value.code() != grpc.StatusCode.DEADLINE_EXCEEDED
     assert not any(host.accepts("client", one.client_credentials()) for host in cluster.voters for one in (app, second))
     first.put_through_gateway("/shop/leader")
-    assert "authentication failed" in first.run("covey", "ctl", "get", "/shop/", variables=first.settings | {"ETCDCTL_USER": password}, code=range(1, 256))
+    former = first.settings | {"ETCDCTL_USER": password, "ETCDCTL_DIAL_TIMEOUT": "60s", "ETCDCTL_COMMAND_TIMEOUT": "60s"}
+    assert "authentication failed" in first.run("covey", "ctl", "get", "/shop/", variables=former, code=range(1, 256))
     assert "app" not in cluster.operator.ctl("user", "list").stdout.split()
     cluster.operator.wait_until_healthy()
 

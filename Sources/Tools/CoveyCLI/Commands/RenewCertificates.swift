@@ -9,7 +9,9 @@ import Rules
 
 extension Subcommand {
     static let renewCertificates = Subcommand.onCluster(
-        Command("renew", "[HOST...]", "renew keys and certificates, host by host, without a restart", options: CommonOptions.standard)
+        Command(
+            "renew", "[HOST...]", "renew keys and certificates, host by host, without a restart",
+            options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
         let view = await session.reader.observe(.hosts)
         let members = try session.selectedMembers(command.words, view)
@@ -23,7 +25,7 @@ extension Subcommand {
             description: """
                 Uses only the agents' connections, so it needs neither quorum nor valid member certificates.
                 Without arguments, it repairs the hosts whose agents report a problem.
-                """, options: CommonOptions.standard)
+                """, options: CommonOptions.standard + [CommonOptions.yes])
     ) { command, session throws(OperationError) in
         let view = await session.reader.observe(.hosts)
         let members = try session.selectedMembers(command.words, view)
