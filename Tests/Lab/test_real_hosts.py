@@ -88,6 +88,10 @@ def test_a_bind_mount_does_not_hide_a_late_disk(site, point, source, between):
         site.wait_for_status(advice)
         site.run("covey member rebuild kv2 --yes", status=3)
         sh(late, command)
+    if between:
+        # The new agent cannot know that the server was waiting for its disk, and was not stopped on purpose.
+        site.wait_for_status("is stopped: covey apply")
+        site.run("covey apply")
     site.expect_intact()
     assert site.member_ids() == members
 
@@ -207,7 +211,7 @@ def test_a_spare_that_cannot_start_the_unit_costs_no_member(site):
     sh(site.extra, f"""
         rm -r {dropin}; mount -t tmpfs -o nr_inodes=2 full /mnt; mkdir /mnt/journal
         mount --bind /var/log/journal /mnt/journal; mount --rbind /mnt /var/log""")
-    assert "No space left" in site.run("covey member replace kv2 kv4 --yes", status=3)
+    assert "step LOGS_DIRECTORY" in site.run("covey member replace kv2 kv4 --yes", status=3)
     sh(site.extra, "umount -l /var/log; systemd-run --unit=other systemd-socket-activate --listen 127.0.0.1:2381 cat")
     assert "port.2381" in site.run("covey host preflight", status=1)
     site.run("covey member replace kv2 kv4 --yes", status=3)
