@@ -246,7 +246,7 @@ def test_hosts_behind_nat_that_cannot_reach_their_own_address(site):
     for host in site.hosts:
         sh(host, "install -d -m 0777 /srv/backup")
     # Usual beside HAProxy or keepalived.
-    sh(site.hosts[1], "echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind")
+    site.route(f"ip netns exec {site.hosts[1].name} sysctl -qw net.ipv4.ip_nonlocal_bind=1")
     site.describe(public, "backup: {targets: {near: /srv/backup}}")
     output = site.run("covey apply", status=3)
     assert output.count("is not an address of this host") == 3 and "spec.network.listen: 0.0.0.0" in output, output
