@@ -253,6 +253,19 @@ def test_each_application_has_only_its_own_access_until_it_is_removed(env, direc
 
 
 @long
+def test_a_member_stays_until_its_connector_has_found_the_successor(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app = Connected(cluster, "app")
+    admit(cluster, app)
+    app.process.wait_for("1 of 1")
+    app.process.send(signal.SIGSTOP)
+    assert "n1 was not removed, because the connector of app" in cluster.operator.covey("member", "replace", "n1", "n2", "--yes", code=4)
+    app.process.send(signal.SIGCONT)
+    cluster.operator.covey("op", "resume")
+    app.wait_for_members(cluster.n2)
+
+
+@long
 def test_a_member_without_its_agent_is_named_when_a_connector_is_removed(env, directory):
     cluster = Deployment(env, directory, auth=AUTHENTICATION).bootstrap()
     staying, leaving = (Connected(cluster, "app", host=host) for host in ("web1", "web2"))

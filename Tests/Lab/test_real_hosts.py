@@ -277,7 +277,7 @@ def test_the_last_member_that_a_connector_reaches_is_not_removed_unasked(site, o
         member.drop(f"ip saddr {host.address} tcp dport 2379", "reject")
     site.run("covey apply")
     site.wait_for_status("does not reach kv2, kv3")
-    assert re.search("CUTS OFF app on .*reaches no member that stays", site.run("covey member remove kv1", status=3))
+    assert re.search("CUTS OFF app on .*reaches no member that stays", site.run("covey member replace kv1 kv4", status=3))
     site.hosts[1].heal()
     site.wait_for_status("does not reach kv3")
     assert "CUTS OFF" not in site.run("covey member replace kv1 kv4 --yes")
