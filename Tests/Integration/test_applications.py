@@ -20,6 +20,7 @@ import pytest
 
 from harness.addresses import free_port
 from harness.agents import AGENT_METRICS_PORT, Credentials, Deployment, Machine, Process, message, openssl, server_setting, until
+from harness.clock import clock_library
 
 pytestmark = pytest.mark.thorough
 
@@ -250,6 +251,16 @@ def test_each_application_has_only_its_own_access_until_it_is_removed(env, direc
     assert "authentication failed" in first.run("covey", "ctl", "get", "/shop/", variables=former, code=range(1, 256))
     assert "app" not in cluster.operator.ctl("user", "list").stdout.split()
     cluster.operator.wait_until_healthy()
+
+
+def test_a_clock_that_is_ahead_issues_no_certificate(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app = Connected(cluster, "app")
+    admit(cluster, app, lifetime="720h")
+    cluster.operator.variables["LD_PRELOAD"] = str(clock_library(cluster.directory, 21 * 86400))
+    for words in (["apply", "--yes"], ["certs", "issue", "other"]):
+        assert "clock is" in cluster.operator.covey(*words, code=3)
+    assert app.works("/app/a")
 
 
 @long

@@ -118,7 +118,7 @@ package struct ConnectCommand {
     {
         let ca = try Certificate.chain(pem: bulletin.ca, source: "the cluster's CA")[0]
         var state = try old ?? AgentPB.ConnectorState(application: name, uid: bulletin.uid, key: PrivateKey.generate().pem)
-        if old != nil { try state.update(from: bulletin) }
+        if old != nil { try state.update(from: bulletin, isAccepted: true) }
         let isTrusted = try old != nil && Certificate.chain(pem: state.bundle).contains { $0.fingerprint == ca.fingerprint }
         if !isTrusted || kind.usesPassword == state.password.isEmpty {
             let secret = kind.usesPassword ? try ApplicationCertificates.newPassword() : (password: "", hash: "")

@@ -147,7 +147,7 @@ final class ConnectorDaemon: ProxyRouting {
             do {
                 guard case let bulletin = try result.get(), bulletin.uid == state.uid else { continue }
                 let old = state
-                try state.update(from: bulletin)
+                try state.update(from: bulletin, isAccepted: lastProbeError.isEmpty || !selection.healthy.isEmpty)
                 if old.bundle != state.bundle { log("the cluster's CAs have changed") }
                 if old.certificate != state.certificate { log("there is a new certificate") }
                 bulletins.append(bulletin)

@@ -50,8 +50,9 @@ extension AgentPB.ConnectorState {
         return (Application.user(of: application, passwordHash: hash), password)
     }
 
-    /// Takes only what a trusted CA has signed, because anybody may have sent the bulletin.
-    mutating func update(from bulletin: AgentPB.ConnectorBulletin) throws(PKIError) {
+    /// Takes only what a trusted CA has signed, because anybody may have sent the bulletin. `isAccepted` is whether a member serves
+    /// the present certificate.
+    mutating func update(from bulletin: AgentPB.ConnectorBulletin, isAccepted: Bool) throws(PKIError) {
         var trusted = try Certificate.chain(pem: bundle)
         for signed in bulletin.trust.suffix(16) {
             guard let trust = signed.verified(by: trusted), trust.uid == uid, trust.number > trustNumber else { continue }
@@ -66,8 +67,8 @@ extension AgentPB.ConnectorState {
         // A host's intermediate CA could certify this key too, but no chain is accepted.
         guard let offered = try? Certificate(der: bulletin.certificate), offered.belongs(to: try PrivateKey(pem: key)), isValid(offered)
         else { return }
-        // An agent may be behind, and an old bulletin may be replayed.
-        if let present = try? Certificate(der: certificate), isValid(present), present.notBefore > offered.notBefore { return }
+        // An agent may be behind, and an old bulletin may be replayed. But a certificate from a wrong clock must not keep out its successor.
+        if isAccepted, let present = try? Certificate(der: certificate), isValid(present), present.notBefore > offered.notBefore { return }
         certificate = bulletin.certificate
     }
 }

@@ -16,7 +16,9 @@ package struct ConnectorSteps: Sendable {
     /// Refuses connectors that this machine could not certify. Returns whether it has anything for connectors.
     static func check(_ target: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError) -> Bool {
         if let issuer = environment.certificates, !issuer.lostCAs.contains(.client) {
-            return try !issuer.connectorUpdate(target, view.record?.content).isEmpty
+            guard try !issuer.connectorUpdate(target, view.record?.content).isEmpty else { return false }
+            try CertificateProvisioner.checkOwnClock(view, environment)
+            return true
         }
         let admitted = view.record?.inventory.inventory.applications.flatMap(\.connectors).map(\.entry) ?? []
         guard let new = target.applications.flatMap(\.connectors).first(where: { !admitted.contains($0.entry) }) else { return false }
@@ -32,6 +34,7 @@ package struct ConnectorSteps: Sendable {
         guard let update = try operation.environment.certificates?.connectorUpdate(operation.inventory, operation.record) else {
             return false
         }
+        if !update.credentials.isEmpty { try CertificateProvisioner.checkOwnClock(await operation.observe(.hosts), operation.environment) }
         try await operation.commit { record in
             for credential in update.credentials { record.issued.add(credential: credential) }
             record.connectorTrust = update.trust ?? record.connectorTrust
