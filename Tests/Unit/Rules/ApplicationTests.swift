@@ -78,6 +78,30 @@ import Testing
         #expect("\(decisions)".contains("last endpoint of app") != isReplaced)
     }
 
+    /// One that has failed together with the member may run on its host.
+    @Test(arguments: [(Int64(0), true), (70, true), (600, false)])
+    func `self-healing keeps the only member that a connector may reach`(age: Int64, isReplaced: Bool) throws {
+        let entry = try #require(ConnectorEntry("v1:" + String(repeating: "A", count: 108)))
+        let spec =
+            "policy: {autoReplace: on, replaceAfter: 60s}\n  applications: {app: {write: [/app/], connectors: {web1: '\(entry.text)'}}}"
+        let document = try Fixture.document(spec: spec)
+        var connected = credential(knowing: [])
+        connected.connector = entry.id
+        var view = try Fixture.view(
+            of: Fixture.record {
+                $0.inventory = document
+                $0.target = document
+                $0.issued = [connected]
+            })
+        for name in ["kv1", "kv2"] { view.members[name]?.clients = .init(knownSeconds: 3_600, entries: [.init(serial: "1", age: age)]) }
+        view.stop("kv3")
+        var detector = FailureDetector(host: "kv1")
+        for time in [0, 30, 60] { detector.record(view, at: .seconds(time), wall: Fixture.now) }
+        let decisions = MaintenanceRules(host: "kv1", view)?.decisions(detector, attempts: 0, at: .seconds(60), wall: Fixture.now) ?? []
+        #expect(decisions.contains(.start(.replace(Replacement(old: "kv3", new: "kv4")))) == isReplaced)
+        #expect("\(decisions)".contains("connector of app on web1") != isReplaced)
+    }
+
     @Test func `only the applications' own users and roles are changed`() throws {
         let wanted = AgentPB.Access(of: try Fixture.document(spec: "applications: {app: {write: [/app/]}}").inventory, [])
         var present = wanted

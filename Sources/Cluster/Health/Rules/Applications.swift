@@ -102,10 +102,11 @@ package struct Applications {
         connectors { isConnected($0) && members(reachedBy: $0).isSubset(of: hosts) }
     }
 
-    /// The connectors that no living member has ever seen, and that may therefore depend on a dead one.
-    package var unseenConnectors: [String] {
+    /// The connectors that the living members had lost before a member died, this long ago, and that may therefore have depended on it.
+    package func connectors(missingForMoreThan absence: Duration) -> [String] {
         guard !settledMembers.isEmpty else { return [] }
-        return connectors { one in valid.contains { $0.connector == one.entry.id } && members(reachedBy: one, within: .max).isEmpty }
+        let seconds = absence.components.seconds + 2 * Self.connectorTimeMax
+        return connectors { one in valid.contains { $0.connector == one.entry.id } && members(reachedBy: one, within: seconds).isEmpty }
     }
 
     /// The application, and the host if it has a connector.

@@ -49,6 +49,9 @@ package struct FailureDetector: Sendable {
     /// The voters that are missing now, for however long.
     package var suspects: [String] { missing.keys.sorted() }
 
+    /// For how long a suspect had been missing at the last observation.
+    func absence(of name: String) -> Duration { observed - (missing[name]?.since ?? observed) }
+
     /// The rest of the grace period; nil if the voter is not known to be missing.
     package func graceLeft(of name: String, _ record: ClusterRecord, at now: Duration) -> Duration? {
         guard now - observed <= Self.gapMax, let since = missing[name]?.since else { return nil }

@@ -50,10 +50,10 @@ package struct MaintenanceRules: Sendable {
             // The host may return, whereas a replacement would cut these off for good.
             let applications = Applications(view, now: wall)
             let dependent = applications?.dependingOn(name, missing: detector.suspects).first
-            let connector = applications?.unseenConnectors.first
+            let connector = applications?.connectors(missingForMoreThan: detector.absence(of: name)).first
             let candidates = candidates(for: name).filter { dependent == nil && connector == nil || $0 == name }
             if let connector, candidates.isEmpty {
-                return .needsOperator("\(name) is dead, and is not replaced: the connector of \(connector) has reached no other member")
+                return .needsOperator("\(name) is dead, and is not replaced: the connector of \(connector) reaches no other member")
             }
             if let dependent, candidates.isEmpty {
                 let update = Remedy.printEndpoints(application: dependent)
