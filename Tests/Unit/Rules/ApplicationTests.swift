@@ -61,6 +61,18 @@ import Testing
         #expect(try applications(seen: [connection]).symptoms.map(\.code) == [.applicationExpiry])
     }
 
+    @Test func `a connector that keeps an expiring certificate is reported, although its application is idle`() throws {
+        let both = [credential(knowing: [], daysLeft: 1), credential(serial: "2", knowing: [])].map {
+            var credential = $0
+            credential.connector = "web1"
+            return credential
+        }
+        let reports = try ["1", "2"].map { serial in
+            try applications(both[0], both[1], seen: [.init(serial: serial, isProbe: true)]).symptoms.map(\.code)
+        }
+        #expect(reports == [[.applicationExpiry], []])
+    }
+
     @Test(arguments: [([3, 5, 6], false), ([2, 3, 6], true)])
     func `self-healing keeps an application's last endpoint`(endpoints: [Int], isReplaced: Bool) throws {
         let document = try Fixture.document(spec: "policy: {autoReplace: on, replaceAfter: 60s}")

@@ -275,7 +275,8 @@ package struct Applications {
     // MARK: Symptoms
 
     var symptoms: [Symptom] {
-        var found = expiringCredentials + expiringConnections + unusedSuccessors + shrunkenEndpoints + connectorProblems
+        var found =
+            expiringCredentials + expiringConnections + unfetchedCertificates + unusedSuccessors + shrunkenEndpoints + connectorProblems
         found += missingUsers + distrustedCredentials + unconfirmedRevocations
         let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
@@ -321,6 +322,17 @@ package struct Applications {
             else { return nil }
             let name = credential.map { "\(holder(of: $0)) at \(client.address)" } ?? client.label
             return Symptom(.applicationExpiry, .degraded, "\(name) uses a certificate that \(state). Give it a new one, and restart it")
+        }
+    }
+
+    private var unfetchedCertificates: [Symptom] {
+        newest.filter { !$0.connector.isEmpty && !hasSeen($0.serial) }.compactMap { successor in
+            let older = record.credentials.filter { $0.connector == successor.connector }
+            guard let old = older.last(where: { one in seen.contains { $0.serial == one.serial && $0.age < Self.connectorTimeMax } }),
+                let state = expiry(old.notBefore, old.notAfter)
+            else { return nil }
+            let text = "the certificate of \(holder(of: old)) \(state), and its connector has not fetched the new one"
+            return Symptom(.applicationExpiry, .degraded, "\(text). \(Self.adviceToOpenPorts)")
         }
     }
 
