@@ -123,6 +123,9 @@ extension Inventory {
         for application in applications {
             let path = "spec.applications.\(application.name)"
             if application.name == "root" { report(path, "root is etcd's administrator", "choose another name") }
+            if engine != .covey, hosts.contains(where: { $0.name == application.name }) {
+                report(path, "etcd's JSON gateway lets any client act as the user that is named like its host", "choose another name")
+            }
             if application.writePrefixes.isEmpty, application.readPrefixes.isEmpty || application.kind == .patroni {
                 let example = application.kind == .patroni ? "/service/SCOPE/, with Patroni's namespace and scope" : "/\(application.name)/"
                 report(path, "lists no keys that it may write", "add write: [PREFIX], such as \(example)")

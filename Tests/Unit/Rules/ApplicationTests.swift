@@ -114,6 +114,15 @@ import Testing
         #expect("\(decisions)".contains("connector of app on web1") != isReplaced)
     }
 
+    @Test func `with etcd, no application is named like a host`() throws {
+        let applications = "applications: {kv1: {write: [/app/]}}"
+        _ = try Fixture.document(spec: applications)
+        let error = #expect(throws: (any Error).self) {
+            try Fixture.document(spec: applications + "\n  server: {engine: etcd, binary: /usr/bin/etcd}")
+        }
+        #expect(String(describing: error).contains("JSON gateway"))
+    }
+
     @Test func `only the applications' own users and roles are changed`() throws {
         let wanted = AgentPB.Access(of: try Fixture.document(spec: "applications: {app: {write: [/app/]}}").inventory, [])
         var present = wanted
