@@ -273,9 +273,11 @@ def test_the_last_member_that_a_connector_reaches_is_not_removed_unasked(site, o
     host.put(options.covey, "/root/covey", mode=0o755)
     done = host.run(["/root/covey", "connect", "app", site.hosts[0].address])
     site.edit("spec:\n", "spec:\n" + done.stderr[done.stderr.index("  applications:"):])
-    for member in site.hosts[1:3]:
-        member.drop(f"ip saddr {host.address} tcp dport 2379", "reject")
     site.run("covey apply")
+    until(lambda: "3 of 3" in host.property("covey-connector@app", "StatusText"), 60, "the connector does not reach all members")
+    # Its connections stay half open.
+    for member in site.hosts[1:3]:
+        member.drop(f"ip saddr {host.address} tcp dport 2379")
     site.wait_for_status("does not reach kv2, kv3")
     assert re.search("CUTS OFF app on .*reaches no member that stays", site.run("covey member replace kv1 kv4", status=3))
     site.hosts[1].heal()

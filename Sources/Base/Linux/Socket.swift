@@ -77,6 +77,13 @@ package enum Socket {
         set(descriptor, Int32(IPPROTO_TCP), TCP_KEEPCNT, 3)
     }
 
+    /// Makes a prepared connection fail when its peer has been silent for this long, also with data in flight.
+    package static func limitSilence(_ descriptor: Int32, seconds: Int32) {
+        set(descriptor, Int32(IPPROTO_TCP), TCP_KEEPIDLE, 2)
+        set(descriptor, Int32(IPPROTO_TCP), TCP_KEEPINTVL, 1)
+        set(descriptor, Int32(IPPROTO_TCP), TCP_USER_TIMEOUT, seconds * 1_000)
+    }
+
     package static func set(_ descriptor: Int32, _ level: Int32, _ option: Int32, _ value: Int32) {
         var value = value
         _ = unsafe setsockopt(descriptor, level, option, &value, socklen_t(MemoryLayout<Int32>.size))

@@ -105,7 +105,9 @@ import Testing
                 $0.target = document
                 $0.issued = [connected]
             })
-        for name in ["kv1", "kv2"] { view.members[name]?.clients = .init(knownSeconds: 3_600, entries: [.init(serial: "1", age: age)]) }
+        for name in ["kv1", "kv2"] {
+            view.members[name]?.clients = .init(knownSeconds: 3_600, entries: [.init(serial: "1", age: age, isProbe: true)])
+        }
         view.stop("kv3")
         var detector = FailureDetector(host: "kv1")
         for time in [0, 30, 60] { detector.record(view, at: .seconds(time), wall: Fixture.now) }

@@ -11,6 +11,8 @@ package struct Applications {
     private static let day: Int64 = 86_400
     /// A connector that runs reaches every member within this many seconds.
     private static let connectorTimeMax: Int64 = 30
+    /// A probe whose connection was closed has a new one within this many seconds.
+    private static let reconnectionTimeMax: Int64 = 4
     package static let adviceToOpenPorts = "Let its host reach the ports of all cluster hosts: docs/how-to/ports-and-firewall.md"
     private static let adviceToDeclare = "List it in spec.applications, and give it its credential: docs/how-to/applications.md"
 
@@ -79,13 +81,13 @@ package struct Applications {
         inventory.applications.contains { $0.name == credential.application && $0.kind != .generic }
     }
 
-    /// Whether the connector, or its application, uses any of its certificates now.
     private func isConnected(_ connector: Application.Connector) -> Bool { !members(reachedBy: connector).isEmpty }
 
-    /// A connector probes every member, so one that does not see it is out of its reach.
+    /// A connector probes every member, so one that does not see it is out of its reach. An application's connections do not count,
+    /// because they may stay open for minutes after their route is gone.
     private func members(reachedBy connector: Application.Connector, within seconds: Int64 = connectorTimeMax) -> Set<String> {
         let serials = valid.filter { $0.connector == connector.entry.id }.map(\.serial)
-        return Set(reports.filter { $1.entries.contains { $0.age < seconds && serials.contains($0.serial) } }.keys)
+        return Set(reports.filter { $1.entries.contains { $0.isProbe && $0.age < seconds && serials.contains($0.serial) } }.keys)
     }
 
     /// Those that have run for long enough to have seen every connector that can reach them.
@@ -99,7 +101,10 @@ package struct Applications {
 
     /// The connectors that reach some of these members, and no other.
     package func connectors(reachingOnly hosts: Set<String>) -> [String] {
-        connectors { isConnected($0) && members(reachedBy: $0).isSubset(of: hosts) }
+        connectors { one in
+            let reached = members(reachedBy: one, within: Self.reconnectionTimeMax)
+            return !reached.isEmpty && reached.isSubset(of: hosts)
+        }
     }
 
     /// The connectors that the living members had lost before a member died, this long ago, and that may therefore have depended on it.

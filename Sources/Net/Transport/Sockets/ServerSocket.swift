@@ -150,6 +150,8 @@ final class ServerSocket: EventHandler {
     private func deliverDecrypted(
         _ plain: [UInt8], _ tls: any TLSEngine, wasEstablished: Bool, _ peer: TLSHandshakeResult?, shouldContinue: Bool
     ) {
+        // An open probe is taken as evidence that its connector reaches this member.
+        if peer?.certificate?.isProbe == true { Socket.limitSilence(descriptor, seconds: 5) }
         if let peer { notifyOwner(.secured(peer)) }
         owner?.received(plain.rawSpan)
         if !shouldContinue {
