@@ -444,9 +444,12 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
                 "-keyout", ca.key, "-out", ca.certificate, "-addext", "keyUsage=keyCertSign,cRLSign")
         return ca
 
-    def renew(*bundle, options=(), code=0):
+    def put(*bundle):
         own.certificate.write_text("".join(ca.certificate.read_text() for ca in bundle))
         shutil.copy(bundle[0].key, own.key)
+
+    def renew(*bundle, options=(), code=0):
+        put(*bundle)
         return cluster.operator.covey("certs", "renew", *options, code=code)
 
     old, new, unknown = create("old"), create("new"), create("unknown")
@@ -455,6 +458,8 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     cluster = Deployment(env, directory, voters=1, tls=tls).bootstrap()
     app, copy = Connected(cluster, "app"), Copied(cluster, "hand")
     admit(cluster, app)
+    put(new, old)
+    assert "covey certs renew" in cluster.operator.covey("apply", code=3) and app.works("a")
     renew(old, new)
     until(lambda: app.files()[0].read_text().count("BEGIN") == 2, "the connector lacks the new CA")
     assert "CUTS OFF hand: it was not given the new CA" in renew(new, old, code=3) and copy.works("a")

@@ -17,6 +17,7 @@ package struct ConnectorSteps: Sendable {
     static func check(_ target: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError) -> Bool {
         if let issuer = environment.certificates, !issuer.lostCAs.contains(.client) {
             guard try !issuer.connectorUpdate(target, view.record?.content).isEmpty else { return false }
+            if let obstacle = try obstacle(target, view, issuer) { throw OperationError(.refused, text: "APPLICATIONS: \(obstacle)") }
             try CertificateProvisioner.checkOwnClock(view, environment)
             return true
         }
@@ -28,13 +29,32 @@ package struct ConnectorSteps: Sendable {
                 + "this change: \(Remedy.show(.operators))")
     }
 
+    /// The user may have changed the files of their own CA. The members must follow that before the connectors do.
+    private static func obstacle(_ inventory: Inventory, _ view: ClusterView, _ issuer: any CertificateIssuer) throws(OperationError)
+        -> String?
+    {
+        guard inventory.clientCA.files != nil else { return nil }
+        let own = Set(try issuer.trustedFingerprints(.client))
+        let behind = view.record?.activeMembership?.voters.first { voter in
+            view.agents[voter.name].map { !$0.clientTrustDigests.isEmpty && Set($0.clientTrustDigests) != own } == true
+        }
+        return behind.map {
+            "connectors get nothing new while \($0.name) has other client CAs than this machine. Run: \(Remedy.renewCertificates(host: nil))"
+        }
+    }
+
     /// Returns whether a connector has a new certificate to fetch.
     @discardableResult
     package func certify() async throws(OperationError) -> Bool {
-        guard let update = try operation.environment.certificates?.connectorUpdate(operation.inventory, operation.record) else {
+        guard let issuer = operation.environment.certificates,
+            case let update = try issuer.connectorUpdate(operation.inventory, operation.record), !update.isEmpty
+        else { return false }
+        let view = await operation.observe(.hosts)
+        if let obstacle = try Self.obstacle(operation.inventory, view, issuer) {
+            operation.console.log("! \(obstacle)")
             return false
         }
-        if !update.credentials.isEmpty { try CertificateProvisioner.checkOwnClock(await operation.observe(.hosts), operation.environment) }
+        try CertificateProvisioner.checkOwnClock(view, operation.environment)
         try await operation.commit { record in
             for credential in update.credentials { record.issued.add(credential: credential) }
             record.connectorTrust = update.trust ?? record.connectorTrust
