@@ -290,6 +290,26 @@ def test_a_member_without_its_agent_is_named_when_a_connector_is_removed(env, di
 
 
 @long
+def test_etcd_is_unhealthy_until_the_restart_that_ends_a_connectors_access(env, directory):
+    cluster = Deployment(env, directory, auth=AUTHENTICATION, server=server_setting(env, "etcd35")).bootstrap()
+    staying, leaving = (Connected(cluster, "app", host=host) for host in ("web1", "web2"))
+    admit(cluster, staying, leaving)
+    with leaving.channel(f"{cluster.n1.address}:{cluster.n1.ports['client']}") as channel:
+        call(env, channel, "/etcdserverpb.KV/Put", key=b"/app/a")
+        cluster.n3.kill()
+        declare(cluster, staying)
+        cluster.operator.covey("apply", "--yes", "--soak=0s", code=4)
+        cluster.operator.covey("op", "abort", "--yes")
+        cluster.n3.start()
+        until(lambda: cluster.operator.covey("apply", "--yes", "--soak=0s", code=range(5)).code == 0, "n3 has not returned")
+        assert {"n1", "n2"} == {one["host"] for one in findings(cluster, "application.access")}
+        cluster.operator.covey("restart", "--soak=0s")
+        with pytest.raises(grpc.RpcError):
+            call(env, channel, "/etcdserverpb.KV/Put", key=b"/app/a")
+    cluster.operator.wait_until_healthy()
+
+
+@long
 def test_a_connector_of_another_cluster_is_not_admitted_and_ignores_its_bulletins(env, directory):
     cluster, other = (Deployment(env, f"{directory}/{name}", voters=1).bootstrap() for name in ("one", "other"))
     app = Connected(other, "app", "patroni")

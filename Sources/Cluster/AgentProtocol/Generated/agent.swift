@@ -1751,6 +1751,7 @@ package enum AgentPB {
         package var rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0)
         package var clients: AgentPB.SeenClients? = nil
         package var access: AgentPB.Access? = nil
+        package var started: Int64 = 0
 
         package init() {}
         package init(
@@ -1760,7 +1761,7 @@ package enum AgentPB {
             errors: [String] = [], readTime: UInt64 = 0, members: [AgentPB.ListedMember] = [], knowsPeers: Bool = false,
             peers: [UInt64] = [], knowsAlarms: Bool = false, alarms: [String] = [], isAuthenticationEnabled: Bool = false,
             rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0), clients: AgentPB.SeenClients? = nil,
-            access: AgentPB.Access? = nil
+            access: AgentPB.Access? = nil, started: Int64 = 0
         ) {
             self.state = state
             self.reason = reason
@@ -1786,6 +1787,7 @@ package enum AgentPB {
             self.rejection = rejection
             self.clients = clients
             self.access = access
+            self.started = started
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1815,12 +1817,14 @@ package enum AgentPB {
                 case 22: try reader.read(&rejection)
                 case 23: try reader.read(&clients)
                 case 24: try reader.read(&access)
+                case 25: try reader.read(&started)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(25, started)
             writer.field(24, access)
             writer.field(23, clients)
             writer.field(22, rejection)
@@ -1874,6 +1878,7 @@ package enum AgentPB {
                 FieldDescriptor(22, "rejection", .enumeration(AgentPB.MemberReport.Rejection.descriptor)),
                 FieldDescriptor(23, "clients", .message({ AgentPB.SeenClients.descriptor }), .explicit),
                 FieldDescriptor(24, "access", .message({ AgentPB.Access.descriptor }), .explicit),
+                FieldDescriptor(25, "started", .int64),
             ])
     }
 

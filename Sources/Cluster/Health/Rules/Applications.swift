@@ -282,7 +282,7 @@ package struct Applications {
     var symptoms: [Symptom] {
         var found =
             expiringCredentials + expiringConnections + unfetchedCertificates + unusedSuccessors + shrunkenEndpoints + connectorProblems
-        found += missingUsers + distrustedCredentials + unconfirmedRevocations
+        found += missingUsers + distrustedCredentials + unconfirmedRevocations + survivingConnections
         let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
             found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
@@ -380,6 +380,19 @@ package struct Applications {
         return inventory.voters.filter { !names.isEmpty && view.agents[$0.name] == nil && view.members[$0.name]?.isHealthy == true }.map {
             let text = "without its agent, \($0.name) may still accept revoked certificates of \(names)"
             return Symptom(.applicationAccess, on: $0.name, .healthy, text, [.startAgent(host: $0.name, unit: $0.instance.unit)])
+        }
+    }
+
+    /// etcd checks for revocation only in a handshake, and the restart that follows one may have been aborted.
+    private var survivingConnections: [Symptom] {
+        guard inventory.engine != .covey, record.openOperation == nil else { return [] }
+        return inventory.voters.compactMap { host in
+            // It derives its start from the time of the boot, which is rounded.
+            guard let started = view.members[host.name]?.started,
+                let name = record.revoked.last(where: { $0.application != nil && $0.revoked > started + 2 })?.application
+            else { return nil }
+            let text = "\(host.name) still serves any connections that \(name) has opened with a certificate that is now revoked"
+            return Symptom(.applicationAccess, on: host.name, .degraded, text, [.restart(host: nil)])
         }
     }
 
