@@ -71,6 +71,8 @@ import Testing
             try applications(both[0], both[1], seen: [.init(serial: serial, isProbe: true)]).symptoms.map(\.code)
         }
         #expect(reports == [[.applicationExpiry], []])
+        // Its lifetime has been shortened.
+        #expect(try applications(both[1], both[0]).symptoms.map(\.remedies) == [[.apply]])
     }
 
     @Test(arguments: [([3, 5, 6], false), ([2, 3, 6], true)])

@@ -297,10 +297,12 @@ package struct Applications {
             ? "expires in \(CertificateExpiry.span(notAfter - now))" : "expired \(CertificateExpiry.span(now - notAfter)) ago"
     }
 
-    /// Of each holder, the one that lasts longest.
+    /// Of each holder, the one that lasts longest. A connector keeps only the one that was issued last.
     private var newest: [Credential] {
         let groups = Dictionary(grouping: record.credentials) { "\($0.owner) \($0.connector)" }
-        return groups.sorted { $0.key < $1.key }.compactMap { $0.value.max { $0.notAfter < $1.notAfter } }
+        return groups.sorted { $0.key < $1.key }.compactMap { _, own in
+            own[0].connector.isEmpty ? own.max { $0.notAfter < $1.notAfter } : own.last
+        }
     }
 
     private var expiringCredentials: [Symptom] {
