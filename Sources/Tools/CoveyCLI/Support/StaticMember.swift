@@ -58,7 +58,7 @@ struct StaticMember: Sendable {
             throw OperationError(.refused, text: "the restored member would not run with --\(flag). Remove that from \(manifest)")
         }
         for name in try FileSystem.names(in: manifests) where name != "etcd.yaml" && !name.hasPrefix(".") {
-            guard case let path = "\(manifests)/\(name)", try FileSystem.status(path).isRegularFile,
+            guard case let path = "\(manifests)/\(name)", try FileSystem.statusIfExists(path)?.isRegularFile == true,
                 StaticPod(String(decoding: try FileSystem.read(path), as: UTF8.self)).flags["data-dir"] == data
             else { continue }
             throw OperationError(.refused, text: "the kubelet would keep the member running from \(path). Move that out of \(manifests)")
