@@ -67,7 +67,8 @@ extension AgentPB.ConnectorState {
         // A host's intermediate CA could certify this key too, but no chain is accepted.
         guard let offered = try? Certificate(der: bulletin.certificate), offered.belongs(to: try PrivateKey(pem: key)), isValid(offered)
         else { return }
-        // An agent may be behind, and an old bulletin may be replayed. But a certificate from a wrong clock must not keep out its successor.
+        // An agent may be behind, and an old bulletin may be replayed.
+        // But a certificate from a wrong clock must not keep out its successor.
         if isAccepted, let present = try? Certificate(der: certificate), isValid(present), present.notBefore > offered.notBefore { return }
         certificate = bulletin.certificate
     }

@@ -18,7 +18,7 @@ package struct ConnectorSteps: Sendable {
         if let issuer = environment.certificates, !issuer.lostCAs.contains(.client) {
             guard try !issuer.connectorUpdate(target, view.record?.content).isEmpty else { return false }
             if let obstacle = try obstacle(target, view, issuer) { throw OperationError(.refused, text: "APPLICATIONS: \(obstacle)") }
-            try CertificateProvisioner.checkOwnClock(view, environment)
+            try environment.checkOwnClock(view)
             return true
         }
         let admitted = view.record?.inventory.inventory.applications.flatMap(\.connectors).map(\.entry) ?? []
@@ -39,7 +39,8 @@ package struct ConnectorSteps: Sendable {
             view.agents[voter.name].map { !$0.clientTrustDigests.isEmpty && Set($0.clientTrustDigests) != own } == true
         }
         return behind.map {
-            "connectors get nothing new while \($0.name) has other client CAs than this machine. Run: \(Remedy.renewCertificates(host: nil))"
+            "connectors get nothing new while \($0.name) has other client CAs than this machine. "
+                + "Run: \(Remedy.renewCertificates(host: nil))"
         }
     }
 
@@ -54,7 +55,7 @@ package struct ConnectorSteps: Sendable {
             operation.console.log("! \(obstacle)")
             return false
         }
-        try CertificateProvisioner.checkOwnClock(view, operation.environment)
+        try operation.environment.checkOwnClock(view)
         try await operation.commit { record in
             for credential in update.credentials { record.issued.add(credential: credential) }
             record.connectorTrust = update.trust ?? record.connectorTrust

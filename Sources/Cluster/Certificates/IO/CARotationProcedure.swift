@@ -102,7 +102,7 @@ package struct CARotationProcedure: Procedure {
                 text: "the agents on \(unreachable.joined(separator: ", ")) are unreachable, but every host must receive the new CA. "
                     + "Start the agents. If the hosts are lost: \(removal)")
         }
-        try CertificateProvisioner.checkOwnClock(view, coordinator.environment)
+        try coordinator.environment.checkOwnClock(view)
         let undone = try undoneRotations(coordinator.environment, view)
         if role != .agent { try coordinator.checking { try view.checkEngine(of: inventory, on: membership.members.map(\.name)) } }
         if role != .agent, undone.isEmpty {

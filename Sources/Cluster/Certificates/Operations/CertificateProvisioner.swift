@@ -191,17 +191,6 @@ package struct CertificateProvisioner: Sendable {
         }
     }
 
-    /// The hosts would reject what this machine issues as not yet valid, until its clock's time has come.
-    package static func checkOwnClock(_ view: ClusterView, _ environment: Environment) throws(OperationError) {
-        let ahead = view.agents.values.map { environment.runtime.now - $0.wallClock / 1_000_000_000 }
-            .filter { $0 > RenewalRules.clockOffsetMax }
-        guard ahead.count * 2 > view.agents.count, let offset = ahead.min() else { return }
-        throw OperationError(
-            .refused,
-            text: "CLOCK: this machine's clock is \(CertificateExpiry.span(offset)) ahead of most hosts', so it cannot issue "
-                + "certificates. Synchronize the clocks: \(Remedy.synchronizeClock(host: "this machine"))")
-    }
-
     private static func hasValidCertificates(_ host: String, _ view: ClusterView) -> Bool {
         let held = view.agents[host]?.certificates ?? []
         return !held.isEmpty && held.allSatisfy(\.problem.isEmpty)
@@ -236,7 +225,7 @@ package struct CertificateProvisioner: Sendable {
                     "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Ask a full operator "
                     + "(\(Remedy.show(.operators))), or restore them here: \(Remedy.importRecoveryKit())")
         }
-        try checkOwnClock(view, environment)
+        try environment.checkOwnClock(view)
         // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.
         if view.ledger?.isClosed == true, view.record?.openOperation?.isRecovery == true { return issuer }
         guard let role = untrustedCAs(of: issuer, inventory, view).first else { return issuer }

@@ -1,6 +1,7 @@
 // The interfaces through which operations reach the world. The commands and the agents' reconciler implement them with the network, files
 // and the terminal; the simulator implements them with a model. Nothing in this module has any other side effect.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Protobuf
@@ -209,5 +210,18 @@ extension Runtime {
             try checkInterruption(before: next)
             await sleep(min(.milliseconds(500), .nanoseconds(end - now)))
         }
+    }
+}
+
+extension Environment {
+    /// The hosts would reject what this machine issues as not yet valid, until its clock's time has come.
+    package func checkOwnClock(_ view: ClusterView) throws(OperationError) {
+        let ahead = view.agents.values.map { runtime.now - $0.wallClock / 1_000_000_000 }
+            .filter { $0 > RenewalRules.clockOffsetMax }
+        guard ahead.count * 2 > view.agents.count, let offset = ahead.min() else { return }
+        throw OperationError(
+            .refused,
+            text: "CLOCK: this machine's clock is \(CertificateExpiry.span(offset)) ahead of most hosts', so it cannot issue "
+                + "certificates. Synchronize the clocks: \(Remedy.synchronizeClock(host: "this machine"))")
     }
 }

@@ -160,7 +160,7 @@ package struct HostEviction: EmergencyProcedure {
         let accepting = try await operation.environment.certificates?.checkRejection(of: testable(operation), by: hosts) ?? []
         guard accepting.isEmpty else {
             // The test needs certificates that the hosts consider valid.
-            try CertificateProvisioner.checkOwnClock(view, operation.environment)
+            try operation.environment.checkOwnClock(view)
             throw OperationError(.stopped, text: "the credentials of \(name) may still work: \(accepting.joined(separator: "; "))")
         }
     }

@@ -72,7 +72,7 @@ extension ClusterCommand {
         guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let view = await session.reader.observe(.full)
         _ = try session.membership(view)
-        try CertificateProvisioner.checkOwnClock(view, session.coordinator.environment)
+        try session.coordinator.environment.checkOwnClock(view)
         try session.coordinator.retireReplacedCAs(view.record?.content)
         let application = view.record?.inventory.inventory.applications.first { $0.name == name }
         guard application?.kind == inventory.applications.first(where: { $0.name == name })?.kind else {
