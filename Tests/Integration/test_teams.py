@@ -690,7 +690,7 @@ def test_an_own_ca_whose_key_is_lost_is_replaced_as_advised(env, directory):
     assert "tls/client-ca.crt from a host" in operator.covey("certs", "renew", code=3)
     with ca.with_suffix(".crt").open("a") as bundle:
         bundle.write((cluster.n1.configuration / "tls/client-ca.crt").read_text())
-    operator.covey("certs", "renew")
+    assert "CUTS OFF shop: it was not given the new CA" in operator.covey("certs", "renew", "--yes")
     assert cluster.n1.accepts("client", Credentials.at(operator.directory / "shop/client"))
     operator.covey("member", "replace", "n2", "n4", "--yes")
     operator.expect_keys()
