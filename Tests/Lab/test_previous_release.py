@@ -35,7 +35,9 @@ def test_the_previous_release_is_upgraded_and_rolled_back(testbed, options, pack
         fleet.wait_for_agent(host)
     assert running_commits(fleet) == {old}
 
-    for command, commit in ((("upgrade", "--canary", "2s"), new), (("release", "rollback"), old), (("upgrade", "--canary", "2s"), new)):
+    # A release that was rolled back returns only if its binary is named.
+    upgrade = ("upgrade", "--canary", "2s")
+    for command, commit in ((upgrade, new), (("release", "rollback"), old), ((*upgrade, "--binary", fleet.binary), new)):
         fleet.wait_status_healthy()
         fleet.operate(*command, "--soak", "1s")
         assert running_commits(fleet) == {commit}
