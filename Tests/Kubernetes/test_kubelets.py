@@ -267,15 +267,15 @@ def test_restore_of_three_nodes(plane, images, options, engine):
         host.put(options.covey, "/usr/local/bin/covey", mode=0o755)
     plane.kubectl("create", "configmap", "kept")
     files = ["--cacert=%s/ca.crt" % ETCD_PKI, "--cert=%s/server.crt" % ETCD_PKI, "--key=%s/server.key" % ETCD_PKI]
-    plane.first.run(["covey", "ctl", "--endpoints=https://127.0.0.1:2379", *files, "snapshot", "save", "/root/monday.db"])
+    plane.first.run(["covey", "ctl", "--endpoints=https://127.0.0.1:2379", *files, "snapshot", "save", "/srv/monday.db"])
     plane.kubectl("create", "configmap", "lost")
     snapshot, before = os.path.join(plane.directory, "monday.db"), set(plane.members())
-    plane.first.get("/root/monday.db", snapshot)
+    plane.first.get("/srv/monday.db", snapshot)
 
     members = ",".join("%s=https://%s:2380" % (host.name, host.address) for host in plane.hosts)
-    plan = plane.first.run(["covey", "kubeadm", "restore", "/root/monday.db", "--members", members]).stdout
+    plan = plane.first.run(["covey", "kubeadm", "restore", "/srv/monday.db", "--members", members]).stdout
     for host in plane.hosts:
-        host.put(snapshot, "/root/monday.db")
+        host.put(snapshot, "/srv/monday.db")
         print(host.run(command_for_nodes(plan), timeout=1200).stdout)
     plane.settle()
 
