@@ -56,5 +56,5 @@ class Kubelet:
 
 
 def command_for_nodes(plan):
-    """The words of the command that `covey kubeadm restore` tells the user to run on each node."""
+    """The words of the command that `covey kubeadm restore` prints for each node."""
     return shlex.split(re.search(r"(?m)^  sudo (covey .*)", plan)[1])
